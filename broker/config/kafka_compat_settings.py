@@ -216,7 +216,6 @@ UNSUPPORTED: Mapping[str, Unsupported] = {
     "config.providers": Unsupported("config providers"),
     "offsets.topic.compression.codec": Unsupported("compressing __consumer_offsets", ("0",)),
     "share.coordinator.state.topic.compression.codec": Unsupported("compressing __share_group_state", ("0",)),
-    "queued.max.request.bytes": Unsupported("limiting queued requests by bytes", ("-1",)),
 }
 
 

@@ -133,7 +133,8 @@ class RetentionSettings:
     )
     log_cleaner_dedupe_buffer_size: int = long(
         134217728,
-        "The memory for the key map of one compaction pass. Keys that do not fit are compacted in the next pass.",
+        "The memory for the key map of one compaction pass. Keys that do not fit are compacted in the next pass. "
+        "A node in a control group with little memory uses less.",
         unit="bytes",
         minimum=1048576,
         update=_CLUSTER_WIDE,

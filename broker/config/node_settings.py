@@ -124,6 +124,12 @@ class NodeSettings:
         "The maximum size of a request. The broker closes the connection if a client sends a larger one.",
         minimum=1,
     )
+    queued_max_request_bytes: int = long(
+        -1,
+        "The memory for requests of clients. Producers beyond it wait. -1 or 0 means 64 MiB, or less in a control "
+        "group with little memory. A single larger request is served, too.",
+        minimum=-1,
+    )
     connections_max_idle_ms: int = long(
         600000,
         "How long a connection may be idle before the broker closes it. -1 means no limit.",

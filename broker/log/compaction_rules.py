@@ -47,8 +47,9 @@ from millstream.protocol.records import (
     read_record_block,
 )
 
-# Approximate memory of a dict entry with a short bytes key.
-BYTES_PER_ENTRY = 176
+# The peak memory for one key: 80 bytes for it or its digest, 32 for its offset, 90 in the old and the new table while
+# the dict grows, and 30 in earlier tables that the allocator keeps.
+BYTES_PER_ENTRY = 232
 MEMORY_BYTES_DEFAULT = 134_217_728
 
 _has_value = itemgetter(3)  # whether a record's `Outline` says that its value is not null

@@ -15,6 +15,7 @@ from millstream.broker.network.peer_link import Address, PeerUnreachable
 from millstream.broker.network.peer_versions import PeerVersions, identity_field
 from millstream.broker.network.peer_watch import PeerWatch
 from millstream.broker.network.pending_response import Encoder, PendingResponse
+from millstream.broker.network.request_budget import RequestBudget
 from millstream.broker.network.served_apis import Api, BeginFast, error_response
 from millstream.broker.network.tls import TlsRules
 
@@ -41,6 +42,7 @@ __all__ = [
     "PeerVersions",
     "PeerWatch",
     "PendingResponse",
+    "RequestBudget",
     "TlsRules",
     "error_response",
     "identity_field",

@@ -99,7 +99,7 @@ class ClientQuotas:
         `response` is None for produce requests with acks=0. The result is never below a throttle time that the response
         already has. A fetch response gets such a time before it is encoded. A response to a topic change gets it from
         the controller."""
-        if self._is_exempt(session):
+        if self.is_node(session):
             return 0
         throttle_ms: int = getattr(response, "throttle_time_ms", 0)
         if response is None or isinstance(response, ProduceResponse):
@@ -114,14 +114,14 @@ class ClientQuotas:
         """Return `bytes_max`, lowered to the bytes that the client's fetch quota allows in one window.
 
         A larger response would exceed the quota even after a long pause."""
-        limit = None if self._is_exempt(session) else self._limit(session, QuotaKey.CONSUMER_BYTE_RATE)
+        limit = None if self.is_node(session) else self._limit(session, QuotaKey.CONSUMER_BYTE_RATE)
         return bytes_max if limit is None else min(bytes_max, int(limit.rate * WINDOW_S))
 
     def fetch_throttle_ms(self, session: Session, response_bytes: int) -> int:
         """Count the bytes of a fetch response for the client's quota, and return the throttle time.
 
         If the client is throttled, the bytes are not counted, and the caller must not send the records."""
-        if self._is_exempt(session):
+        if self.is_node(session):
             return 0
         limit = self._limit(session, QuotaKey.CONSUMER_BYTE_RATE)
         throttle_ms = self._time_throttle_ms(session) if self.limit_time else 0
@@ -141,7 +141,7 @@ class ClientQuotas:
         """Count the bytes of a share fetch for the client's quota, and return the throttle time.
 
         The records are sent even if the quota is exceeded, because the member has already acquired them."""
-        return 0 if self._is_exempt(session) else self._record(session, QuotaKey.CONSUMER_BYTE_RATE, response_bytes)
+        return 0 if self.is_node(session) else self._record(session, QuotaKey.CONSUMER_BYTE_RATE, response_bytes)
 
     # --- the time of handlers ----------------------------------------------------------------------------------
 
@@ -149,7 +149,7 @@ class ClientQuotas:
         """Count the time that a handler worked for this session since `began_ns`.
 
         A quota of 100 % is all the time of the event loop."""
-        limit = None if self._is_exempt(session) else self._limit(session, QuotaKey.REQUEST_PERCENTAGE)
+        limit = None if self.is_node(session) else self._limit(session, QuotaKey.REQUEST_PERCENTAGE)
         if limit is not None:
             limit.meter.record((self.working_ns() - began_ns) * _PERCENT_PER_NS, self._clock.monotonic_ms())
 
@@ -163,14 +163,14 @@ class ClientQuotas:
 
     def mutation_throttle_ms(self, session: Session) -> int:
         """How long this client must wait before it may create, extend or delete topics."""
-        found = None if self._is_exempt(session) else self._find(session, QuotaKey.CONTROLLER_MUTATION_RATE)
+        found = None if self.is_node(session) else self._find(session, QuotaKey.CONTROLLER_MUTATION_RATE)
         if found is None:
             return 0
         rate, payer = found
         return self._bucket(payer).throttle_ms(rate, self._clock.monotonic_ms())
 
     def record_mutations(self, session: Session, partitions: int) -> None:
-        found = None if self._is_exempt(session) else self._find(session, QuotaKey.CONTROLLER_MUTATION_RATE)
+        found = None if self.is_node(session) else self._find(session, QuotaKey.CONTROLLER_MUTATION_RATE)
         if found is not None:
             rate, payer = found
             self._bucket(payer).take(partitions, rate, self._clock.monotonic_ms())
@@ -240,7 +240,7 @@ class ClientQuotas:
             bucket = self._buckets[payer] = TokenBucket()
         return bucket
 
-    def _is_exempt(self, session: Session) -> bool:
+    def is_node(self, session: Session) -> bool:
         """Whether the request comes from a node of the cluster, to which no quota applies.
 
         A client can send a node's software name, too. So the listener and the sender's permissions are also checked."""

@@ -14,7 +14,7 @@ reading from its socket while
 - too many received requests wait for earlier ones (`FRAMES_WAITING_MAX`),
 - the client does not read its responses (`UNREAD_BYTES_MAX`), or a long response is being sent (sending.py),
 - the client exceeded a quota (`mute`), or
-- all connections together hold too many bytes of requests (flow_control.py).
+- the budget for requests has no memory for its next one (request_budget.py).
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from dataclasses import replace
 from typing import Any, Protocol, cast
 
 from millstream.broker.network.client_quotas import ClientQuotas
-from millstream.broker.network.flow_control import PIPELINED_BYTES_MAX, RequestBytes
+from millstream.broker.network.frame_reader import FRAME_BYTES_MIN, FrameReader
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.lost_transport import LostTransport
-from millstream.broker.network.partial_frames import FRAME_BYTES_MIN, PartialFrame, describe_invalid_size
 from millstream.broker.network.pending_response import PendingResponse
+from millstream.broker.network.request_budget import FREE_BYTES_MAX, RequestBudget
 from millstream.broker.network.sending import Piece, send, send_encrypted, take_responses
 from millstream.broker.platform.clock import Clock
 from millstream.broker.request import Session
@@ -74,7 +74,7 @@ class RequestDispatcher(Protocol):
     """Passes the requests of a connection to their handlers. `Dispatcher` implements it."""
 
     clock: Clock
-    request_bytes: RequestBytes
+    budget: RequestBudget
     closing_warnings: LimitedWarnings
     quotas: ClientQuotas
     # The API keys whose requests do not wait for earlier ones, encoded as at the start of a request.
@@ -101,7 +101,9 @@ class Connection(asyncio.Protocol):
         # The transport after `close`. It is kept until the client has read the last responses, so that `abort` can end
         # it.
         self._closing: asyncio.Transport | None = None
-        self._partial = PartialFrame()
+        self._budget = dispatcher.budget
+        self._reader = FrameReader(self, dispatcher.budget, listener.frame_bytes_max)
+        self._free_bytes_max = min(FREE_BYTES_MAX, listener.frame_bytes_max)
         # Frames that cannot start yet: (received data, start and end of the frame in it).
         self._waiting: deque[tuple[bytes | bytearray, int, int]] = deque()
         self._waiting_bytes = 0
@@ -118,6 +120,7 @@ class Connection(asyncio.Protocol):
         self._is_encrypted = False
         # The parts of long responses that the transport has not received yet. No request starts until they are sent.
         self._unsent: Sequence[Piece] = ()
+        self._sent_parts = 0
         self._draining = False
         self._reads_no_more = False
         # The timer for `LINGER_S_MAX`. None until the client closes with unanswered requests.
@@ -135,7 +138,8 @@ class Connection(asyncio.Protocol):
         if not self.listener.admit(self):
             self._transport.close()
             return
-        self.dispatcher.request_bytes.join(self)
+        if transport.get_protocol() is self:
+            self._reader.begin(transport)
         # uvloop ignores `pause_reading` until this method has returned, hence `call_soon`.
         if refusal_delay_ms := self.quotas.refusal_delay_ms(self.session.client_host):
             loop = asyncio.get_running_loop()
@@ -144,6 +148,13 @@ class Connection(asyncio.Protocol):
             loop.call_later(refusal_delay_ms / 1000, self.close)
         elif delay_ms := self.listener.creation_delay_ms():
             asyncio.get_running_loop().call_soon(self.mute, delay_ms)
+
+    def take_over(self, received: bytes) -> None:
+        """Become the transport's protocol after the login. `received` is what the client has sent behind that."""
+        if self._transport is not None:
+            self._transport.set_protocol(self)
+            self._reader.begin(self._transport)
+            self.data_received(received)
 
     def eof_received(self) -> bool:
         """Returns whether the socket stays open, because the client may still read. TLS does not support that."""
@@ -165,6 +176,7 @@ class Connection(asyncio.Protocol):
         if self._lingering is None:
             self._lingering = asyncio.get_running_loop().call_later(LINGER_S_MAX, self.abort)
         self._draining = self._reads_no_more = True
+        self._reader.discard_frame()
         self._abandon_waits()
 
     def _abandon_waits(self) -> None:
@@ -183,87 +195,46 @@ class Connection(asyncio.Protocol):
         for timer in (self._unmuting, self._lingering):
             if timer is not None:
                 timer.cancel()
-        held_bytes = self._partial.release() + self._waiting_bytes
         self._waiting.clear()
         self._waiting_bytes = 0
         self._unsent = ()
-        request_bytes = self.dispatcher.request_bytes
-        request_bytes.leave(self)
         self._abandon_waits()
-        in_flight, self._in_flight = self._in_flight, deque()
+        self._in_flight = deque()
         for work in tuple(self._long_work):
             work.cancel()
         for callback in tuple((self.session.on_disconnect or {}).values()):
             callback()
         # The closed connection never answers its remaining requests, so release their memory here.
-        request_bytes.give_back(held_bytes + sum([pending.request_bytes for pending in in_flight]))
+        self._reader.end()
         self.listener.remove(self)
 
     def data_received(self, data: bytes) -> None:
         self.is_active = True
-        end, dispatcher = len(data), self.dispatcher
+        end, reader = len(data), self._reader
         if (
-            not (self._in_flight or self._partial.held_bytes or self._waiting or self._reading_paused or self._unsent)
-            and FRAME_BYTES_MIN + 4 <= end <= self.listener.frame_bytes_max
+            not (self._in_flight or reader.received_bytes or self._waiting or self._reading_paused or self._unsent)
+            and FRAME_BYTES_MIN + 4 <= end <= self._free_bytes_max
             and _unpack_size(data)[0] == end - 4
             and self._transport is not None
-            and not dispatcher.request_bytes.is_full
         ):
-            # Hot path: exactly one request of an idle client. It starts at once, and is no reason to stop reading.
-            dispatcher.dispatch(self, data, 4, end)
-        else:
-            self._split_frames(data)
-
-    def _split_frames(self, data: bytes) -> None:
-        partial, request_bytes = self._partial, self.dispatcher.request_bytes
-        if partial.held_bytes:
-            received_bytes, data = len(data), partial.add(data)
-            request_bytes.take(received_bytes)
-            if not data:
-                self._use_own_buffer_if_large()
-                return
-        position, end = 0, len(data)
-        while end - position >= 4:
-            (size,) = _unpack_size(data, position)
-            if not FRAME_BYTES_MIN <= size <= self.listener.frame_bytes_max:
-                self.close_with_warning(describe_invalid_size(size, self.listener.frame_bytes_max))
-                return
-            start = position + 4
-            if end - start < size:
-                break
-            position = start + size
-            self._frame_received(data, start, position)
-        gathered_bytes = partial.release() if partial.held_bytes else 0
-        if position < end:
-            partial.begin(data[position:])
-            request_bytes.take(end - position)
-            self._use_own_buffer_if_large()
-        if gathered_bytes:
-            # Release the bytes of the former partial frame only now that they are counted again, as requests or as the
-            # next partial frame. Releasing them first could resume all connections for a moment.
-            request_bytes.give_back(gathered_bytes)
+            # Hot path: exactly one small request of an idle client. It starts at once, and needs no budget.
+            self.dispatcher.dispatch(self, data, 4, end)
+            return
+        reader.add(data)
         # Check whether the data just received requires a pause in reading. Other reasons to pause are checked where
         # they arise, which saves a call for each request.
         if (
             self._waiting
             or self._reading_paused
-            or request_bytes.is_full
-            or request_bytes.held_bytes >= PIPELINED_BYTES_MAX
+            or reader.needs_reservation
+            or self._budget.held_bytes > self._budget.pipelined_bytes_max
             or len(self._in_flight) >= REQUESTS_IN_FLIGHT_MAX
         ):
-            self._pause_or_resume_reading()
-
-    def large_frame_received(self, data: bytearray) -> None:
-        """Handle a frame that `LargeFrame` has received. `data` begins with the size field."""
-        self._read_by(self)
-        self._partial.release()
-        self._frame_received(data, 4, len(data))
-        self.dispatcher.request_bytes.give_back(len(data))
-        self._pause_or_resume_reading()
+            self.pause_or_resume_reading()
 
     def pause_writing(self) -> None:
         self._client_reads = False
-        self._pause_or_resume_reading()
+        self.pause_or_resume_reading()
 
     def resume_writing(self) -> None:
         if self._unsent:
@@ -277,40 +248,33 @@ class Connection(asyncio.Protocol):
         self._client_reads = True
         if self._unsent:
             self.is_active = True
+            self._sent_parts += 1
             self._send_part(self._unsent)
         if self._client_reads:
             self._start_waiting()
-            self._pause_or_resume_reading()
+            self.pause_or_resume_reading()
             if self._draining and self.is_idle:
                 self.close()
 
     # --- requests ----------------------------------------------------------------------------------------------
 
-    def _use_own_buffer_if_large(self) -> None:
-        """Receive the rest of a large frame directly into a buffer for the whole frame, if there is memory for it."""
-        more_bytes, request_bytes = self._partial.bytes_for_own_buffer(), self.dispatcher.request_bytes
-        if more_bytes and request_bytes.has_capacity(more_bytes):
-            large_frame = self._partial.move_to_own_buffer(self)
-            request_bytes.take(more_bytes)
-            self._read_by(large_frame)
-
-    def _read_by(self, protocol: asyncio.BaseProtocol) -> None:
-        if self._transport is not None:
+    def read_by(self, protocol: asyncio.BufferedProtocol | None) -> None:
+        """Let `protocol` receive the data. With None, this connection does so again."""
+        if self._transport is not None and not self._transport.is_closing():
             # Pause reading around the change, because uvloop checks whether its protocol is a `BufferedProtocol` only
             # when it starts to read.
             self._transport.pause_reading()
-            self._transport.set_protocol(protocol)
+            self._transport.set_protocol(protocol or self)
             if not self._reading_paused:
                 self._transport.resume_reading()
 
-    def _frame_received(self, data: bytes | bytearray, start: int, end: int) -> None:
+    def frame_received(self, data: bytes | bytearray, start: int, end: int) -> None:
         if not self._waiting and self._may_start(data, start):
             if self._transport is not None:
                 self.dispatcher.dispatch(self, data, start, end)
         else:
             self._waiting.append((data, start, end))
             self._waiting_bytes += end - start
-            self.dispatcher.request_bytes.take(end - start)
             if self._in_flight and (deferred := self._in_flight[-1].deferred) is not None:
                 deferred.next_request_arrived()
 
@@ -332,7 +296,6 @@ class Connection(asyncio.Protocol):
         self._is_postponed = True
         self._waiting.appendleft((data, start, end))
         self._waiting_bytes += end - start
-        self.dispatcher.request_bytes.take(end - start)
 
     def start_postponed(self) -> None:
         self._is_postponed = False
@@ -344,7 +307,7 @@ class Connection(asyncio.Protocol):
         Called, for example, when the large batches of an earlier produce request have been checked and appended."""
         if self._waiting or self._lingering is not None:
             self._start_waiting()
-            self._pause_or_resume_reading()
+            self.pause_or_resume_reading()
 
     def _start_waiting(self) -> None:
         while self._waiting and self._may_start(*self._waiting[0][:2]):
@@ -352,11 +315,10 @@ class Connection(asyncio.Protocol):
             self._waiting_bytes -= end - start
             if self._transport is not None:
                 self.dispatcher.dispatch(self, data, start, end)
-            self.dispatcher.request_bytes.give_back(end - start)
         if self._lingering is not None:
             self._abandon_waits()
 
-    def _pause_or_resume_reading(self) -> None:
+    def pause_or_resume_reading(self) -> None:
         if self._transport is None:
             return
         full = (
@@ -366,9 +328,10 @@ class Connection(asyncio.Protocol):
             or len(self._waiting) >= FRAMES_WAITING_MAX
             or self._waiting_bytes >= self.listener.frame_bytes_max
             or len(self._in_flight) >= REQUESTS_IN_FLIGHT_MAX
-            or self.dispatcher.request_bytes.is_full
-            or (self.dispatcher.request_bytes.held_bytes >= PIPELINED_BYTES_MAX and bool(self._in_flight))
+            or not self._reader.ask_to_read()
         )
+        if full and self._reader.needs_reservation:
+            self._budget.keep_unreserved(self._reader.account)
         if full and not self._reading_paused:
             self._reading_paused = True
             self._transport.pause_reading()
@@ -386,28 +349,29 @@ class Connection(asyncio.Protocol):
                 return
             self._unmuting.cancel()
         self._unmuting = loop.call_later(duration_s, self._unmute)
-        self._pause_or_resume_reading()
+        self.pause_or_resume_reading()
 
     def _unmute(self) -> None:
         self._unmuting = None
         self._start_waiting()
-        self._pause_or_resume_reading()
+        self.pause_or_resume_reading()
 
-    @property
-    def stalled_bytes(self) -> int:
-        """Memory that answering requests cannot free: a partial frame, and waiting requests if the client does not
-        read.
+    def is_node(self) -> bool:
+        return self.quotas.is_node(self.session)
 
-        See flow_control.py."""
-        return self._partial.held_bytes + (0 if self._client_reads else self._waiting_bytes)
-
-    def memory_changed(self) -> None:
-        self._pause_or_resume_reading()
+    def client_progress(self) -> object:
+        """A value that changes when the client sends or reads. None unless this connection waits for its client."""
+        transport = self._transport or self._closing
+        if transport is not None and (self._closing is not None or not self._client_reads):
+            return self._sent_parts, 0 if transport.is_closing() else transport.get_write_buffer_size()
+        if self._reader.received_bytes and not self._reading_paused:
+            return self._reader.account.request_count, self._reader.received_bytes
+        return None
 
     def drop_stalled(self) -> None:
         self.close_with_warning(
-            f"the node has no memory left for requests, and {self.stalled_bytes} bytes of this client's requests are "
-            "incomplete or wait behind responses that it does not read",
+            "it has stopped in the middle of a request or does not read its responses, and other clients wait for "
+            "that memory (queued.max.request.bytes)"
         )
         # Also abort. A plain close waits for the client to read its responses, and the requests would stay in memory.
         self.abort()
@@ -417,7 +381,6 @@ class Connection(asyncio.Protocol):
     def add_pending(self, pending: PendingResponse) -> None:
         """Called when a request starts: its response is sent after those of all earlier requests."""
         self._in_flight.append(pending)
-        self.dispatcher.request_bytes.take(pending.request_bytes)
 
     def cancel_on_disconnect(self, work: asyncio.Future[Any]) -> None:
         """Cancel `work` if the connection ends before it is done."""
@@ -437,7 +400,8 @@ class Connection(asyncio.Protocol):
         if is_alone and transport is not None:
             in_flight.pop()
             transport.write(frame)
-            self.dispatcher.request_bytes.give_back(pending.request_bytes)
+            if self._reader.account.charges:
+                self._budget.release(self._reader.account, 0)
         else:
             pending.frame = frame
             self.response_ready()
@@ -445,8 +409,9 @@ class Connection(asyncio.Protocol):
     def flush(self) -> None:
         """Send all responses that are next in order, in one write. Then start requests that waited for them."""
         self._flush_scheduled = False
-        pieces, answered_bytes = take_responses(self._in_flight)
-        self.dispatcher.request_bytes.give_back(answered_bytes)
+        pieces = take_responses(self._in_flight)
+        if self._reader.account.charges:
+            self._budget.release(self._reader.account, len(self._in_flight) + len(self._waiting))
         if self._transport is None:
             return
         if self._unsent:
@@ -456,7 +421,7 @@ class Connection(asyncio.Protocol):
         if self._waiting:
             self._start_waiting()
         if self._reading_paused:
-            self._pause_or_resume_reading()
+            self.pause_or_resume_reading()
         if self._draining and self.is_idle:
             self.close()
 
@@ -503,7 +468,7 @@ class Connection(asyncio.Protocol):
 
         Called periodically. Reads only set the flag `is_active`, which is cheaper than storing their time."""
         # A connection that is closing sends no more responses, so unanswered requests do not keep it open.
-        is_busy = self.unanswered_requests > 0 or self._unmuting is not None
+        is_busy = self.unanswered_requests > 0 or self._unmuting is not None or self._reader.account.queued_in
         if self.is_active or (is_busy and self._closing is None):
             self.is_active = False
             self._last_active_ms = self.dispatcher.clock.monotonic_ms()
@@ -534,7 +499,7 @@ class Connection(asyncio.Protocol):
     def stop_reading(self) -> None:
         """Serve only the requests that have been received."""
         self._reads_no_more = True
-        self._pause_or_resume_reading()
+        self.pause_or_resume_reading()
 
     def set_client_id(self, client_id: str) -> None:
         """Replace the session, because the client has sent a request with another client id."""

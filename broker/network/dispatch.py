@@ -18,10 +18,10 @@ from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, single_step
 from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.network.connection import Connection
-from millstream.broker.network.flow_control import RequestBytes
 from millstream.broker.network.handler_calls import HandlerCalls
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.pending_response import PendingResponse, ResponseConnection
+from millstream.broker.network.request_budget import RequestBudget
 from millstream.broker.network.served_apis import Api, BeginFast, Route, unsupported_version_response
 from millstream.broker.platform.clock import Clock
 from millstream.broker.request import RequestContext, Session
@@ -63,6 +63,7 @@ class Dispatcher:
         end_of_iteration: EndOfIteration,
         slices: Slices,
         quotas: ClientQuotas | None = None,
+        budget: RequestBudget | None = None,
         pipelined: Iterable[int] = (),
     ) -> None:
         """Create a dispatcher.
@@ -79,7 +80,7 @@ class Dispatcher:
         self._services = services
         self._end_of_iteration = end_of_iteration
         self._slices = slices
-        self.request_bytes = RequestBytes()
+        self.budget = budget or RequestBudget(loop)
         self.closing_warnings = LimitedWarnings(logger, clock)
         self._routes: dict[tuple[int, int], Route] = {}
         # The fast paths, by the first four bytes of a frame: API key and version.

@@ -81,7 +81,6 @@ class Listener:
         self.frame_bytes_max = limits.frame_bytes_max
         self._limits = limits
         self._dispatcher = dispatcher
-        dispatcher.request_bytes.accept_frames_of(limits.frame_bytes_max)
         self._loop = loop
         self._logins = None if login_rules is None else Logins(name, login_rules, dispatcher)
         self._acceptor = (

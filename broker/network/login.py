@@ -27,9 +27,9 @@ from typing import cast
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.dispatch import Dispatcher
+from millstream.broker.network.frame_reader import FRAME_BYTES_MIN, describe_tls_hello
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.login_settings import LoginRules, identify
-from millstream.broker.network.partial_frames import FRAME_BYTES_MIN, describe_tls_hello
 from millstream.broker.network.pending_response import PendingResponse
 from millstream.broker.network.reauthentication import Reauthentication
 from millstream.broker.network.served_apis import error_response
@@ -293,10 +293,7 @@ class Login(asyncio.Protocol):
         if self._rules.session_ms(exchange):
             again = Reauthentication(connection, self._logins.dispatcher, self._rules, exchange)
             connection.dispatcher = connection.session.reauthentication = again
-        if self._transport is not None:
-            self._transport.set_protocol(connection)
-            if rest:
-                connection.data_received(rest)
+        connection.take_over(rest)
 
     def _answer_failure(self, answer: Callable[[bytes, ErrorCode], None]) -> None:
         answer(b"", ErrorCode.SASL_AUTHENTICATION_FAILED)

@@ -38,7 +38,7 @@ class Reauthentication:
     ) -> None:
         """Begin to watch the login's expiry. `first` is the exchange of the first login."""
         self.clock = dispatcher.clock
-        self.request_bytes = dispatcher.request_bytes
+        self.budget = dispatcher.budget
         self.closing_warnings = dispatcher.closing_warnings
         self.quotas = dispatcher.quotas
         self.pipelined_keys = dispatcher.pipelined_keys

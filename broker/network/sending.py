@@ -56,19 +56,16 @@ _IN_MEMORY = (bytes, bytearray, memoryview)
 _MORE_FOLLOWS: int = getattr(socket, "MSG_MORE", 0)
 
 
-def take_responses(in_flight: deque[PendingResponse]) -> tuple[list[Piece], int]:
-    """Remove the complete responses at the front of `in_flight`.
-
-    Returns their pieces, and the number of bytes that their requests held."""
+def take_responses(in_flight: deque[PendingResponse]) -> list[Piece]:
+    """Remove the complete responses at the front of `in_flight`, and return their pieces."""
     pieces: list[Piece] = []
-    answered_bytes = 0
     while in_flight and (frame := in_flight[0].frame) is not None:
-        answered_bytes += in_flight.popleft().request_bytes
+        in_flight.popleft()
         if isinstance(frame, list):
             pieces += frame
         elif frame:
             pieces.append(frame)
-    return pieces, answered_bytes
+    return pieces
 
 
 def send(transport: asyncio.Transport, pieces: Sequence[Piece]) -> Sequence[Piece]:

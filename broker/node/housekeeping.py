@@ -81,10 +81,12 @@ class Housekeeping:
         slices: Slices,
         changing_files: Callable[[], AbstractContextManager[bool]],
         remote_end_offset: Callable[[Partition], int | None] = lambda partition: None,
+        memory_share: Callable[[int], int] = lambda wanted_bytes: wanted_bytes,
     ) -> None:
         """Work that replaces or deletes files runs within `changing_files`, which yields False during a backup.
 
         `remote_end_offset` returns up to where a partition was copied to object storage, or None if it is not copied.
+        `memory_share` is `MemoryShares.share`.
         """
         self._config = config
         self._clock = clock
@@ -96,7 +98,7 @@ class Housekeeping:
         self._slices = slices
         self._changing_files = changing_files
         self._remote_end_offset = remote_end_offset
-        self._cleaner = LogCleaner(logs, memory_bytes=lambda: config().log_cleaner_dedupe_buffer_size)
+        self._cleaner = LogCleaner(logs, memory_bytes=lambda: memory_share(config().log_cleaner_dedupe_buffer_size))
         self._descriptors = DescriptorWatch()
         self._late_transactions = LateTransactionWatch(config=config, clock=clock, partitions=partitions)
         self._checkpoint_due_ms = 0

@@ -7,8 +7,9 @@ from collections.abc import Collection, Iterable
 
 from millstream.broker.config import BrokerConfig, ListenerSecurity
 from millstream.broker.config import Listener as ListenerSetting
-from millstream.broker.network import Dispatcher, Listener, ListenerLimits, OpenConnections
+from millstream.broker.network import Dispatcher, Listener, ListenerLimits, OpenConnections, RequestBudget
 from millstream.broker.network.binding import bind
+from millstream.broker.node.core import NodeCore
 from millstream.broker.node.security import NodeSecurity
 
 # The most connections reserved for other nodes, so that they can still connect when clients have reached their limit.
@@ -101,3 +102,14 @@ class NodeListeners:
             own_connections_max=config.limit_of_listener(name, "max.connections"),
             connections_per_ip_overrides=config.connections_per_ip_overrides(),
         )
+
+
+def request_budget(core: NodeCore) -> RequestBudget:
+    """The budget that all listeners for clients share."""
+    memory = core.platform.memory
+    return RequestBudget(
+        core.loop,
+        memory.request_bytes(core.dynamic_config.static.queued_max_request_bytes),
+        slow_bytes_max=memory.slow_sender_bytes,
+        growing_sockets_max=memory.growing_sockets,
+    )

@@ -44,7 +44,7 @@ from millstream.broker.node.diagnostics import describe_node, warn_of_single_rep
 from millstream.broker.node.file_watch import FILE_CHECK_S, FileWatch
 from millstream.broker.node.handler_services import build_services
 from millstream.broker.node.housekeeping import Housekeeping
-from millstream.broker.node.listeners import NodeListeners
+from millstream.broker.node.listeners import NodeListeners, request_budget
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.optional_parts import OptionalParts
 from millstream.broker.node.partition_services import PartitionServices
@@ -413,13 +413,14 @@ class Node:
             slices=self._core.slices,
             changing_files=self._lock.changing_files,
             remote_end_offset=self._partition_services.remote_end_offset,
+            memory_share=self._platform.memory.share,
         )
         self._file_watch = FileWatch(
             self._storage, self._partitions, self._publisher, on_journal_lost=self._storage_failed, stop_node=self._fail
         )
         self._partition_services.log_checks.use(self._housekeeping)
         apis = self._optional.add_apis(APIS, self._core, self._services, self._housekeeping)
-        self._dispatcher = dispatcher(apis, quotas=self._services.quotas)
+        self._dispatcher = dispatcher(apis, quotas=self._services.quotas, budget=request_budget(self._core))
         metadata_apis = CONTROLLER_APIS if self._dynamic_config.static.is_controller else NODE_APIS
         self._metadata_dispatcher = dispatcher(metadata_apis, pipelined=NODE_APIS.keys())
         self._optional.add_admin_port(apis, self._dispatcher, self._services, self._listeners)

@@ -23,6 +23,8 @@ from millstream.broker.node.node import Node
 from millstream.broker.platform.core_sharing import run_on_any_core
 from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.platform.descriptors import ignore_failed_accepts
+from millstream.broker.platform.memory import MemoryShares
+from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.service_manager import READY, STOPPING, Reports, ServiceManager
 from millstream.broker.platform.standard_streams import drain_standard_streams
 
@@ -55,6 +57,7 @@ def run_node(
     on_stopping: Callable[[signal.Signals], None] = lambda number: None,
     reports: Reports | None = None,
     other_processes: Mapping[int, int] | None = None,
+    process_count: int = 1,
     on_joined: OnJoined | None = None,
     on_checked: Callable[[], None] = lambda: None,
 ) -> int:
@@ -64,15 +67,17 @@ def run_node(
 
     `reports` gets the state of the node. The default is the service manager that started this process.
     `other_processes` has the admin ports of the other nodes of `serve --processes`.
+    `process_count` is the number of nodes that share the memory of the control group.
     `on_checked` is called after the checks of the data directory, before anything in it changes.
     `on_joined` is called when the controller has registered this node.
 
     Raises the exceptions of `Node.start` and `Node.set_up`.
     """
-    _keep_freed_memory()
+    memory = MemoryShares.of_process(process_count)
+    _keep_freed_memory(memory.share(FREED_BYTES_KEPT))
     _tune_garbage_collector()
     with asyncio.Runner(loop_factory=_new_loop) as runner:
-        node = partial(Node, config, other_processes=other_processes, on_checked=on_checked)
+        node = partial(Node, config, Platform(memory=memory), other_processes=other_processes, on_checked=on_checked)
         return runner.run(_serve(node, on_ready, on_stopping, on_joined, reports or ServiceManager(os.environ)))
 
 
@@ -217,7 +222,7 @@ def _tune_garbage_collector() -> None:
     gc.enable()
 
 
-def _keep_freed_memory() -> None:
+def _keep_freed_memory(kept_bytes: int) -> None:
     """Let glibc reuse large freed blocks.
 
     By default glibc returns blocks of the size of a large request to the system. Most of the CPU time of bulk produce
@@ -227,6 +232,6 @@ def _keep_freed_memory() -> None:
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is None or any(name.startswith("MALLOC_") for name in os.environ):
         return
-    mallopt(_M_TRIM_THRESHOLD, FREED_BYTES_KEPT)
+    mallopt(_M_TRIM_THRESHOLD, kept_bytes)
     mallopt(_M_TOP_PAD, HEAP_GROWS_BY_BYTES)
-    mallopt(_M_MMAP_THRESHOLD, LARGEST_BLOCK_KEPT_BYTES)
+    mallopt(_M_MMAP_THRESHOLD, min(LARGEST_BLOCK_KEPT_BYTES, kept_bytes // 2))

@@ -1,8 +1,7 @@
 """How many processor cores this process may use, and which event loop has a core of its own.
 
 Containers and services have a quota of processor time instead of fewer cores: `docker run --cpus 2`, `limits.cpu` in
-Kubernetes, or `CPUQuota` of systemd. It is a file in the directory of the control group. A group also has the limits of
-all groups above it. Inside a container, only its own group may be visible, as the topmost one.
+Kubernetes, or `CPUQuota` of systemd. It is a file in the directory of the control group.
 """
 
 from __future__ import annotations
@@ -11,7 +10,9 @@ import os
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from pathlib import Path, PurePosixPath
+from pathlib import Path
+
+from millstream.broker.platform.control_groups import group_directories
 
 
 def usable_cores(root: Path = Path("/")) -> int:
@@ -34,20 +35,10 @@ def bind_event_loop(pid: int, index: int, process_count: int) -> None:
 
 def _quotas(root: Path) -> Iterator[int]:
     """The limits of all control groups of this process, in whole cores."""
-    try:
-        groups = (root / "proc/self/cgroup").read_text().splitlines()
-    except OSError:
-        return  # not Linux
-    for group in groups:
-        _, controllers, path = group.split(":", 2)
-        if controllers and "cpu" not in controllers.split(","):
-            continue
-        top = root / "sys/fs/cgroup" / ("cpu" if controllers else "")
-        below = PurePosixPath(path.lstrip("/"))
-        for directory in (below, *below.parents):
-            quota = _quota_of(top / directory)
-            if quota is not None:
-                yield quota
+    for group in group_directories("cpu", root):
+        quota = _quota_of(group)
+        if quota is not None:
+            yield quota
 
 
 def _quota_of(group: Path) -> int | None:

@@ -15,6 +15,7 @@ from millstream.broker.platform.clock import MachineClock, SystemClock, read_upt
 from millstream.broker.platform.data_directory import DirectoryLock
 from millstream.broker.platform.disk_reserve import RESERVE_BYTES_MAX
 from millstream.broker.platform.host_names import LookUp, look_up
+from millstream.broker.platform.memory import MemoryShares
 from millstream.wal import Filesystem, OsFilesystem
 
 KERNELS_BOOT_ID = "/proc/sys/kernel/random/boot_id"
@@ -108,5 +109,6 @@ class Platform:
     read_boot_id: Callable[[], str] = read_boot_id
     # The largest size of the `DiskReserve`. 0 if `filesystem` is not that of the operating system.
     reserve_bytes_max: int = RESERVE_BYTES_MAX
+    memory: MemoryShares = field(default_factory=MemoryShares)
     # Opens the object store at a URL, with options. None selects the default, `extensions/tiering/cloud_store.py`.
     open_object_store: Callable[[str, Mapping[str, str]], Any] | None = None

@@ -255,12 +255,21 @@ class Endpoint(asyncio.Transport):
         data = inbox.popleft()
         while inbox and inbox[0] != _END:
             data += inbox.popleft()
+        buffer = self._protocol.get_buffer(-1) if isinstance(self._protocol, asyncio.BufferedProtocol) else None
+        if buffer is not None and len(data) > len(buffer):
+            inbox.appendleft(data[len(buffer) :])
+            data = data[: len(buffer)]
         if inbox:
             self._read_soon()
         assert self.peer is not None
         self.peer._on_read(len(data))
-        if not self._is_closing:
+        if self._is_closing:
+            return
+        if buffer is None:
             self._protocol.data_received(data)
+        else:
+            buffer[: len(data)] = data
+            self._protocol.buffer_updated(len(data))
 
     def _on_read(self, size: int) -> None:
         self._under_way_bytes -= size

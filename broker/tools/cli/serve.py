@@ -124,6 +124,7 @@ def run_and_exit(
     on_stopping: Callable[[signal.Signals], None],
     reports: Reports | None = None,
     other_processes: Mapping[int, int] | None = None,
+    process_count: int = 1,
     on_joined: OnJoined | None = None,
     on_checked: Callable[[], None] = lambda: None,
 ) -> NoReturn:
@@ -140,6 +141,7 @@ def run_and_exit(
             on_stopping=on_stopping,
             reports=reports,
             other_processes=other_processes,
+            process_count=process_count,
             on_joined=on_joined,
             on_checked=on_checked,
         )

@@ -163,7 +163,9 @@ class Supervisor:
             assert member.child is not None
             member.has_settings = True
             settings = without_setup(member.plan.settings) if self._was_ready else dict(member.plan.settings)
-            member.child.channel.send(settings=settings, log_level=self._log_level, is_first=member is first)
+            member.child.channel.send(
+                settings=settings, log_level=self._log_level, is_first=member is first, process_count=len(self._members)
+            )
             if member is first:
                 self._report_admin_ports()
 

@@ -12,8 +12,7 @@ import uvloop
 from support.network.served import NewLoop, Served, serve
 
 from millstream.broker.network import Api
-from millstream.broker.network.flow_control import RequestBytes
-from millstream.broker.network.partial_frames import BUFFER_GROWTH_MAX, LARGE_FRAME_BYTES_MIN
+from millstream.broker.network.frame_reader import LARGE_FRAME_BYTES_MIN
 from millstream.broker.request import RequestContext
 from millstream.protocol import encode
 from millstream.protocol.api_keys import ApiKey
@@ -86,34 +85,6 @@ def test_partial_large_request_counts_with_its_full_size_until_the_client_discon
         await served.until_held(0)
 
     assert records_produced(scenario, new_loop) == []
-
-
-def test_no_buffer_is_allocated_when_only_a_small_part_of_a_large_request_has_arrived() -> None:
-    async def scenario(served: Produced) -> None:
-        frame = produce(1, RECORDS)
-        arrived_bytes = len(frame) // BUFFER_GROWTH_MAX - 1
-        client = await served.connect()
-        client.writer.write(frame[:arrived_bytes])
-        await served.until_held(arrived_bytes)
-        client.writer.write(frame[arrived_bytes:])
-        assert (await client.receive())[0] == 1
-
-    assert records_produced(scenario) == [RECORDS]
-
-
-def test_no_buffer_is_allocated_when_it_would_exceed_the_memory_limit() -> None:
-    async def scenario(served: Produced) -> None:
-        frame = produce(1, RECORDS)
-        served.dispatcher.request_bytes = RequestBytes(4 * len(frame))
-        served.dispatcher.request_bytes.take(3 * len(frame))
-        client = await served.connect()
-        client.writer.write(frame[: len(frame) // 2])
-        await served.until_held(3 * len(frame) + len(frame) // 2)
-        served.dispatcher.request_bytes.give_back(3 * len(frame))
-        client.writer.write(frame[len(frame) // 2 :])
-        assert (await client.receive())[0] == 1
-
-    assert records_produced(scenario) == [RECORDS]
 
 
 def test_stopping_listener_closes_a_connection_with_a_partial_large_request() -> None:

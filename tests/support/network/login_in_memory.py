@@ -46,6 +46,9 @@ class InMemoryTransport(asyncio.Transport):
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         self.protocol = protocol
 
+    def get_protocol(self) -> asyncio.BaseProtocol:
+        return self.protocol
+
     def is_closing(self) -> bool:
         return self._is_closing
 

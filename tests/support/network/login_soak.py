@@ -76,7 +76,7 @@ async def _soak_in_memory(directory: Path, frames: int, rng: random.Random, on_p
             await asyncio.sleep(0.01)
     assert listener._logins is not None
     assert not listener._logins.unfinished_bytes, "memory is still counted for closed connections"
-    assert not node._dispatcher.request_bytes.held_bytes, "memory is still counted for closed connections"
+    assert not node._dispatcher.budget.held_bytes, "memory is still counted for closed connections"
     await asyncio.to_thread(check_logins, broker)
     await node.stop()
     errors.check()

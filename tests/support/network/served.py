@@ -21,7 +21,7 @@ from typing import TypeVar
 
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices
-from millstream.broker.network import Api, Dispatcher, Listener, ListenerLimits, LoginRules, TlsRules
+from millstream.broker.network import Api, Dispatcher, Listener, ListenerLimits, LoginRules, RequestBudget, TlsRules
 from millstream.broker.platform.clock import Clock, SystemClock
 from millstream.protocol import encode
 from millstream.protocol.messages.groups import HeartbeatRequest
@@ -76,6 +76,8 @@ class Served(ABC):
     listener: Listener
     login_rules: LoginRules | None = None
     tls_rules: TlsRules | None = None
+    limits = LIMITS
+    new_budget: Callable[[asyncio.AbstractEventLoop], RequestBudget] = RequestBudget
 
     def __init__(self) -> None:
         self.clients: list[Client] = []
@@ -85,7 +87,7 @@ class Served(ABC):
 
     @property
     def held_bytes(self) -> int:
-        return self.dispatcher.request_bytes.held_bytes
+        return self.dispatcher.budget.held_bytes
 
     async def connect(self) -> Client:
         self.clients.append(Client(*await asyncio.open_connection("127.0.0.1", self.listener.port)))
@@ -116,13 +118,14 @@ def serve(served: S, scenario: Callable[[S], Awaitable[None]], *, new_loop: NewL
             loop=loop,
             end_of_iteration=EndOfIteration(loop),
             slices=Slices(loop, now_ms=SystemClock().monotonic_ms),
+            budget=served.new_budget(loop),
         )
         served.listener = Listener(
             "PLAINTEXT",
             "127.0.0.1",
             0,
             dispatcher=dispatcher,
-            limits=LIMITS,
+            limits=served.limits,
             loop=loop,
             login_rules=served.login_rules,
             tls_rules=served.tls_rules,

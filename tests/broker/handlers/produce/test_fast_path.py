@@ -67,6 +67,8 @@ class Client(asyncio.Transport):
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None: ...
 
+    def get_protocol(self) -> None: ...
+
     def pause_reading(self) -> None: ...
 
     def resume_reading(self) -> None: ...
@@ -605,7 +607,7 @@ def test_request_with_one_batch_is_answered_as_on_the_general_path_whatever_happ
             assert answer_of(received, version) == [expected]
             responses.append((received[:8], response.responses[0].partition_responses))
             assert broker.connection.is_idle
-            assert broker.connection.dispatcher.request_bytes.held_bytes == 0
+            assert broker.connection.dispatcher.budget.held_bytes == 0
     assert responses[0] == responses[1]
 
 

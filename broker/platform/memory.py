@@ -1,0 +1,71 @@
+"""How much memory a node may use, and how it divides that.
+
+The limit is that of the control group: `docker run --memory`, `limits.memory` in Kubernetes, or `MemoryMax` and
+`MemoryHigh` of systemd.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from millstream.broker.platform.control_groups import group_directories
+
+_MIB = 1024 * 1024
+# What an idle node takes, with its caches.
+IDLE_BYTES = 64 * _MIB
+# Each use gets one of this many shares of the rest. Some remain for responses, sockets and one very large request.
+SHARE_COUNT = 6
+SHARE_BYTES_MIN = 4 * _MIB
+# More would not keep the disk busier, but only make requests wait longer.
+REQUEST_BYTES_MAX = 64 * _MIB
+SLOW_SENDER_BYTES_MAX = 128 * _MIB
+# What the kernel typically buffers for a fast producer that has to wait.
+GROWN_SOCKET_BYTES = 2 * _MIB
+
+# Without a limit, cgroup v2 says `max`, and v1 has a number near 2**63.
+_UNLIMITED_BYTES_MIN = 2**60
+
+
+@dataclass(frozen=True, slots=True)
+class MemoryShares:
+    """Divides `limit_bytes`, the memory of one node. None means that there is no limit."""
+
+    limit_bytes: int | None = None
+
+    @classmethod
+    def of_process(cls, process_count: int = 1, root: Path = Path("/")) -> MemoryShares:
+        """The shares of one of `process_count` nodes in the control group of this process."""
+        limit_bytes = min(_limits(root), default=_UNLIMITED_BYTES_MIN)
+        return cls(limit_bytes // process_count if limit_bytes < _UNLIMITED_BYTES_MIN else None)
+
+    def share(self, wanted_bytes: int) -> int:
+        """How much of `wanted_bytes` one use of memory gets."""
+        if self.limit_bytes is None:
+            return wanted_bytes
+        return min(wanted_bytes, max(SHARE_BYTES_MIN, (self.limit_bytes - IDLE_BYTES) // SHARE_COUNT))
+
+    def request_bytes(self, configured_bytes: int) -> int:
+        """The budget for requests. `configured_bytes` is queued.max.request.bytes."""
+        return configured_bytes if configured_bytes > 0 else self.share(REQUEST_BYTES_MAX)
+
+    @property
+    def slow_sender_bytes(self) -> int:
+        return self.share(SLOW_SENDER_BYTES_MAX)
+
+    @property
+    def growing_sockets(self) -> int | None:
+        return None if self.limit_bytes is None else self.share(self.limit_bytes) // GROWN_SOCKET_BYTES
+
+
+def _limits(root: Path) -> Iterator[int]:
+    for group in group_directories("memory", root):
+        for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):
+            with suppress(OSError, ValueError):
+                yield int((group / name).read_text())
+        # cgroup v1 also reports the limit of groups that a container cannot see.
+        with suppress(OSError, ValueError):
+            words = (group / "memory.stat").read_text().split()
+            yield int(words[words.index("hierarchical_memory_limit") + 1])
