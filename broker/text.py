@@ -46,3 +46,8 @@ def size_text(size_bytes: int) -> str:
 def marked_encoding(data: bytes) -> tuple[str, bytes]:
     """The encoding that the first bytes name, and its byte order mark. UTF-8 without a mark."""
     return next(((encoding, mark) for mark, encoding in _MARKS.items() if data.startswith(mark)), ("utf-8", b""))
+
+
+def with_full_stop(sentence: str) -> str:
+    """The sentence with a full stop, unless it is a question."""
+    return sentence if sentence.endswith("?") else f"{sentence}."

@@ -249,7 +249,11 @@ def _kafka_only() -> str:
 ## Kafka's settings that are refused
 
 These settings request features that Millstream does not have yet. The broker does not start with them, except with the
-values in the last column, which do not need the feature.
+values in the last column, which do not need the feature. To start without the feature, list the setting in
+`ignore.unsupported.settings`.
+
+Java providers, trust managers and token validators are only refused if a listener would use them, and get a warning
+otherwise. So do providers that are chosen for speed, such as Conscrypt.
 
 {_table(["Setting", "Feature", "Accepted values"], refused)}
 ## Kafka's settings without effect

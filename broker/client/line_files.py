@@ -5,10 +5,12 @@ is removed, and UTF-16 becomes UTF-8.
 
 | in a named file | what happens |
 |---|---|
-| blank lines at the end, or between lines of JSON | they are no records |
+| blank lines at the end, or between lines of JSON | they are skipped, with a warning |
 | a value of JSON that takes several lines | it is refused |
+| a row of a .csv or .tsv file with a line break in a quoted cell | it is one record, with a warning |
 
-Each line of standard input is a record, as with Kafka's console producer.
+Each line of standard input is a record, as with Kafka's console producer. So is each line of a file that is read
+without `LineChecks`.
 """
 
 from __future__ import annotations
@@ -19,10 +21,11 @@ import os
 import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.producer import InvalidRecord
-from millstream.broker.text import marked_encoding
+from millstream.broker.text import count_text, marked_encoding
 
 CHUNK_BYTES = 256 * 1024
 # Lines up to this length are always accepted. Only for a longer one does `read_lines` call `bytes_max` to get the real
@@ -38,6 +41,13 @@ ONE_LINE_EACH = (
 )
 # Logs begin their lines with a time or a process id in brackets, which is a list of JSON, too.
 _LOG_LINE = re.compile(rb"\[[ 0-9.]+\].")
+# A row of CSV (RFC 4180) with any usual delimiter, and one that ends inside a quoted cell.
+_OPEN_CELL = rb'[^"]*+(?<![^,;\t|])"(?:[^"]|"")*+'
+_CLOSED_CELLS = rb'(?:%b"(?![^,;\t|]))*' % _OPEN_CELL
+_ROW = re.compile(_CLOSED_CELLS + rb'[^"]*+')
+_OPEN_ROW = re.compile(_CLOSED_CELLS + _OPEN_CELL)
+# A quotation mark that is not closed within so many bytes does not begin a cell.
+ROW_BYTES_MAX = USUAL_LINE_BYTES_MAX
 # Patterns for the first bytes of formats that are refused, because their lines would be meaningless records.
 _NO_TEXT = {
     rb"\x1f\x8b\x08": "compressed with gzip: unpack it first, as with zcat",
@@ -46,7 +56,7 @@ _NO_TEXT = {
     rb"\xfd7zXZ\x00": "compressed with xz: unpack it first, as with xzcat",
     rb"\x04\x22\x4d\x18": "compressed with lz4: unpack it first, as with lz4cat",
     rb"PK\x03\x04|\xd0\xcf\x11\xe0": "a spreadsheet or ZIP archive: save it as text first",
-    rb"PAR1\x15|Obj\x01": "a file of Parquet or Avro: convert it to lines of JSON first",
+    rb"PAR1\x15|Obj\x01(?s:.*)avro\.": "a file of Parquet or Avro: convert it to lines of JSON first",
     rb"\x00?([\t\n\r -~]\x00){4}": "UTF-16 without a byte order mark: save it as UTF-8",
 }
 
@@ -54,23 +64,42 @@ _NO_TEXT = {
 Chunk = tuple[Sequence[bytes | None], int]
 
 
+@dataclass(frozen=True, slots=True)
+class LineChecks:
+    """Turns on the checks for lines that are not meant as records.
+
+    `escape` tells the user how to turn them off. `warn` is called at most once for each kind of finding.
+    `keeps_blank` is for callers that give blank lines a meaning."""
+
+    escape: str
+    warn: Callable[[str], None]
+    keeps_blank: bool = False
+
+    def with_escape(self, sentence: str) -> str:
+        return f"{sentence}. If each line is meant as a record, {self.escape}"
+
+
 def read_lines(
-    file: str | None, bytes_max: Callable[[], int] = lambda: LINE_BYTES_MAX, *, keeps_blank: bool = False
+    file: str | None, checks: LineChecks | None, bytes_max: Callable[[], int] = lambda: LINE_BYTES_MAX
 ) -> Iterator[Chunk]:
     """Read a file or standard input. Yields lines as soon as they are complete.
 
     The last line does not need a newline. `bytes_max` is called for the limit when a line is unusually long.
-    `keeps_blank` is for callers that give blank lines a meaning.
     Raises InvalidRecord, which is about the next line, or ClientError if the file cannot be read."""
-    chunks = _split(file, bytes_max)
-    return chunks if file is None else _records_of_file(chunks, keeps_blank=keeps_blank)
+    chunks = _split(file, bytes_max, checks)
+    if checks is None:
+        return chunks
+    records = chunks if file is None else _records_of_file(_with_next_line(chunks), file, checks)
+    if file is not None and file.lower().endswith((".csv", ".tsv")):
+        return _CsvRows(file, checks).joined(records)
+    return _warning_of_rows(records, file or "standard input", checks)
 
 
-def read_numbered_lines(file: str, bytes_max: int = LINE_BYTES_MAX) -> Iterator[tuple[int, bytes]]:
+def read_numbered_lines(file: str, checks: LineChecks | None, bytes_max: int) -> Iterator[tuple[int, bytes]]:
     """The lines of a file that are records, with their numbers. Raises InvalidLine or another ClientError."""
     number = 1
     try:
-        for lines, _ in read_lines(file, lambda: bytes_max):
+        for lines, _ in read_lines(file, checks, lambda: bytes_max):
             for line in lines:
                 if line is not None:
                     yield number, line
@@ -87,7 +116,81 @@ class InvalidLine(ClientError):
         self.number = number
 
 
-def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], *, keeps_blank: bool) -> Iterator[Chunk]:
+class _CsvRows:
+    """Joins the lines of each row of a CSV file. A row has the number of its first line."""
+
+    def __init__(self, file: str, checks: LineChecks) -> None:
+        self._file = file
+        self._checks = checks
+        self._number = 0
+        # The lines of a row whose quoted cell is not closed yet.
+        self._open: list[bytes | None] = []
+        self._open_bytes = 0
+        self._warned: set[str] = set()
+
+    def joined(self, chunks: Iterator[Chunk]) -> Iterator[Chunk]:
+        for lines, size in chunks:
+            yield [row for line in lines for row in self._add(line)], size
+        if self._open:
+            yield self._close(), 0
+
+    def _add(self, line: bytes | None) -> list[bytes | None]:
+        self._number += 1
+        if not self._open and not _opens_cell(line):
+            return [line]
+        text = line or b""
+        is_last = bool(self._open) and text.count(b'"') % 2 == 1
+        self._open.append(line)
+        self._open_bytes += len(text) + 1
+        return self._close() if is_last or self._open_bytes > ROW_BYTES_MAX else []
+
+    def _close(self) -> list[bytes | None]:
+        lines, self._open, self._open_bytes = self._open, [], 0
+        row = b"\n".join([line or b"" for line in lines])
+        finding = "a quoted cell is not closed, so each of its lines is a record"
+        if _ROW.fullmatch(row):
+            finding = "a quoted cell has a line break, so the lines of its row are one record"
+            lines = [row, *[None] * (len(lines) - 1)]
+        if finding not in self._warned:
+            self._warned.add(finding)
+            self._checks.warn(
+                self._checks.with_escape(f"{self._file}, line {self._number - len(lines) + 1}: {finding}")
+            )
+        return lines
+
+
+def _warning_of_rows(chunks: Iterator[Chunk], source: str, checks: LineChecks) -> Iterator[Chunk]:
+    """Pass the chunks on, and warn of the first line that seems to be a part of a CSV row."""
+    count = 0
+    for lines, size in chunks:
+        yield lines, size
+        if first := next(filter(_opens_cell, lines), None):
+            finding = "a quotation mark is not closed. Rows with line breaks only stay whole in a file named .csv"
+            checks.warn(checks.with_escape(f"{source}, line {count + lines.index(first) + 1}: {finding}"))
+            break
+        count += len(lines)
+    yield from chunks
+
+
+def _opens_cell(line: bytes | None) -> bool:
+    return line is not None and line.count(b'"') % 2 == 1 and _OPEN_ROW.fullmatch(line) is not None
+
+
+def _with_next_line(chunks: Iterator[tuple[list[bytes], int]]) -> Iterator[tuple[list[bytes], int]]:
+    """Move the last line of a chunk to the next one, if only the line after it can show that its JSON continues."""
+    held: list[bytes] = []
+    for lines, size in chunks:
+        last = lines[-1].strip()
+        is_open = not held and last.startswith((b"[", b"{")) and last.endswith((b",", b"[", b"{"))
+        yield lines[:-1] if is_open else held + lines, size
+        held = lines[-1:] if is_open else []
+    if held:
+        yield held, 0
+
+
+def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, checks: LineChecks) -> Iterator[Chunk]:
+    keeps_blank = checks.keeps_blank
+    count = skipped = first_skipped = 0
     is_json: bool | None = None  # the first line that is neither blank nor a comment decides
     blanks: list[bytes] = []
     for lines, size in chunks:
@@ -102,13 +205,20 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], *, keeps_blank: 
                 is_json = _json_lines([line]) == 1 and not _LOG_LINE.match(text)
             if blanks:
                 found += [None] * len(blanks) if is_json else blanks
+                if is_json:
+                    skipped += len(blanks)
+                    first_skipped = first_skipped or count + index - len(blanks) + 1
                 blanks = []
             if may_continue and _json_lines(lines[index:]) > 1:
                 yield found, size
-                raise InvalidRecord(ONE_LINE_EACH)
+                raise InvalidRecord(checks.with_escape(ONE_LINE_EACH))
             # Concatenated files can have a byte order mark in any line.
             found.append(line.removeprefix(codecs.BOM_UTF8) if is_json else line)
+        count += len(lines)
         yield found, size
+    if skipped or blanks:
+        place = f"{file}, line {first_skipped or count - len(blanks) + 1}"
+        checks.warn(checks.with_escape(f"{place}: skipped {count_text(skipped + len(blanks), 'blank line')}"))
 
 
 def _json_lines(lines: list[bytes]) -> int:
@@ -121,13 +231,15 @@ def _json_lines(lines: list[bytes]) -> int:
     except json.JSONDecodeError as error:
         # The value may end in the next chunk, or have comments or a comma too many.
         is_indented = re.match(r"[\[{]+\s*\n[ \t]", text) is not None
-        is_cut = error.pos == len(text) and lines[0].rstrip().endswith((b",", b"[", b"{"))
+        is_cut = "\n" in text and error.pos == len(text) and lines[0].rstrip().endswith((b",", b"[", b"{"))
         return len(lines) + 1 if is_indented or is_cut or error.lineno >= JSON_LINES_MIN else 0
     except (ValueError, RecursionError):  # too many digits or levels for Python
         return 0
 
 
-def _split(file: str | None, bytes_max: Callable[[], int]) -> Iterator[tuple[list[bytes], int]]:
+def _split(
+    file: str | None, bytes_max: Callable[[], int], checks: LineChecks | None
+) -> Iterator[tuple[list[bytes], int]]:
     try:
         if file is not None and os.path.isdir(file):
             raise ClientError(f"cannot read {file}: it is a directory")
@@ -139,7 +251,7 @@ def _split(file: str | None, bytes_max: Callable[[], int]) -> Iterator[tuple[lis
         parts: list[bytes] = []
         size = 0
         has_one_line = True
-        for data, read_bytes in _without_mark(descriptor):
+        for data, read_bytes in _without_mark(descriptor, checks):
             end, *others = data.split(b"\n")
             parts.append(end)
             size += len(end)
@@ -152,8 +264,9 @@ def _split(file: str | None, bytes_max: Callable[[], int]) -> Iterator[tuple[lis
                 yield [line.removesuffix(b"\r") for line in lines], read_bytes
         if size:
             last = b"".join(parts)
-            if file is not None and has_one_line and b"\r" in last.rstrip(b"\r"):
-                raise InvalidRecord("all lines end with a carriage return: convert the file with tr '\\r' '\\n'")
+            if checks and file is not None and has_one_line and b"\r" in last.rstrip(b"\r"):
+                reason = "all lines end with a carriage return: convert the file with tr '\\r' '\\n'"
+                raise InvalidRecord(checks.with_escape(reason))
             yield [last.removesuffix(b"\r")], 0
     except OSError as error:  # for example a directory, which can be opened but not read
         raise ClientError(f"cannot read {file or 'standard input'}: {error.strerror}") from None
@@ -162,12 +275,12 @@ def _split(file: str | None, bytes_max: Callable[[], int]) -> Iterator[tuple[lis
             os.close(descriptor)
 
 
-def _without_mark(descriptor: int) -> Iterator[tuple[bytes, int]]:
+def _without_mark(descriptor: int, checks: LineChecks | None) -> Iterator[tuple[bytes, int]]:
     """Yield (chunk, bytes read) for a file, without its byte order mark. UTF-16 is converted to UTF-8."""
     data = os.read(descriptor, CHUNK_BYTES)
     for beginning, kind in _NO_TEXT.items():
-        if re.match(beginning, data):
-            raise InvalidRecord(f"the input is {kind}")
+        if checks and re.match(beginning, data):
+            raise InvalidRecord(checks.with_escape(f"the input is {kind}"))
     encoding, mark = marked_encoding(data)
     decoder = None if encoding == "utf-8" else codecs.getincrementaldecoder(encoding)("replace")
     yield _as_utf8(data[len(mark) :], decoder), len(data)

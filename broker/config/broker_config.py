@@ -22,7 +22,10 @@ from millstream.broker.config.group_settings import (
     StreamsGroupSettings,
 )
 from millstream.broker.config.kafka_compat_settings import (
+    IGNORE_UNSUPPORTED,
     INERT_DEFINITIONS,
+    PROTECTIONS,
+    UNSUPPORTED,
     check_kafka_only,
     is_kafka_only,
     kafka_only_names,
@@ -33,11 +36,13 @@ from millstream.broker.config.listener_security import (
     ListenerSecurity,
     check_listener_keys,
     check_logins,
+    check_protections,
     security_of,
     warn_of_ignored_settings,
     warn_of_open_listeners,
     warn_of_repeated_options,
     warn_of_unverified_tokens,
+    without_listener,
 )
 from millstream.broker.config.listeners import (
     Listener,
@@ -113,6 +118,9 @@ class BrokerConfig(
         Raises ConfigError for an unknown key, or an invalid or unsupported value.
         """
         static, kafka_only = {}, {}
+        ignorable = UNSUPPORTED.keys() & map(str.strip, properties.get(IGNORE_UNSUPPORTED, "").split(","))
+        ignored = [key for key in properties if without_listener(key) in ignorable]
+        properties = {key: text for key, text in properties.items() if key not in ignored}
         for key, text in properties.items():
             if key in BROKER_DEFINITIONS or key.startswith((LISTENER_PREFIX, STORE_PREFIX)):
                 static[key] = text
@@ -121,8 +129,21 @@ class BrokerConfig(
             else:
                 raise unknown_name(key, [*BROKER_DEFINITIONS, *kafka_only_names()], "broker setting")
         warnings = check_kafka_only(kafka_only, static)
+        if ignored:
+            warnings.append(f"these settings are ignored because of {IGNORE_UNSUPPORTED}: {', '.join(ignored)}")
         inert = {key: text for key, text in kafka_only.items() if key in INERT_DEFINITIONS}
-        return _assemble(translated_limits(kafka_only, BROKER_DEFINITIONS) | static, inert, warnings)
+        config = _assemble(translated_limits(kafka_only, BROKER_DEFINITIONS, warnings) | static, inert, warnings)
+        config.check_protections(properties)
+        return config
+
+    def check_protections(self, texts: Mapping[str, str]) -> None:
+        """Raises ConfigError if the settings `texts` promise a protection that a listener of this node would lack."""
+        if not any(without_listener(key) in PROTECTIONS for key in texts):
+            return
+        controllers = [name.upper() for name in self.controller_listener_names or ()]
+        for name in (*(listener.name for listener in self.listeners), *controllers):
+            is_between_nodes = bool(controllers) and name in (self.inter_broker_listener_name, *controllers)
+            check_protections(self.security_of(name), texts, is_between_nodes=is_between_nodes)
 
     def with_dynamic(self, *, default: Mapping[str, str], broker: Mapping[str, str]) -> BrokerConfig:
         """This config with dynamic settings applied: the cluster-wide defaults, overridden by those of this broker."""

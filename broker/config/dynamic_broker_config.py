@@ -54,14 +54,18 @@ def check_broker_changes(config: BrokerConfig, existing: Mapping[str, str], chan
     broker runs.
     """
     outcome = outcome_of(existing, changes)
+    inert = {}
     try:
         for name, text in changes.items():
             if text is None:
                 continue  # as in Kafka, any name can be removed
             broker_definition(name).parse(text)
-            if without_listener(name) in INERT_DEFINITIONS:
-                check_kafka_only({without_listener(name): text})
+            setting = without_listener(name)
+            if setting in INERT_DEFINITIONS and setting not in config.ignore_unsupported_settings:
+                check_kafka_only({setting: text})
+                inert[name] = text
         changed = config.with_dynamic(default={}, broker=outcome)
+        changed.check_protections(inert)
         for listener in (*config.listeners, *config.controller_listeners):
             check_logins(changed.security_of(listener.name))
     except ConfigError as error:

@@ -9,7 +9,8 @@ silently missing. There are five groups:
 - TRANSLATED: limits that other settings enforce here.
 - REPLACED: settings that Kafka 3.0 removed. Refused unless their replacement is set, too.
 - UNSUPPORTED: settings that enable a missing feature, such as a topic policy. Refused unless the value leaves the
-  feature off.
+  feature off, or `ignore.unsupported.settings` names them. Those of PROTECTIONS are only refused for a listener that
+  would use them.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ MEANINGLESS_PREFIXES = (
     "sasl.oauthbearer.client.",
     "sasl.oauthbearer.header.",
     "sasl.oauthbearer.jwks.endpoint.retry.",
-    "sasl.oauthbearer.jwt.retriever.",
+    "sasl.oauthbearer.jwt.",
 )
 MEANINGLESS = frozenset(
     [
@@ -183,7 +184,7 @@ UNSUPPORTED: Mapping[str, Unsupported] = {
     "security.providers": Unsupported("Java security providers"),
     "ssl.provider": Unsupported("Java security providers", ("", "SunJSSE")),
     "ssl.trustmanager.algorithm": Unsupported(
-        "custom checks of certificates", ("", "PKIX", "SunPKIX", "SunX509", "X509", "X.509")
+        "custom checks of certificates", ("", "PKIX", "SunPKIX", "SunX509", "X509", "X.509", "IbmPKIX", "IbmX509")
     ),
     "sasl.oauthbearer.jwt.validator.class": Unsupported(
         "custom validators of tokens",
@@ -217,7 +218,10 @@ UNSUPPORTED: Mapping[str, Unsupported] = {
     "offsets.topic.compression.codec": Unsupported("compressing __consumer_offsets", ("0",)),
     "share.coordinator.state.topic.compression.codec": Unsupported("compressing __share_group_state", ("0",)),
 }
-
+# These change how a listener is protected. `listener_security.check_protections` decides about them.
+TOKEN_VALIDATOR, TRUST_MANAGER = "sasl.oauthbearer.jwt.validator.class", "ssl.trustmanager.algorithm"
+PROTECTIONS = ("security.providers", "ssl.provider", TRUST_MANAGER, TOKEN_VALIDATOR)
+IGNORE_UNSUPPORTED = "ignore.unsupported.settings"
 
 # Removed settings, each with its replacement. Compose files for Kafka 2 often contain them. A broker that ignored them
 # would advertise a wrong address.
@@ -236,12 +240,18 @@ TRANSLATED: Mapping[str, tuple[str, ...]] = {
 }
 
 
-def translated_limits(settings: Mapping[str, str], definitions: Mapping[str, Definition]) -> dict[str, str]:
-    """The values that the TRANSLATED ones among `settings` give to this broker's own. Raises ConfigError."""
+def translated_limits(
+    settings: Mapping[str, str], definitions: Mapping[str, Definition], warnings: list[str]
+) -> dict[str, str]:
+    """The values that the TRANSLATED ones among `settings` give to this broker's own. Invalid ones get a warning."""
     found = {}
     for key in sorted(TRANSLATED.keys() & settings.keys()):
         for name in TRANSLATED[key]:
-            limit = replace(definitions[name], name=key).parse(settings[key])
+            try:
+                limit = replace(definitions[name], name=key).parse(settings[key])
+            except ConfigError as error:
+                warnings.append(f"this setting is ignored: {error}")
+                break
             if isinstance(limit, int) and limit < int(definitions[name].default or 0):
                 found[name] = str(limit)
     return found
@@ -266,6 +276,8 @@ def is_kafka_only(key: str) -> bool:
 
 def describe_inert(key: str) -> str:
     """The documentation text for a Kafka setting that this broker accepts but ignores. It says why."""
+    if key in PROTECTIONS:
+        return f"Has no effect. Refused if a listener would rely on {UNSUPPORTED[key].feature}."
     if key in UNSUPPORTED:
         feature = UNSUPPORTED[key].feature
         return f"Has no effect. Only the default is accepted, because there is no support for {feature} yet."
@@ -289,11 +301,11 @@ def check_kafka_only(settings: Mapping[str, str], others: Collection[str] = ()) 
                 key=key,
             )
         if (unsupported := UNSUPPORTED.get(key)) is not None:
-            if not unsupported.is_harmless(value):
-                raise ConfigError(
-                    f"{key}={_redacted(key, value)} is refused: there is no support for {unsupported.feature} yet",
-                    key=key,
-                )
+            if unsupported.is_harmless(value):
+                continue
+            if key not in PROTECTIONS:
+                raise refusal(key, value)
+            without_effect.setdefault(unsupported.feature, []).append(key)
         elif key in REPLACED or key in MEANINGLESS or key.startswith(MEANINGLESS_PREFIXES):
             meaningless.append(key)
         elif key not in TRANSLATED:
@@ -305,6 +317,15 @@ def check_kafka_only(settings: Mapping[str, str], others: Collection[str] = ()) 
         listed = "; ".join(f"{feature}: {', '.join(sorted(keys))}" for feature, keys in without_effect.items())
         warnings.append(f"these settings have no effect, because their features are not supported yet ({listed})")
     return warnings
+
+
+def refusal(key: str, value: str) -> ConfigError:
+    """The error for one of UNSUPPORTED."""
+    return ConfigError(
+        f"{key}={_redacted(key, value)} is refused: there is no support for {UNSUPPORTED[key].feature} yet. To run "
+        f"without it, set {IGNORE_UNSUPPORTED}={key}",
+        key=key,
+    )
 
 
 def _feature(key: str) -> str:

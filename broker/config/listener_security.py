@@ -9,13 +9,23 @@ from __future__ import annotations
 
 import dataclasses
 import ipaddress
+import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, definitions_of, unknown_name
 from millstream.broker.config.jaas import KERBEROS, OAUTHBEARER, PLAIN, SCRAM, LoginModule, parse_jaas
-from millstream.broker.config.kafka_compat_settings import INERT_DEFINITIONS, check_kafka_only, is_kafka_only
+from millstream.broker.config.kafka_compat_settings import (
+    INERT_DEFINITIONS,
+    PROTECTIONS,
+    TOKEN_VALIDATOR,
+    TRUST_MANAGER,
+    UNSUPPORTED,
+    check_kafka_only,
+    is_kafka_only,
+    refusal,
+)
 from millstream.broker.config.listeners import Listener
 from millstream.broker.config.principal_rules import KerberosRules, PrincipalRules
 from millstream.broker.config.security_settings import SecuritySettings
@@ -36,6 +46,8 @@ MECHANISMS = {
     "GSSAPI": KERBEROS,
 }
 
+# Java providers that are chosen for speed, or come with a JVM. They protect no better than OpenSSL.
+_ORDINARY_PROVIDER = re.compile(r"(?!.*fips).*(conscrypt|openssl|corretto|openjsse|ibmjsse)", re.I)
 _DEFINITIONS = definitions_of(SecuritySettings)
 # The definitions of the connection limits that can be set per listener. They apply in addition to the broker's limits.
 _LIMITS = {
@@ -97,7 +109,7 @@ def security_of(name: str, protocol: str, texts: Mapping[str, str]) -> ListenerS
 
 def check_listener_keys(texts: Mapping[str, str], names: Collection[str]) -> list[str]:
     """Refuse keys with the prefix of an unknown listener, and unknown settings of a listener. Returns warnings."""
-    kafka_only = {}
+    kafka_only: dict[str, str] = {}
     for key, text in texts.items():
         if not key.startswith(LISTENER_PREFIX):
             continue
@@ -115,9 +127,24 @@ def check_listener_keys(texts: Mapping[str, str], names: Collection[str]) -> lis
             rest = setting
         if not is_kafka_only(rest):
             raise unknown_name(key, [prefix + each for each in (*_DEFINITIONS, *_LIMITS)], "setting of a listener")
-        check_kafka_only({rest: text})  # now, because the next listener may have a harmless value
-        kafka_only[rest] = text
+        if check_kafka_only({rest: text}):  # a harmless value must not replace that of another listener
+            kafka_only[rest] = text
     return check_kafka_only(kafka_only)
+
+
+def check_protections(security: ListenerSecurity, texts: Mapping[str, str], *, is_between_nodes: bool) -> None:
+    """Raises ConfigError if `texts` promise this listener a protection that it would not have."""
+    prefix, settings = f"{LISTENER_PREFIX}{security.name.lower()}.", security.settings
+    for name in PROTECTIONS:
+        value = next((texts[key] for key in (f"{prefix}oauthbearer.{name}", prefix + name, name) if key in texts), "")
+        if name == TOKEN_VALIDATOR:
+            is_missed = security.uses_sasl and "OAUTHBEARER" in settings.sasl_enabled_mechanisms
+        elif name == TRUST_MANAGER:
+            is_missed = security.uses_tls and (is_between_nodes or settings.ssl_client_auth.lower() != "none")
+        else:
+            is_missed = security.uses_tls and not all(map(_ORDINARY_PROVIDER.match, value.split(",")))
+        if is_missed and not UNSUPPORTED[name].is_harmless(value):
+            raise refusal(name, value)
 
 
 def without_listener(name: str) -> str:

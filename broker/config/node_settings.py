@@ -178,6 +178,11 @@ class NodeSettings:
     auto_create_topics_enable: bool = boolean(
         True, "Whether a missing topic is created when a client requests its metadata or writes to it."
     )
+    ignore_unsupported_settings: tuple[str, ...] = listing(
+        (),
+        "Kafka's settings that this node ignores with a warning, although it would refuse them, such as ssl.provider. "
+        "Kafka does not have this setting.",
+    )
     setup_file: str = string(
         "",
         "A set-up file with topics, groups, users and more. The broker applies it at every start, and is not ready "

@@ -1,18 +1,51 @@
 """Finds ACLs that match nothing, for set-up files, `millstream acls` and the console.
 
 Brokers accept such entries from clients, as Kafka does. But one that denies would seem to protect something.
-Each function returns the reason, or None if that part of an entry is fine.
+Such an entry is refused, unless it is redundant: then it gets a warning.
+Each `*_mistake` function returns the reason, or None if that part of an entry is fine.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from ipaddress import ip_address
+
+from msgspec.structs import replace
 
 from millstream.broker.metadata import topic_name_problem
 from millstream.broker.security import Acl, AclEffect, PatternType, Resource, host_problem
 
 _ALL = "*"
+_MEANT_HOSTS = {"localhost": ("127.0.0.1", "127.0.0.1/32", "127.0.0.0/8"), "0.0.0.0": ("0.0.0.0/0",), "::": ("::/0",)}
+
+
+class WorkingAcls:
+    """Those ACLs of one file or command that have no mistake."""
+
+    def __init__(self, acls: Iterable[Acl]) -> None:
+        self._acls = {acl for acl in acls if not acl_mistake(acl)}
+        allowing = [acl for acl in self._acls if acl.effect is AclEffect.ALLOW]
+        self._principals = {(acl.resource, acl.principal) for acl in allowing}
+        self._resources = {acl.resource for acl in allowing}
+
+    def make_redundant(self, mistaken: Acl) -> bool:
+        """Whether these ACLs may do what the author of `mistaken` meant.
+
+        A missing permission is soon noticed, so any other one for such resources counts. A missing denial is not, so
+        only the correct spelling of the same entry counts."""
+        if mistaken.effect is AclEffect.ALLOW:
+            if principal_mistake(mistaken.principal, mistaken.effect):
+                return mistaken.resource in self._resources
+            return any((mistaken.resource, each) in self._principals for each in (mistaken.principal, "User:*"))
+        kind, _, user = mistaken.principal.partition(":")
+        meant = replace(mistaken, principal=f"User:{user.strip()}") if kind.lower() == "user" else mistaken
+        if meant.name == _ALL:
+            meant = replace(meant, pattern=PatternType.LITERAL)
+        elif meant.name.endswith(_ALL):
+            meant = replace(meant, name=meant.name[:-1], pattern=PatternType.PREFIXED)
+        hosts = (meant.host, _ALL, *_MEANT_HOSTS.get(meant.host.lower(), ()))
+        return any(replace(meant, host=host) in self._acls for host in hosts)
 
 
 def acl_mistake(acl: Acl) -> str | None:

@@ -16,6 +16,7 @@ READ_BY_CONFIG = {name for definition in BROKER_DEFINITIONS.values() for name, _
     "advertised.listeners",
     "broker.id",
     "controller.listener.names",
+    "ignore.unsupported.settings",
     "inter.broker.listener.name",
     "listener.security.protocol.map",
     "log.dirs",
@@ -36,6 +37,7 @@ READ_FOR_GROUPS = {definition.synonym for definition in GROUP_DEFINITIONS.values
 
 # Their whole effect is in `broker/config`, or they have only one value.
 TESTED_AS_CONFIG = {
+    "ignore.unsupported.settings",
     "log.dir",
     "sasl.oauthbearer.allow.unverified.issuer",
     "ssl.principal.mapping.rules",

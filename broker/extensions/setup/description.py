@@ -12,6 +12,9 @@ from millstream.broker.extensions.schemas.record_lines import InputFormat
 from millstream.broker.security import Acl
 from millstream.protocol import ErrorCode
 
+# The YAML tag with which the author of a file turns off the checks for likely mistakes in one name or value.
+AS_WRITTEN = "!as-written"
+
 
 @dataclass(frozen=True, slots=True)
 class Place:
@@ -57,6 +60,7 @@ class RecordsFile:
     path: str
     format: InputFormat = InputFormat.VALUE
     key_separator: str | None = None
+    is_as_written: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +127,7 @@ class Setup:
     users: Mapping[str, User] = field(default_factory=dict)
     acls: Mapping[Acl, Place] = field(default_factory=dict)
     quotas: Mapping[Entity, Quota] = field(default_factory=dict)
+    warnings: tuple[str, ...] = ()
 
     def __or__(self, other: Setup) -> Setup:
         """Both set-ups. If both describe a topic or something else, `other` decides about it."""
@@ -133,4 +138,5 @@ class Setup:
             {**self.users, **other.users},
             {**self.acls, **other.acls},
             {**self.quotas, **other.quotas},
+            self.warnings + other.warnings,
         )

@@ -59,8 +59,7 @@ class FirstRecords:
         records = self._read(topic.name, topic.records, state)
         written = self._written(plan, topic, records, state)
         missing = 0 if written is None else records.count - sum(written.values())
-        if records.warning:
-            plan.warnings.append(records.warning)
+        plan.warnings += records.warnings
         if missing:
             records.check()
             rest = "" if missing == records.count else "the last "

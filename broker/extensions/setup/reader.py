@@ -12,9 +12,10 @@ from itertools import product
 from millstream.broker.client.acls import CONSUMER_OPERATIONS, PRODUCER_OPERATIONS, acls_for
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.config.text_files import TextFileError, read_text_file
-from millstream.broker.extensions.acl_mistakes import host_mistake, looks_like_pattern, name_mistake, principal_mistake
+from millstream.broker.extensions.acl_mistakes import WorkingAcls
 from millstream.broker.extensions.schemas.record_lines import InputFormat
 from millstream.broker.extensions.setup.description import (
+    AS_WRITTEN,
     Count,
     Group,
     Place,
@@ -28,6 +29,7 @@ from millstream.broker.extensions.setup.description import (
     User,
     suggestion,
 )
+from millstream.broker.extensions.setup.likely_mistakes import LikelyMistakes
 from millstream.broker.extensions.setup.yaml_tree import Node, read_tree
 from millstream.broker.metadata import is_internal
 from millstream.broker.security import (
@@ -39,6 +41,7 @@ from millstream.broker.security import (
     PatternType,
     QuotaKey,
     Resource,
+    host_problem,
     word_of,
 )
 
@@ -65,12 +68,13 @@ _SCHEMA_TYPES = ("avro", "json", "protobuf")
 _TYPE_OF_SUFFIX = {".avsc": "avro", ".avro": "avro", ".proto": "protobuf"}
 _LEVELS = ("none", *(level + suffix for level in ("backward", "forward", "full") for suffix in ("", "_transitive")))
 _VARIABLE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
-# ${NAME}, Kubernetes' $(NAME), or $NAME. Names such as $Default and Outer$INNER are none of these.
-_MEANT_AS_VARIABLE = re.compile(r"\$[{(]|(?<![A-Za-z0-9])\$[A-Z_][A-Z0-9_]+\b")
 _RESOURCES = {"topics": Resource.TOPIC, "groups": Resource.GROUP, "transactional_ids": Resource.TRANSACTIONAL_ID}
 _ROLES = {"producer": PRODUCER_OPERATIONS, "consumer": CONSUMER_OPERATIONS}
 _OPERATIONS = {word_of(each): each for each in Operation}
 _ENTITY_KEYS = dict(zip(("user", "client", "ip"), ENTITY_TYPES, strict=True))
+
+# The principal, the resource name and the host of an ACL in the file.
+_AclNodes = tuple[Node, Node, Node]
 
 
 def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os.environ) -> Setup:
@@ -80,35 +84,28 @@ def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os
     own = {key: node for key, node in root.entries().items() if not key.startswith("x-")}
     given = Node(root.place, root.name, own).fields(_SECTIONS)
     topics, groups, schemas, users, acls, quotas = (given.get(key, Node(root.place, key, None)) for key in _SECTIONS)
+    likely = LikelyMistakes(environment)
     return Setup(
-        topics={node.name: _topic(node) for node in _named(topics)},
-        groups={node.name: _group(node) for node in _named(groups)},
-        schemas=_subjects(schemas),
-        users={node.name: _user(node, environment) for node in _named(users)},
-        acls=_acls(acls),
-        quotas={quota.entity: quota for quota in _quotas(quotas)},
+        topics={node.name: _topic(node, likely) for node in _named(topics, likely)},
+        groups={node.name: _group(node, likely) for node in _named(groups, likely)},
+        schemas=_subjects(schemas, likely),
+        users={node.name: _user(node, environment) for node in _named(users, likely)},
+        acls=_acls(acls, likely),
+        quotas=_quotas(quotas, likely),
+        warnings=tuple(likely.warnings),
     )
 
 
-def _named(section: Node) -> Iterator[Node]:
-    for name, node in section.entries().items():
-        _check_name(name, node)
+def _named(section: Node, likely: LikelyMistakes) -> Iterator[Node]:
+    for node in section.entries().values():
+        _name(node.key(), likely)
         yield node
 
 
-def _check_name(name: str, node: Node) -> None:
-    if not 0 < len(name.encode()) <= NAME_BYTES_MAX:
+def _name(node: Node, likely: LikelyMistakes) -> str:
+    if not 0 < len(node.text().encode()) <= NAME_BYTES_MAX:
         raise node.mistake(f"a name must have 1 to {NAME_BYTES_MAX:,} bytes")
-    _refuse_variables(name, node)
-
-
-def _refuse_variables(text: str, node: Node) -> None:
-    if _MEANT_AS_VARIABLE.search(text):
-        raise node.mistake("only a password can come from an environment variable: write this name or value itself")
-
-
-def _name(node: Node) -> str:
-    _check_name(node.text(), node)
+    likely.check_variables(node)
     return node.text()
 
 
@@ -128,7 +125,7 @@ def _path(node: Node) -> str:
 # --- topics and groups ---------------------------------------------------------------------------------------------
 
 
-def _topic(node: Node) -> Topic:
+def _topic(node: Node, likely: LikelyMistakes) -> Topic:
     given = _with_settings(node, _TOPIC_KEYS)
     partitions, replicas = (
         read_count(given[key].place, key, given[key].text()) if key in given else None
@@ -137,7 +134,7 @@ def _topic(node: Node) -> Topic:
     if "records" in given and is_internal(node.name):
         raise given["records"].mistake(f"{node.name} belongs to the broker, so it cannot have first records")
     records = _records(given["records"]) if "records" in given else None
-    return Topic(node.place, node.name, partitions, replicas, _settings(given.get("settings")), records)
+    return Topic(node.place, node.name, partitions, replicas, _settings(given.get("settings"), likely), records)
 
 
 def read_count(place: Place, key: str, text: str) -> Count:
@@ -150,8 +147,8 @@ def read_count(place: Place, key: str, text: str) -> Count:
     return Count(place, int(text))
 
 
-def _group(node: Node) -> Group:
-    return Group(node.place, node.name, _settings(_with_settings(node, ("settings",)).get("settings")))
+def _group(node: Node, likely: LikelyMistakes) -> Group:
+    return Group(node.place, node.name, _settings(_with_settings(node, ("settings",)).get("settings"), likely))
 
 
 def _with_settings(node: Node, keys: tuple[str, ...]) -> Mapping[str, Node]:
@@ -165,19 +162,20 @@ def _with_settings(node: Node, keys: tuple[str, ...]) -> Mapping[str, Node]:
     return node.fields(keys, _OTHER_NAMES)
 
 
-def _settings(node: Node | None) -> dict[str, Setting]:
+def _settings(node: Node | None, likely: LikelyMistakes) -> dict[str, Setting]:
     """Read the settings of a topic or group. A list becomes Kafka's list with commas."""
     settings = {}
-    for entry in _named(node) if node else ():
+    for entry in _named(node, likely) if node else ():
         items = entry.value if isinstance(entry.value, list) else [entry]
         settings[entry.name] = Setting(entry.place, ",".join(item.text() for item in items))
-        _refuse_variables(settings[entry.name].value, entry)
+        for item in items:
+            likely.check_variables(item)
     return settings
 
 
 def _records(node: Node) -> RecordsFile:
     if not isinstance(node.value, dict):
-        return RecordsFile(node.place, _path(node))
+        return RecordsFile(node.place, _path(node), is_as_written=node.style == AS_WRITTEN)
     given = node.fields(("file", "format", "key_separator"))
     if "file" not in given:
         raise node.mistake("records needs a `file`")
@@ -187,14 +185,14 @@ def _records(node: Node) -> RecordsFile:
         raise given["key_separator"].mistake("key_separator must not be empty")
     if separator is not None and kind is InputFormat.JSON:
         raise given["key_separator"].mistake("lines of the format json have their own keys: remove key_separator")
-    return RecordsFile(node.place, _path(given["file"]), kind, separator)
+    return RecordsFile(node.place, _path(given["file"]), kind, separator, given["file"].style == AS_WRITTEN)
 
 
 # --- schemas -------------------------------------------------------------------------------------------------------
 
 
-def _subjects(section: Node) -> dict[str, Subject]:
-    subjects = {node.name: _subject(node) for node in _named(section)}
+def _subjects(section: Node, likely: LikelyMistakes) -> dict[str, Subject]:
+    subjects = {node.name: _subject(node, likely) for node in _named(section, likely)}
     needed = {name: [each for each in one.references.values() if each in subjects] for name, one in subjects.items()}
     try:
         return {name: subjects[name] for name in TopologicalSorter(needed).static_order()}
@@ -203,7 +201,7 @@ def _subjects(section: Node) -> dict[str, Subject]:
         raise SetupError(subjects[names[0]].place, f"the references form a circle: {', '.join(names)}") from None
 
 
-def _subject(node: Node) -> Subject:
+def _subject(node: Node, likely: LikelyMistakes) -> Subject:
     keys = ("file", "type", "compatibility", "references")
     given = {"file": node} if isinstance(node.value, str) else node.fields(keys)
     if "file" not in given:
@@ -220,7 +218,8 @@ def _subject(node: Node) -> Subject:
     if kind is None:
         raise node.mistake(f"{node.name} needs a `type`: {', '.join(_SCHEMA_TYPES)}")
     level = given["compatibility"].word(_LEVELS).upper() if "compatibility" in given else None
-    references = {each.name: _name(each) for each in _named(given["references"])} if "references" in given else {}
+    referred = _named(given["references"], likely) if "references" in given else ()
+    references = {each.name: _name(each, likely) for each in referred}
     return Subject(node.place, node.name, kind.upper(), text, level, references)
 
 
@@ -246,6 +245,8 @@ def _user(node: Node, environment: Mapping[str, str]) -> User:
 
 def _password(node: Node, environment: Mapping[str, str]) -> str:
     text = node.text()
+    if text and node.style == AS_WRITTEN:
+        return text
     variable = _VARIABLE.fullmatch(text)
     if variable is None:
         # Refuse text that looks like a mistyped variable, which would otherwise silently become the password.
@@ -265,40 +266,45 @@ def _password(node: Node, environment: Mapping[str, str]) -> str:
     return environment[name]
 
 
-def _acls(section: Node) -> dict[Acl, Place]:
+def _acls(section: Node, likely: LikelyMistakes) -> dict[Acl, Place]:
     acls: dict[Acl, Place] = {}
-    found = ((entry, acl) for entry in section.items() for acl in _acls_of_entry(entry))
-    for count, (node, acl) in enumerate(found):
-        if count >= ACLS_MAX:
-            raise node.mistake(f"the file has more than {ACLS_MAX:,} ACLs")
-        acls.setdefault(acl, node.place)
+    written: list[tuple[Acl, _AclNodes]] = []
+    for entry in section.items():
+        for acl, nodes in _acls_of_entry(entry, likely):
+            if len(written) >= ACLS_MAX:
+                raise entry.mistake(f"the file has more than {ACLS_MAX:,} ACLs")
+            acls.setdefault(acl, entry.place)
+            written.append((acl, nodes))
+    working = WorkingAcls(acls)
+    for acl, nodes in written:
+        likely.check_acl(acl, working, *nodes)
     return acls
 
 
-def _acls_of_entry(node: Node) -> Iterator[Acl]:
+def _acls_of_entry(node: Node, likely: LikelyMistakes) -> Iterator[tuple[Acl, _AclNodes]]:
     given = node.fields(("allow", "deny", "operations", *_RESOURCES, "cluster", "pattern", "hosts"), _OTHER_NAMES)
     if ("allow" in given) == ("deny" in given):
         raise node.mistake("an entry of acls needs either `allow` or `deny`, such as `allow: User:alice`")
     if "operations" not in given:
         raise node.mistake("an entry of acls needs `operations`, such as producer, consumer, read or all")
     effect = AclEffect.ALLOW if "allow" in given else AclEffect.DENY
-    principals = [_principal(each, effect) for each in given[word_of(effect)].one_or_more()]
-    hosts = [_host(each) for each in given["hosts"].one_or_more()] if "hosts" in given else ["*"]
+    principals = [_principal(each, likely) for each in given[word_of(effect)].one_or_more()]
+    hosts = [_host(each, likely) for each in given.get("hosts", Node(node.place, "hosts", "*")).one_or_more()]
     words = {each.word([*_ROLES, *_OPERATIONS]): None for each in given["operations"].one_or_more()}
     pattern = PatternType[given["pattern"].word(("literal", "prefixed")).upper() if "pattern" in given else "LITERAL"]
-    for resource, name, named in _resources(node, given):
-        _check_resource(named, resource, pattern, effect)
+    for resource, name, named in _resources(node, given, likely):
         operations = [_OPERATIONS[word] for word in words if word in _OPERATIONS]
         operations += [each for word in words if word in _ROLES for each in _ROLES[word].get(resource, ())]
         if not operations:
             raise named.mistake(f"a {' or '.join(words)} needs no permission for {named.name}: name the operations")
-        for subject in product([effect], principals, hosts):
-            yield from acls_for([subject], [(resource, name)], operations, pattern)
+        for principal, host in product(principals, hosts):
+            for acl in acls_for([(effect, principal.text(), host.text())], [(resource, name)], operations, pattern):
+                yield acl, (principal, named, host)
 
 
-def _resources(entry: Node, given: Mapping[str, Node]) -> list[tuple[Resource, str, Node]]:
+def _resources(entry: Node, given: Mapping[str, Node], likely: LikelyMistakes) -> list[tuple[Resource, str, Node]]:
     resources = [
-        (resource, _name(each), each)
+        (resource, _name(each, likely), each)
         for key, resource in _RESOURCES.items()
         if key in given
         for each in given[key].one_or_more()
@@ -310,56 +316,56 @@ def _resources(entry: Node, given: Mapping[str, Node]) -> list[tuple[Resource, s
     return resources
 
 
-def _check_resource(node: Node, resource: Resource, pattern: PatternType, effect: AclEffect) -> None:
-    name = node.text()
-    if "," in name and not node.is_quoted:
-        raise node.mistake(f"write several names in brackets, as [{name}], and one with a comma in quotation marks")
-    if mistake := name_mistake(resource, pattern, name, effect):
-        raise node.mistake(mistake)
-    if looks_like_pattern(name) and not node.is_quoted:
-        raise node.mistake(f"the * in {name} is no wildcard: use `pattern: prefixed`, or quotation marks for this name")
-
-
-def _principal(node: Node, effect: AclEffect) -> str:
+def _principal(node: Node, likely: LikelyMistakes) -> Node:
     if isinstance(node.value, dict):
         raise node.mistake("write a principal without a space after the colon, such as User:alice")
-    text = _name(node)
-    if ":" not in text:
-        raise node.mistake(f"{text} is not a principal; did you mean User:{text}?")
-    if "," in text and "=" not in text and not node.is_quoted:
-        raise node.mistake("write several principals in brackets, as [User:alice, User:bob]")
-    if mistake := principal_mistake(text, effect):
-        raise node.mistake(mistake)
-    return text
+    text = _name(node, likely)
+    kind, separator, name = text.partition(":")
+    if not kind or not name:
+        raise node.mistake(f"{text} is not a principal; did you mean User:{(name if separator else text) or 'NAME'}?")
+    return node
 
 
-def _host(node: Node) -> str:
-    if mistake := host_mistake(_name(node)):
-        raise node.mistake(mistake)
-    return node.text()
+def _host(node: Node, likely: LikelyMistakes) -> Node:
+    if problem := host_problem(_name(node, likely)):
+        raise node.mistake(problem)
+    return node
 
 
-def _quotas(section: Node) -> Iterator[Quota]:
+def _quotas(section: Node, likely: LikelyMistakes) -> dict[Entity, Quota]:
+    quotas: dict[Entity, Quota] = {}
     places: dict[Entity, Place] = {}
+    written: list[dict[str, Node]] = []
     for node in section.items():
         given = node.fields((*_ENTITY_KEYS, *QuotaKey), _OTHER_NAMES)
-        names = {kind: _entity_name(given[key]) for key, kind in _ENTITY_KEYS.items() if key in given}
-        entity = frozenset((kind, None if name == DEFAULT_ENTITY else name) for kind, name in names.items())
+        names = {kind: given[key] for key, kind in _ENTITY_KEYS.items() if key in given}
+        entity = _entity({kind: _name(each, likely) for kind, each in names.items()})
         values = {key: _rate(entry) for key, entry in given.items() if key not in _ENTITY_KEYS}
         if not entity or not values:
             raise node.mistake("an entry of quotas needs a user, client or ip, and a quota such as producer_byte_rate")
         if (first := places.setdefault(comparable(entity), node.place)) is not node.place:
             raise node.mistake(f"line {first.line} already has the quotas for these clients")
-        yield Quota(node.place, entity, values)
+        quotas[entity] = Quota(node.place, entity, values)
+        written.append(names)
+    for names in written:
+        _check_entity(names, quotas, likely)
+    return quotas
 
 
-def _entity_name(node: Node) -> str:
-    name = _name(node)
-    if name == "*":
-        raise node.mistake(f"* is no wildcard in a quota: write {DEFAULT_ENTITY}")
-    if node.name == "user" and name.startswith("User:"):
-        raise node.mistake(f"a quota needs the name of a user; did you mean {name.removeprefix('User:')}?")
-    return name
+def _entity(names: Mapping[str, str]) -> Entity:
+    return frozenset((kind, None if name == DEFAULT_ENTITY else name) for kind, name in names.items())
+
+
+def _check_entity(names: Mapping[str, Node], quotas: Mapping[Entity, Quota], likely: LikelyMistakes) -> None:
+    """A name in the style of ACLs limits nobody. That is harmless if `quotas` has the right spelling, too."""
+    meant = {kind: each.text().removeprefix("User:" if each.name == "user" else "") for kind, each in names.items()}
+    meant = {kind: DEFAULT_ENTITY if name == "*" else name for kind, name in meant.items()}
+    is_harmful = _entity(meant) not in quotas
+    for kind, node in names.items():
+        if node.text() == "*":
+            likely.report(node, f"* is no wildcard in a quota: write {DEFAULT_ENTITY}", is_harmful=is_harmful)
+        elif node.text() != meant[kind]:
+            likely.report(node, f"a quota needs the name of a user; did you mean {meant[kind]}?", is_harmful=is_harmful)
 
 
 def _rate(node: Node) -> float:

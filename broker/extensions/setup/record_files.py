@@ -8,15 +8,15 @@ import re
 import time
 from array import array
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.line_files import ONE_LINE_EACH, InvalidLine, read_numbered_lines
+from millstream.broker.client.line_files import ONE_LINE_EACH, InvalidLine, LineChecks, read_numbered_lines
 from millstream.broker.client.producer import BATCH_BYTES, InvalidRecord
 from millstream.broker.client.resumable_producer import size_of
 from millstream.broker.extensions.schemas.record_lines import Encoders, InputRecord, line_parser
-from millstream.broker.extensions.setup.description import Place, RecordsFile, SetupError
+from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
 from millstream.protocol.partitioner import partition_of
 from millstream.protocol.records import Record, build_batch
@@ -38,14 +38,13 @@ class FileSummary:
     """What a plan must know about the records of a file.
 
     `counts` has their number for each partition. `digest` is a hash of the lines and their partitions.
-    `refusal` is for the first record that the topic would refuse, and `warning` for the first one that it would not
-    keep."""
+    `refusal` is for the first record that the topic would refuse."""
 
     path: str
     counts: Mapping[int, int]
     digest: bytes
     refusal: SetupError | None
-    warning: str
+    warnings: Sequence[str]
 
     @property
     def count(self) -> int:
@@ -120,8 +119,9 @@ def read_records(
     counts: Counter[int] = Counter()
     digest = hashlib.sha256()
     now_ms, size_bytes = time.time_ns() // 1_000_000, 0
-    rules, refusal, warning = _TopicRules(settings, now_ms), None, ""
-    for number, line, given in _parsed(file, encoders, partitions):
+    rules, refusal, has_old_record = _TopicRules(settings, now_ms), None, False
+    warnings: list[str] = []
+    for number, line, given in _parsed(file, encoders, partitions, warnings.append):
         partition = given.partition
         if partition is None:
             partition = (
@@ -131,8 +131,9 @@ def read_records(
         record = Record(0, timestamp, given.key, given.value, list(given.headers))
         if refusal is None and (problem := rules.problem(record)):
             refusal = SetupError(Place(file.path, number), problem)
-        if not warning and timestamp < rules.kept_from_ms:
-            warning = (
+        if not has_old_record and timestamp < rules.kept_from_ms:
+            has_old_record = True
+            warnings.append(
                 f"{Place(file.path, number)}: the timestamp is so old that retention deletes the record, and it is "
                 "written only once. Set `retention.ms: -1` for the topic, or remove the timestamps"
             )
@@ -141,21 +142,24 @@ def read_records(
         counts[partition] += 1
         digest.update(b"%d %b\n" % (partition, line))
         size_bytes += len(line)
-    return FileSummary(file.path, counts, digest.digest(), refusal, warning)
+    return FileSummary(file.path, counts, digest.digest(), refusal, warnings)
 
 
 def check_lines(file: RecordsFile, encoders: Encoders, partitions: int) -> None:
     """Raises SetupError for a line that no topic with so many partitions accepts."""
-    for _ in _parsed(file, encoders, partitions):
+    for _ in _parsed(file, encoders, partitions, lambda warning: None):
         pass
 
 
-def _parsed(file: RecordsFile, encoders: Encoders, partitions: int) -> Iterator[tuple[int, bytes, InputRecord]]:
+def _parsed(
+    file: RecordsFile, encoders: Encoders, partitions: int, warn: Callable[[str], None]
+) -> Iterator[tuple[int, bytes, InputRecord]]:
     """Yield (line number, line, record) for each record of the file."""
     parse = line_parser(file.format, key_separator=file.key_separator, tombstones=False, encoders=encoders)
     number, line, count, size_bytes = 0, b"", 0, 0
+    checks = None if file.is_as_written else LineChecks(f"put {AS_WRITTEN} before the file's name", warn)
     try:
-        for number, line in read_numbered_lines(file.path, FILE_BYTES_MAX):
+        for number, line in read_numbered_lines(file.path, checks, FILE_BYTES_MAX):
             size_bytes += len(line) + 1
             if size_bytes > FILE_BYTES_MAX:
                 raise ClientError(f"{file.path} is larger than {FILE_BYTES_MAX >> 20} MiB: use `millstream produce`")
@@ -166,8 +170,9 @@ def _parsed(file: RecordsFile, encoders: Encoders, partitions: int) -> Iterator[
             if record.partition is not None and not 0 <= record.partition < partitions:
                 raise InvalidRecord(f"the topic has no partition {record.partition}")
             yield number, line, record
-        if count == 1 and encoders.value is None and file.path.endswith(".json") and _LIST_OF_OBJECTS.match(line):
-            raise InvalidRecord(f"{ONE_LINE_EACH}. If the whole list is one record, name the file .jsonl")
+        is_one_value = count == 1 and encoders.value is None and file.path.endswith(".json")
+        if checks and is_one_value and _LIST_OF_OBJECTS.match(line):
+            warn(checks.with_escape(f"{Place(file.path, number)}: the whole list is one record: {ONE_LINE_EACH}"))
     except InvalidLine as error:
         raise SetupError(Place(file.path, error.number), str(error)) from None
     except InvalidRecord as error:

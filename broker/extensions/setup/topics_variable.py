@@ -32,8 +32,11 @@ def topics_from_variable(text: str) -> Setup:
             items[-1][-1] += f",{word}"  # a second cleanup policy, as in state:1:1:compact,delete
         elif word.startswith(_OPTION) and items:
             items[-1].append(word)
-        elif word.startswith("--"):
-            raise SetupError(Place(f"{VARIABLE}, {word}"), "the only option is --config KEY=VALUE, after its topic")
+        elif word.startswith("--") and (":" not in word or "=" in word):
+            advice = f"For a topic with this name, write {word}:1"
+            raise SetupError(
+                Place(f"{VARIABLE}, {word}"), f"the only option is --config KEY=VALUE, after its topic. {advice}"
+            )
         else:
             items.append([word])
     topics: dict[str, Topic] = {}

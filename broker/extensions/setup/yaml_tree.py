@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from millstream.broker.config.text_files import TextFileError, read_text_file
-from millstream.broker.extensions.setup.description import Place, SetupError, suggestion
+from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, SetupError, suggestion
 
 CHARACTERS_MAX = 1024 * 1024
 DEPTH_MAX = 16
@@ -40,13 +40,20 @@ class Node:
     """One value of a YAML file: a text, a list, a mapping, or None for an empty value.
 
     For an entry of a mapping, `name` is its key and `place` is the key's line. The methods raise SetupError if the
-    value does not have the form that they expect."""
+    value does not have the form that they expect.
+
+    `style` is the quotation mark of a text, AS_WRITTEN, or empty. `key_style` is that of its key."""
 
     place: Place
     name: str
     value: str | list[Node] | dict[str, Node] | None
     size: int = VALUE_SIZE
-    is_quoted: bool = False
+    style: str = ""
+    key_style: str = ""
+
+    def key(self) -> Node:
+        """The key of this entry, as a text."""
+        return Node(self.place, self.name, self.name, style=self.key_style)
 
     def mistake(self, sentence: str) -> SetupError:
         return SetupError(self.place, sentence)
@@ -194,7 +201,9 @@ class _Builder:
             raise SetupError(place, _TOO_DEEP)
         if _kind(event) == "Alias":
             return self._alias(event, name)
-        if event.tag not in (None, _TEXT_TAG):
+        if event.tag == AS_WRITTEN and _kind(event) != "Scalar":
+            raise SetupError(place, f"{AS_WRITTEN} belongs before a single name or value")
+        if event.tag not in (None, _TEXT_TAG, AS_WRITTEN):
             raise SetupError(place, f"tags are not supported: if the value begins with !, {_QUOTE_IT}")
         value: str | list[Node] | dict[str, Node] | None
         if _kind(event) == "Scalar":
@@ -205,7 +214,7 @@ class _Builder:
         else:
             value = self._mapping(name, depth + 1)
         self._grow(VALUE_SIZE, place)
-        node = Node(place, name, value, self._size - size_before, getattr(event, "style", None) in ("'", '"'))
+        node = Node(place, name, value, self._size - size_before, _style(event))
         if event.anchor:
             self._anchors[event.anchor] = node
         return node
@@ -225,7 +234,8 @@ class _Builder:
             if key in entries:
                 shown = "this key" if name == "password" else key
                 raise SetupError(place, f"{shown} is given twice, also in line {entries[key].place.line}")
-            entries[key] = replace(self._node(next(self._events), key, depth=depth), place=place)
+            style = self._anchors[event.anchor].style if _kind(event) == "Alias" else _style(event)
+            entries[key] = replace(self._node(next(self._events), key, depth=depth), place=place, key_style=style)
         if _MERGE in entries:
             for merged in entries.pop(_MERGE).one_or_more():
                 entries |= {key: node for key, node in merged.entries().items() if key not in entries}
@@ -239,7 +249,7 @@ class _Builder:
         if _kind(event) == "Scalar":
             self._grow(len(key), place)
             if event.anchor:
-                self._anchors[event.anchor] = Node(place, name, key, VALUE_SIZE + len(key), bool(event.style))
+                self._anchors[event.anchor] = Node(place, name, key, VALUE_SIZE + len(key), _style(event))
         return key
 
     def _until(self, end: str) -> Iterator[Any]:
@@ -257,3 +267,10 @@ class _Builder:
 
 def _kind(event: Any) -> str:
     return type(event).__name__.removesuffix("Event")
+
+
+def _style(event: Any) -> str:
+    if event.tag == AS_WRITTEN:
+        return AS_WRITTEN
+    style: str = getattr(event, "style", "")
+    return style if style in ("'", '"') else ""

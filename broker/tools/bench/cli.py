@@ -142,6 +142,9 @@ PayloadPattern = Annotated[
         "bytes of JSON and two headers.",
     ),
 ]
+AsWritten = Annotated[
+    bool, typer.Option("--as-written", help="Take each line of --payload-file as a value, also a part of JSON or CSV.")
+]
 PayloadFile = Annotated[
     str,
     typer.Option(
@@ -226,6 +229,7 @@ def bench(
     verbose: Verbose = False,
     quiet: Quiet = False,
     payload_file: PayloadFile = "",
+    as_written: AsWritten = False,
     header: Header = None,
     as_json: Json = False,
 ) -> None:

@@ -121,6 +121,7 @@ class BenchOptions:
     key_pattern: str = "random"
     payload_pattern: str = "random"
     payload_file: str = ""
+    as_written: bool = False
     headers: tuple[str, ...] = ()  # NAME=VALUE
     consumer_group: str = "millstream-bench-consumer"
     disable_auto_commit: bool = False
@@ -195,7 +196,9 @@ class BenchOptions:
 
     @property
     def payload(self) -> Payload:
-        return Payload(self.message_size, self.payload_pattern, self.key_pattern, self.payload_file, self.headers)
+        return Payload(
+            self.message_size, self.payload_pattern, self.key_pattern, self.payload_file, self.headers, self.as_written
+        )
 
     @property
     def codec(self) -> Compression:

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.line_files import InvalidLine, read_numbered_lines
+from millstream.broker.client.line_files import InvalidLine, LineChecks, read_numbered_lines
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.events import EVENT_BYTES, make_event
 from millstream.protocol.records import (
@@ -69,6 +69,7 @@ class Payload:
     key_pattern: str = "random"
     file: str = ""
     headers: tuple[str, ...] = ()
+    is_as_written: bool = False
 
     @property
     def varies(self) -> bool:
@@ -78,13 +79,13 @@ class Payload:
     @property
     def distinct_count(self) -> int:
         """After how many records the values repeat, if they vary. Raises BenchError if the file is unusable."""
-        return len(read_lines(self.file)) if self.file else EVENTS_MAX
+        return len(read_lines(self.file, self.is_as_written)) if self.file else EVENTS_MAX
 
     @property
     def mean_size(self) -> int:
         """The mean size of a value."""
         if self.file:
-            return round(sum(map(len, read_lines(self.file))) / self.distinct_count)
+            return round(sum(map(len, read_lines(self.file, self.is_as_written))) / self.distinct_count)
         return EVENT_BYTES if self.varies else self.size
 
     def record(self, number: int) -> tuple[bytes | None, bytes, list[Header]]:
@@ -97,7 +98,7 @@ class Payload:
             key = uuid if self.key_pattern == "random" else make_key(self.key_pattern, number)
             return key, value, own_headers + headers
         if self.file:
-            lines = read_lines(self.file)
+            lines = read_lines(self.file, self.is_as_written)
             return make_key(self.key_pattern, number), lines[number % len(lines)], headers
         return make_key(self.key_pattern, number), make_value(self.pattern, self.size, seed=number), headers
 
@@ -106,14 +107,16 @@ _event = lru_cache(EVENTS_MAX)(make_event)
 
 
 @lru_cache(1)
-def read_lines(path: str) -> list[bytes]:
+def read_lines(path: str, is_as_written: bool = False) -> list[bytes]:
     """The first lines of a file that are not empty, up to LINES_MAX and FILE_BYTES_MAX. Raises BenchError."""
     if os.path.exists(path) and not os.path.isfile(path):
         raise BenchError(f"--payload-file {path} must be a regular file, because each load generator process reads it")
     lines: list[bytes] = []
     size_bytes = 0
+    # Warnings would be repeated by each process, and concern single values, which do not change a measurement.
+    checks = None if is_as_written else LineChecks("add --as-written", warn=lambda warning: None)
     try:
-        for _, line in read_numbered_lines(path, FILE_BYTES_MAX):
+        for _, line in read_numbered_lines(path, checks, FILE_BYTES_MAX):
             size_bytes += len(line) + 1
             if size_bytes > FILE_BYTES_MAX or len(lines) == LINES_MAX:
                 break

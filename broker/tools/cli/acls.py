@@ -20,11 +20,12 @@ from millstream.broker.client.acls import (
 from millstream.broker.client.acls import create_acls as send_create
 from millstream.broker.client.acls import delete_acls as send_delete
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.acl_mistakes import acl_mistake
-from millstream.broker.security import CLUSTER_NAME, AclEffect, Operation, PatternType, Resource, word_of
+from millstream.broker.extensions.acl_mistakes import WorkingAcls, acl_mistake
+from millstream.broker.security import CLUSTER_NAME, Acl, AclEffect, Operation, PatternType, Resource, word_of
+from millstream.broker.text import with_full_stop
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json, with_options
-from millstream.broker.tools.cli.output import counted, show_result, show_rows
+from millstream.broker.tools.cli.output import counted, show_result, show_rows, warn
 from millstream.protocol.messages.acls import ANY, MATCH, DeleteAclsFilter
 
 app = typer.Typer(
@@ -163,6 +164,9 @@ def create_acls(
         bool, typer.Option("--consumer", help="What a consumer needs for these topics and groups.")
     ] = False,
     pattern: Patterns = Pattern.LITERAL,
+    as_written: Annotated[
+        bool, typer.Option("--as-written", help="Create the entries even if they seem to match nothing.")
+    ] = False,
     as_json: Json = False,
 ) -> None:
     """Create access control entries. Entries that deny win over those that allow.
@@ -190,13 +194,26 @@ def create_acls(
         if not (operation or producer or consumer):
             wanted = [Operation.ALL]
         acls += acls_for(subjects, [(resource, name)], wanted, PatternType(_PATTERNS[pattern]))
-    if not acls:
-        raise typer.BadParameter("--producer or --consumer needs no permission for this: name a --topic or --operation")
-    for acl in acls:
-        if mistake := acl_mistake(acl):
-            raise typer.BadParameter(mistake)
+    if not as_written:
+        _check(acls)
     send_create(client, acls)
     show_result({"created": len(acls)}, f"Created {counted(len(acls), 'ACL')}.", as_json=as_json)
+
+
+def _check(acls: Sequence[Acl]) -> None:
+    """Refuse entries that match nothing, or warn of them if they are redundant."""
+    escape = "If you mean it, add --as-written"
+    if not acls:
+        raise typer.BadParameter(
+            f"--producer or --consumer needs no permission for this: name a --topic or --operation. {escape}"
+        )
+    working = WorkingAcls(acls)
+    mistakes = {acl: mistake for acl in acls if (mistake := acl_mistake(acl))}
+    for acl, mistake in mistakes.items():
+        if not working.make_redundant(acl):
+            raise typer.BadParameter(f"{with_full_stop(mistake)} {escape}")
+    for mistake in dict.fromkeys(mistakes.values()):
+        warn(mistake)
 
 
 @app.command("delete", cls=KafkaCommand)

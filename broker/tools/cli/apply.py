@@ -9,8 +9,9 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.setup import Change, Outcome, apply_setup, plan_setup, read_setup
+from millstream.broker.text import with_full_stop
 from millstream.broker.tools.cli.options import Json, SchemaRegistry
-from millstream.broker.tools.cli.output import counted, say, show, show_json
+from millstream.broker.tools.cli.output import counted, say, show, show_json, warn
 
 DIFFERS = 3
 
@@ -61,13 +62,13 @@ def apply(
                 say(f"Stopped after {counted(len(made), 'change')}. The next run makes the others.")
             raise
     for warning in outcome.warnings:
-        say(f"Warning: {warning}.")
+        warn(warning)
     if as_json:
         changes, notes = list(map(asdict, outcome.changes)), outcome.warnings + outcome.notes
         show_json({"dry_run": dry_run, "changes": changes, "conflicts": outcome.conflicts, "notes": notes})
     else:
         for line in [*outcome.notes, *outcome.conflicts]:
-            say(line if line.endswith("?") else f"{line}.")
+            say(with_full_stop(line))
         say(_summary(outcome, is_done=not dry_run))
     if outcome.conflicts or (dry_run and outcome.changes):
         raise typer.Exit(DIFFERS)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from millstream.broker.text import plain_text
+from millstream.broker.text import plain_text, with_full_stop
 from millstream.protocol import KafkaError
 
 Row = Mapping[str, Any]
@@ -88,6 +88,10 @@ def show_rows(rows: Sequence[Row], *, columns: Mapping[str, str], as_json: bool,
         _show_rich_table(rows, columns)
     else:
         _show_plain_table(rows, columns)
+
+
+def warn(sentence: str) -> None:
+    say(f"Warning: {with_full_stop(sentence)}")
 
 
 def say(message: str) -> None:

@@ -13,12 +13,12 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.line_files import read_lines
+from millstream.broker.client.line_files import LineChecks, read_lines
 from millstream.broker.client.producer import Producer
 from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat, line_parser
 from millstream.broker.tools.cli.line_import import LineImport
 from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing, parse_pairs, with_options
-from millstream.broker.tools.cli.output import counted, progress_bar, show_result
+from millstream.broker.tools.cli.output import counted, progress_bar, show_result, warn
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.produce import ACKS_ALL
@@ -128,6 +128,10 @@ def produce(
     skip_lines: Annotated[
         int, typer.Option("--skip-lines", min=0, help="Leave out the first lines, which a former import has written.")
     ] = 0,
+    as_written: Annotated[
+        bool,
+        typer.Option("--as-written", help="Take each line as a record: also a blank one, or a part of JSON or CSV."),
+    ] = False,
     *,
     schemas: Schemas | None,
     as_json: Json = False,
@@ -159,6 +163,7 @@ def produce(
     encoders = NO_SCHEMAS if schemas is None else _encoders(client, topic, schemas)
     parse = line_parser(format, key_separator=key_separator, tombstones=tombstones, encoders=encoders, key=key)
     keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
+    checks = None if as_written else LineChecks("add --as-written", warn, keeps_blank)
     started_s = time.monotonic()
     with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
         producer = Producer(
@@ -171,7 +176,7 @@ def produce(
         lines = LineImport(producer, parse, headers=headers, skip=skip_lines)
         size = os.path.getsize(file) if file and os.path.exists(file) else None
         with progress_bar("Producing", total=size) as advance:
-            chunks = read_lines(file, lambda: _line_bytes_max(client, topic, compression), keeps_blank=keeps_blank)
+            chunks = read_lines(file, checks, lambda: _line_bytes_max(client, topic, compression))
             lines.write(chunks, advance)
     seconds, count = time.monotonic() - started_s, producer.written_count
     show_result(

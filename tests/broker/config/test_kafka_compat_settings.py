@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from millstream.broker.config import BROKER_DEFINITIONS, BrokerConfig, ConfigError
+from millstream.broker.config.dynamic_broker_config import check_broker_changes
 from millstream.broker.config.kafka_compat_settings import is_kafka_only, kafka_only_names
+from millstream.protocol import KafkaError
 
 # The server.properties that Kafka ships for a single node, without comments.
 KAFKAS_SERVER_PROPERTIES = {
@@ -113,6 +115,13 @@ def test_kafka_only_settings_do_not_include_settings_of_this_broker() -> None:
     assert not [name for name in BROKER_DEFINITIONS if is_kafka_only(name) and not name.startswith(shared_prefix)]
 
 
+SECURED = {
+    "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_SSL",
+    "sasl.enabled.mechanisms": "OAUTHBEARER",
+    "sasl.oauthbearer.jwks.endpoint.url": "file:///keys.json",
+}
+
+
 @pytest.mark.parametrize(
     ("name", "usual"),
     [
@@ -123,11 +132,24 @@ def test_kafka_only_settings_do_not_include_settings_of_this_broker() -> None:
     ],
 )
 def test_custom_protection_is_refused_even_if_another_listener_has_the_usual_one(name: str, usual: str) -> None:
-    other = {f"listener.name.controller.{name}": usual}
-    BrokerConfig.from_properties(KAFKAS_SERVER_PROPERTIES | {name: usual} | other)
+    plain = KAFKAS_SERVER_PROPERTIES | {f"listener.name.controller.{name}": usual}
+    secured = plain | SECURED
+    BrokerConfig.from_properties(secured | {name: usual})
     for prefix in ("", "listener.name.plaintext.", "listener.name.plaintext.oauthbearer."):
-        with pytest.raises(ConfigError, match="is refused"):
-            BrokerConfig.from_properties(KAFKAS_SERVER_PROPERTIES | {prefix + name: "com.example.Strict"} | other)
+        custom = {prefix + name: "com.example.Strict"}
+        with pytest.raises(ConfigError, match=f"is refused.*ignore.unsupported.settings={name}"):
+            BrokerConfig.from_properties(secured | custom)
+        for accepted in (plain, secured | {"ignore.unsupported.settings": name}):
+            assert name in "".join(BrokerConfig.from_properties(accepted | custom).warnings)
+
+
+def test_provider_is_refused_at_run_time_only_when_a_listener_would_use_it():
+    change = {"ssl.provider": "OpenSSL-FIPS"}
+    for accepted in ({}, SECURED | {"ignore.unsupported.settings": "ssl.provider"}):
+        config = BrokerConfig.from_properties(KAFKAS_SERVER_PROPERTIES | accepted)
+        assert check_broker_changes(config, {}, change) == change
+    with pytest.raises(KafkaError, match="is refused"):
+        check_broker_changes(BrokerConfig.from_properties(KAFKAS_SERVER_PROPERTIES | SECURED), {}, change)
 
 
 def test_limit_with_another_name_lowers_the_defaults_of_the_settings_that_enforce_it() -> None:

@@ -26,6 +26,7 @@ from millstream.broker.security import (
     Resource,
     word_of,
 )
+from millstream.broker.text import with_full_stop
 from millstream.protocol.messages.acls import MATCH, AclDescription, DeleteAclsRequest, DescribeAclsResource
 
 READ_OR_WRITE = (Operation.READ, Operation.WRITE, Operation.ALL)
@@ -128,7 +129,7 @@ async def create_acl(visitor: Visitor, form: Form) -> None:
     fields["principal"] = form.get("principal", "").lstrip()
     if fields.get("resource") not in (word_of(Resource.TOPIC), word_of(Resource.CLUSTER)):
         fields["name"] = form.get("name", "")
-    await _create(visitor, [_acl_of(fields)])
+    await _create(visitor, [_acl_of(fields)], form)
 
 
 async def delete_acl(visitor: Visitor, form: Form) -> None:
@@ -144,15 +145,16 @@ async def change_permission(visitor: Visitor, form: Form) -> None:
     except ValueError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
     replaced = _acl_of(form) if form.get("principal") else None
-    await _create(visitor, acls)
+    await _create(visitor, acls, form)
     if replaced is not None and replaced not in acls:
         await _delete(visitor, replaced)
 
 
-async def _create(visitor: Visitor, acls: Sequence[Acl]) -> None:
+async def _create(visitor: Visitor, acls: Sequence[Acl], form: Form) -> None:
     for acl in acls:
-        if mistake := acl_mistake(acl):
-            raise HttpError(HTTPStatus.BAD_REQUEST, mistake)
+        if form.get("as_written") != "true" and (mistake := acl_mistake(acl)):
+            escape = "If you mean it, use `millstream acls create --as-written`, or send the field as_written=true"
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"{with_full_stop(mistake)} {escape}")
     for result in (await visitor.call(create_request(acls))).results:
         check(result)
 

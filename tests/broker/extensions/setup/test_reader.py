@@ -115,6 +115,9 @@ def test_files_are_relative_to_the_setup_file(tmp_path):
 ACL = "acls:\n  - topics: a\n    "
 DENY = "acls:\n  - deny: User:a\n    operations: read\n    "
 MISTAKES = [
+    (DENY + "topics: a\n    hosts: [localhost, 10.0.0.7]", 5, "matches no client"),
+    (ACL + "allow: User:a\n    operations: read\n    hosts: localhost", 5, "matches no client"),
+    (DENY + "groups: !as-written [a*]", 4, "before a single name"),
     (DENY + "topics: salaries, bonuses", 4, "as [salaries, bonuses]"),
     (DENY + "groups: a,b", 4, "as [a,b]"),
     (DENY + "topics: salaries bonuses", 4, "can match no topic"),
@@ -270,7 +273,8 @@ def test_example_of_the_guide_is_valid(read):
 
     setups = [read(text, ALICE_PASSWORD="x") for text in re.findall(r"```yaml\n(.*?)```", guide, re.DOTALL)]
 
-    assert all(any(getattr(setup, section) for setup in setups) for section in Setup.__slots__)
+    used = {section for section in Setup.__slots__ for setup in setups if getattr(setup, section)}
+    assert used == set(Setup.__slots__) - {"warnings"}
 
 
 # --- KAFKA_CREATE_TOPICS -------------------------------------------------------------------------------------------
@@ -324,3 +328,29 @@ def test_second_setup_decides_about_a_topic_of_both(read):
 
     assert summary(both) == [("a", 1, 1, {}), ("orders", 3, None, {"cleanup.policy": "compact,delete"})]
     assert list(both.groups) == ["zoë"]
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("groups:\n  %s:\n", "${A}"),
+        ("users:\n  %s: {password: x}", "$APP_USER"),
+        ("groups: {a: {settings: {b: %s}}}", "'$(A)'"),
+        (DENY + "groups: [%s]", "'pay-*'"),
+        (DENY + "groups: %s", "a, b"),
+        (DENY + "groups: a\n    hosts: %s", "web"),
+        (ACL + "deny: %s\n    operations: read", "Group:staff"),
+        ("quotas: [{client: %s, producer_byte_rate: 1}]", "'*'"),
+    ],
+)
+def test_refused_name_is_accepted_when_it_has_the_tag_that_the_refusal_names(read, text, name):
+    assert "put !as-written before it" in mistake(read, text % name, APP_USER="a")
+
+    setup = read(text % f"!as-written {name}", APP_USER="a")
+
+    assert repr(name.strip("'")) in repr(setup)
+    assert not setup.warnings
+
+
+def test_password_with_the_tag_is_no_variable(read):
+    assert read("users: {a: {password: !as-written '${A}'}}", A="x").users["a"].password == "${A}"

@@ -1,15 +1,19 @@
 """Files of records mean the same for a set-up, `millstream produce` and `millstream bench`."""
 
 import bz2
+import csv
 import gzip
+import io
 import json
 import lzma
+import random
 import tracemalloc
 from collections import defaultdict
+from dataclasses import replace
 
 import pytest
 
-from millstream.broker.client.line_files import read_lines
+from millstream.broker.client.line_files import CHUNK_BYTES, ROW_BYTES_MAX, LineChecks, read_lines
 from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, InputFormat
 from millstream.broker.extensions.setup.description import Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.record_files import PackedRecords, read_records
@@ -90,14 +94,66 @@ def test_file_whose_lines_are_no_records_is_refused(saved, name):
         payload.read_lines(file.path)
 
 
-def test_list_in_one_line_is_a_first_record_only_in_a_file_of_lines(saved):
-    assert values(saved(json.dumps(ORDERS), "r.jsonl")) == [json.dumps(ORDERS).encode()]
-    with pytest.raises(SetupError, match="line 1: each record needs a line"):
-        values(saved(json.dumps(ORDERS)))
+@pytest.mark.parametrize("name", ["list", "wrapped", "bzip2", "no mark"])
+def test_refused_file_is_read_when_it_is_meant_as_written(saved, name):
+    content, _ = REFUSED[name]
+    file = replace(saved(content), is_as_written=True)
+    lines = (content.encode() if isinstance(content, str) else content).removesuffix(b"\n").split(b"\n")
+
+    assert values(file) == payload.read_lines(file.path, True) == lines
+
+
+def warnings(file):
+    return [each.removeprefix(f"{file.path}, ") for each in read_records(file, NO_SCHEMAS, 1, {}).warnings]
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "count", "warning"),
+    [
+        ("r.json", json.dumps(ORDERS), 1, "line 1: the whole list is one record"),
+        ("r.json", "{}\n\n\n{}\n\n", 2, "line 2: skipped 3 blank lines"),
+        ("r.txt", "a\n\nb\n \n", 3, "line 4: skipped 1 blank line"),
+        ("r.CSV", 'a\n1,"b\nc"\n2,"d\ne"', 3, "line 2: a quoted cell has a line break"),
+        ("r.csv", '1,"a\n2,b\n', 2, "line 1: a quoted cell is not closed"),
+        ("r.csv", '1,"a\n2,"b\n', 2, "line 1: a quoted cell is not closed"),
+        ("r.txt", 'a\n1\t"b\nc"\n', 3, "line 2: a quotation mark is not closed"),
+    ],
+)
+def test_one_warning_names_the_line_when_records_may_not_be_as_meant(saved, name, text, count, warning):
+    file = saved(text, name)
+
+    assert len(values(file)) == count
+    assert [each[: len(warning)] for each in warnings(file)] == [warning]
+
+
+@pytest.mark.parametrize("name", ["r.csv", "r.jsonl"])
+@pytest.mark.parametrize("text", ['1,5" nail\n2,7"\n', '{"a":"\\"x,"}\n', '"a","b ""c"""\n', json.dumps(ORDERS)])
+def test_unusual_lines_get_no_warning(saved, name, text):
+    assert values(saved(text, name)) == text.encode().splitlines()
+    assert not warnings(saved(text, name))
+
+
+@pytest.mark.parametrize("delimiter", ",;\t")
+def test_each_row_that_a_csv_writer_saves_is_one_record(saved, delimiter):
+    rng, text = random.Random(1), io.StringIO()
+    parts = ['"', "\n", ",", ";", "\t", " ", "word" * 40]
+    rows = [["".join(rng.choices(parts, k=rng.randrange(6))) for _ in range(3)] + ["z"] for _ in range(2000)]
+    csv.writer(text, delimiter=delimiter).writerows(rows)
+    assert len(text.getvalue()) > CHUNK_BYTES
+
+    found = values(saved(text.getvalue(), "r.csv"))
+
+    assert [next(csv.reader([value.decode()], delimiter=delimiter)) for value in found] == rows
+
+
+def test_quotation_marks_far_apart_are_no_cell(saved):
+    assert len(values(saved('1,"a\n' + ("b" * (ROW_BYTES_MAX // 2) + "\n") * 3 + 'c"\n', "r.csv"))) == 5
 
 
 def test_blank_last_line_stays_for_tombstones(saved):
-    assert [lines for lines, _ in read_lines(saved("{}\n\n").path, keeps_blank=True)] == [[b"{}", b""]]
+    checks = LineChecks("", pytest.fail, keeps_blank=True)
+
+    assert [lines for lines, _ in read_lines(saved("{}\n\n").path, checks)] == [[b"{}", b""]]
 
 
 @pytest.mark.parametrize(
@@ -115,7 +171,7 @@ def test_old_record_gets_a_warning_if_retention_deletes_it(saved, settings, is_d
 
     summary = read_records(file, NO_SCHEMAS, 1, {"retention.ms": "604800000", **settings})
 
-    assert summary.warning.partition(": ")[0] == (f"{file.path}, line 2" if is_deleted else "")
+    assert "".join(summary.warnings).partition(": ")[0] == (f"{file.path}, line 2" if is_deleted else "")
 
 
 def test_summary_of_a_file_does_not_hold_its_records(saved):

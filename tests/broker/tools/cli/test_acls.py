@@ -101,6 +101,12 @@ def test_entry_that_would_deny_nothing_is_refused(acls, options):
     assert listed(acls("list --principal User:nothing --json")) == []
 
 
+def test_entry_that_seems_to_deny_nothing_is_created_when_it_is_meant_as_written(acls):
+    acls("create --deny User:meant --group jobs-* --as-written")
+
+    assert listed(acls("delete --principal User:meant --json")) == ["User:meant * deny all group literal jobs-*"]
+
+
 def test_blanks_around_a_name_are_ignored(secured, capfd) -> None:
     arguments = ["acls", "create", "--allow", "User:blank", "--topic", " z", "-b", secured.bootstrap]
     assert run(arguments) == 0

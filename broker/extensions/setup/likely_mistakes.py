@@ -1,0 +1,87 @@
+"""Names in a set-up file that are valid, but probably not what their author meant.
+
+A node does not start with a refused file. So only what gives a wrong or unprotected result is refused, and what merely
+looks suspicious gets a warning. The tag `!as-written` turns off both for one name.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from millstream.broker.extensions.acl_mistakes import (
+    WorkingAcls,
+    host_mistake,
+    looks_like_pattern,
+    name_mistake,
+    principal_mistake,
+)
+from millstream.broker.extensions.setup.description import AS_WRITTEN
+from millstream.broker.extensions.setup.yaml_tree import Node
+from millstream.broker.security import Acl, AclEffect
+from millstream.broker.text import with_full_stop
+
+WARNINGS_MAX = 100
+
+# ${NAME}, or Kubernetes' $(NAME).
+_VARIABLE = re.compile(r"\$[{(][^$})]*[})]")
+# $NAME, which can also be a name, such as $SYS. $Default and Outer$INNER do not match.
+_BARE_VARIABLE = re.compile(r"(?<![A-Za-z0-9])\$([A-Z_][A-Z0-9_]+)\b")
+_NO_VARIABLES = "only a password can come from an environment variable: write this name or value itself"
+
+
+class LikelyMistakes:
+    """Checks the names of one file. The methods raise SetupError, or add to `warnings`."""
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self.warnings: list[str] = []
+        self._environment = environment
+
+    def report(self, node: Node, mistake: str, *, is_harmful: bool) -> None:
+        if node.style == AS_WRITTEN:
+            return
+        error = node.mistake(f"{with_full_stop(mistake)} If you mean it, put {AS_WRITTEN} before it")
+        if is_harmful:
+            raise error
+        if len(self.warnings) < WARNINGS_MAX and str(error) not in self.warnings:
+            self.warnings.append(str(error))
+
+    def check_variables(self, node: Node) -> None:
+        if _VARIABLE.search(node.text()):
+            self.report(node, _NO_VARIABLES, is_harmful=True)
+        for name in _BARE_VARIABLE.findall(node.text()):
+            is_set, is_literal = name in self._environment, node.style == "'"
+            if is_set or not is_literal:
+                self.report(node, _NO_VARIABLES, is_harmful=is_set and not is_literal)
+
+    def check_acl(self, acl: Acl, working: WorkingAcls, principal: Node, name: Node, host: Node) -> None:
+        """`working` has the other ACLs of the file. The nodes are those from which `acl` was made."""
+        denies = acl.effect is AclEffect.DENY
+        # A doubt is about a name that can exist, and a mistake about one that matches nothing.
+        for node, doubt, mistake in (
+            (principal, _principal_doubt(principal), principal_mistake(acl.principal, acl.effect)),
+            (name, _name_doubt(name), name_mistake(acl.resource, acl.pattern, acl.name, acl.effect)),
+            (host, None, host_mistake(acl.host)),
+        ):
+            if mistake:
+                self.report(node, doubt or mistake, is_harmful=not working.make_redundant(acl))
+            elif doubt:
+                self.report(node, doubt, is_harmful=denies)
+
+
+def _principal_doubt(node: Node) -> str | None:
+    text = node.text()
+    if node.style != "'" and _BARE_VARIABLE.fullmatch(text.partition(":")[2]):
+        return _NO_VARIABLES
+    if not node.style and "," in text and "=" not in text:
+        return "write several principals in brackets, as [User:alice, User:bob]"
+    return None
+
+
+def _name_doubt(node: Node) -> str | None:
+    name = node.text()
+    if not node.style and "," in name:
+        return f"write several names in brackets, as [{name}]"
+    if not node.style and looks_like_pattern(name):
+        return f"the * in {name} is no wildcard: give the beginning of the names, with `pattern: prefixed`"
+    return None
