@@ -3,8 +3,8 @@
     replicas = target, then those to be removed   adding ⊆ target   removing ∩ target = ∅
 
 During a reassignment a partition has both its old and its new replicas. The reassignment completes when all added
-replicas are in sync. The removed ones then leave the replicas and the in-sync set. A cancellation removes the added
-replicas.
+replicas are in sync. If it lowers the replication factor, the whole target must be in sync (KAFKA-19975). The removed
+replicas then leave the replicas and the in-sync set. A cancellation removes the added replicas.
 """
 
 from __future__ import annotations
@@ -60,7 +60,8 @@ def completed(
         return None
     replicas = [node_id for node_id in partition.replicas if node_id not in partition.removing_replicas]
     remaining = [node_id for node_id in isr if node_id not in partition.removing_replicas]
-    if not remaining or not set(partition.adding_replicas) <= set(remaining):
+    is_shrinking = len(partition.adding_replicas) < len(partition.removing_replicas)
+    if not set(replicas if is_shrinking else partition.adding_replicas) <= set(remaining):
         return None
     return _reassigned(image, topic_id, partition, replicas, remaining)
 
@@ -80,9 +81,11 @@ def _decide(
             f"the request does not allow a change of the replication factor, which is {len(original)}",
         )
     adding = [node_id for node_id in target if node_id not in original]
-    removing = [node_id for node_id in original if node_id not in target]
+    # A replica that an earlier target added is dropped at once, unless it is in sync: it may have the only full copy.
+    kept = [node_id for node_id in partition.replicas if node_id in original or node_id in partition.isr]
+    removing = [node_id for node_id in kept if node_id not in target]
     in_progress = _in_progress(partition, [*target, *removing], adding, removing)
-    isr = [node_id for node_id in partition.isr if node_id in in_progress.replicas]
+    isr = list(partition.isr)
     done = completed(image, topic.topic_id, in_progress, isr)
     if done is not None:
         return done
@@ -93,7 +96,6 @@ def _decide(
         topic.topic_id,
         partition.partition,
         replicas=list(in_progress.replicas),
-        isr=None if isr == list(partition.isr) else isr,
         leader=leader,
         adding_replicas=adding,
         removing_replicas=removing,

@@ -6,7 +6,7 @@ import pytest
 from support.processes.images import TOPIC, PartitionSpec, change_of, cluster_of
 
 from millstream.broker.controller.elect_leaders import decide_elections
-from millstream.broker.controller.reassignment import Reassignment, decide_reassignments
+from millstream.broker.controller.reassignment import Reassignment, completed, decide_reassignments
 from millstream.broker.metadata import NO_LEADER, PartitionImage
 from millstream.protocol.errors import ErrorCode
 
@@ -49,6 +49,37 @@ def test_leader_epoch_increases_when_a_replica_is_removed(target: list[int], lea
 def test_new_target_replaces_the_running_reassignment() -> None:
     now = reassign(((4, 1, 2, 3), (1, 2, 3), 1, (4,), (2, 3)), [5, 1])
     assert parts(now) == ((5, 1, 2, 3), (5,), (2, 3), (1, 2, 3), 1)
+
+
+def test_fewer_replicas_wait_for_the_whole_target() -> None:
+    assert parts(reassign(((1, 2, 3), (1, 3), 1), [1, 2])) == ((1, 2, 3), (), (3,), (1, 3), 1)
+
+
+def test_replica_that_is_not_in_sync_is_removed_at_once() -> None:
+    assert parts(reassign(((1, 2, 3), (1, 3), 1), [1, 3])) == ((1, 3), (), (), (1, 3), 1)
+
+
+@pytest.mark.parametrize(
+    ("adding", "removing", "isr", "is_complete"),
+    [
+        ((), (4, 5), (1, 2, 4, 5), False),
+        ((), (4, 5), (1, 2, 3), True),
+        ((3,), (4, 5), (1, 3, 4, 5), False),
+        ((3,), (5,), (1, 3, 5), True),
+        ((3,), (), (1, 3), True),
+    ],
+)
+def test_lagging_replica_delays_only_a_reassignment_to_fewer_replicas(adding, removing, isr, is_complete) -> None:
+    image = cluster_of(5, partitions=[((1, 2, 3, 4, 5), (1,), 1, adding, removing)])
+    topic = image.topics_by_name[TOPIC]
+    assert (completed(image, topic.topic_id, topic.partitions[0], isr) is not None) is is_complete
+
+
+@pytest.mark.parametrize("target", [[1, 2], [1, 3], [3]])
+def test_new_target_keeps_an_added_replica_that_is_the_only_one_in_sync(target) -> None:
+    now = reassign(((4, 5, 1, 2), (4,), 4, (4, 5), (1, 2)), target)
+    assert (now.leader, now.isr) == (4, (4,))
+    assert 4 in now.removing_replicas and 5 not in now.replicas
 
 
 def test_cancellation_removes_the_added_replicas() -> None:
