@@ -111,6 +111,7 @@ class PrivateApiKey(IntEnum):
     MIRROR_CHANGE = 10006
     CHECK_LOG = 10007
     READ_REPLICA = 10008
+    FETCH_RAFT_MESSAGES = 10009
 
 
 FIRST_PRIVATE_KEY = min(PrivateApiKey)

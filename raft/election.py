@@ -17,6 +17,9 @@ from millstream.raft.quorum import VoteResult, majority, vote_result
 from millstream.raft.ready import Role
 from millstream.raft.state import RaftState
 
+# A node that may not start an election forgets a leader that is silent for this many election timeouts.
+LEARNER_TIMEOUTS = 5
+
 
 def tick(state: RaftState) -> None:
     """Advance all timers by one tick."""
@@ -31,6 +34,8 @@ def tick(state: RaftState) -> None:
     state.election_elapsed += 1
     if state.election_elapsed >= state.election_timeout and is_promotable(state):
         campaign(state)
+    elif state.election_elapsed >= LEARNER_TIMEOUTS * state.config.election_ticks:
+        forget_leader(state)
 
 
 def _tick_leader(state: RaftState) -> None:

@@ -1,8 +1,8 @@
 """How a broker without the controller role decides that a sender of Raft messages is one of its controllers.
 
-Kafka's brokers fetch the metadata log, so their ACLs need not allow the controllers anything. Here the leader of the
-metadata log connects to the broker, and the broker's authorizer may not allow the leader's principal. The broker still
-accepts the sender if two conditions hold:
+Brokers fetch the metadata log, so their ACLs need not allow the controllers anything. But a controller before 0.6.0
+connects to the broker, and the broker's authorizer may not allow its principal. The broker still accepts the sender if
+two conditions hold:
 
 - The sender has the IP address at which this broker has reached a controller.
 - The sender has the principal with which this broker itself connects to controllers. Without logins and TLS, that is

@@ -22,6 +22,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from millstream.broker.cluster.wait_log import WaitLog
+from millstream.broker.metadata_log import OwnNode, needs_legacy_port
 from millstream.broker.network import Address, PeerConnector, PeerUnreachable
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.internal import (
@@ -35,7 +36,7 @@ from millstream.wal import Filesystem
 
 logger = logging.getLogger(__name__)
 
-VERSION = 2
+VERSION = 3
 TIMEOUT_MS = 2_000.0
 # How long a voter waits for a leader to connect to it. After that, it sends join requests to the controllers.
 LEADER_WAIT_S = 5.0
@@ -78,33 +79,29 @@ class QuorumJoiner:
     """Sends join requests to the controllers at `addresses`, one after the other, while no leader is known.
 
     Runs until it is stopped. `on_no_messages` is called if a controller keeps accepting this node, but no Raft message
-    arrives here."""
+    arrives here. `fetch_from` gets the id and the address of a controller that has accepted a broker that fetches."""
 
     def __init__(
         self,
+        own: OwnNode,
         *,
-        node_id: int,
         directory_id: bytes,
-        incarnation_id: bytes,
-        cluster_id: Callable[[], str],
-        own_address: Callable[[], Address],
         addresses: Callable[[], Sequence[Address]],
         address_of: Callable[[int], Address | None],
         is_configured_voter: bool,
         missing_vote: MissingVote,
         quorum: QuorumMembership,
-        loop: asyncio.AbstractEventLoop,
         connector: PeerConnector,
         on_no_messages: Callable[[], None],
+        fetch_from: Callable[[int, Address], None],
     ) -> None:
         self._on_no_messages = on_no_messages
         self._answers_without_leader = 0
         self._connector = connector
-        self._node_id = node_id
+        self._own = own
+        self._node_id = own.node_id
         self._directory_id = directory_id
-        self._incarnation_id = incarnation_id
-        self._cluster_id = cluster_id
-        self._own_address = own_address
+        self._fetch_from = fetch_from
         self._addresses = addresses
         self._address_of = address_of
         self._has_logged_new_directory = False
@@ -116,7 +113,7 @@ class QuorumJoiner:
         self._refusal = ""
         self._wait_log = WaitLog(logger, "a controller")
         self._quorum = quorum
-        self._loop = loop
+        self._loop = own.loop
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -201,7 +198,7 @@ class QuorumJoiner:
             logger.warning(
                 "controller.quorum.voters names this node, but it has no vote in cluster %s: "
                 "`millstream quorum add %d` gives it one",
-                self._cluster_id(),
+                self._own.cluster_id(),
                 self._node_id,
             )
         elif self._quorum.configuration.voters.get(self._node_id) == NO_DIRECTORY:
@@ -235,24 +232,31 @@ class QuorumJoiner:
 
     async def _request(self, address: Address, node_id: int | None = None) -> str:
         """Ask one controller to let this node join. Returns why it did not accept, or ""."""
-        host, port = self._own_address()
+        host, port = self._own.address()
         request = JoinQuorumRequest(
-            cluster_id=self._cluster_id() or None,
+            cluster_id=self._own.cluster_id() or None,
             node_id=self._node_id,
             directory_id=self._directory_id,
             host=host,
             port=port,
             begins_as_voter=self._begins_as_voter,
-            incarnation_id=self._incarnation_id,
+            incarnation_id=self._own.incarnation_id,
+            fetches=self._own.fetches,
         )
         peer = self._connector.connection(lambda: address, client_id=f"joiner-{self._node_id}", node_id=node_id)
         try:
+            await peer.connect()
+            if request.fetches and needs_legacy_port(peer):
+                request.fetches = False
+                request.host, request.port = await self._own.open_legacy_port()
             answer = await peer.send(request, JoinQuorumResponse, version=VERSION, timeout_ms=TIMEOUT_MS)
         except PeerUnreachable as error:
             return str(error)
         finally:
             peer.close()
         if answer.error_code == ErrorCode.NONE:
+            if request.fetches and answer.leader_id >= 0:
+                self._fetch_from(answer.leader_id, address)
             return ""
         problem = "{}:{}: {}".format(*address, answer.error_message or ErrorCode(answer.error_code).name)
         if answer.error_code not in _RETRIABLE and problem != self._refusal:

@@ -12,14 +12,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from millstream.broker.config import host_and_port
 from millstream.broker.controller.alive_brokers import ANSWER_MAX_S, UNKNOWN_INCARNATION, Probe
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.event_loop.background import shared
 from millstream.broker.metadata import KRAFT_VERSION, MemberRecord
-from millstream.broker.metadata_log import RaftQuorum
+from millstream.broker.metadata_log import NO_ADDRESS, RaftQuorum
 from millstream.broker.network import Address, PeerUnreachable
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.raft import NO_DIRECTORY, Change, ChangeKind
@@ -108,8 +108,8 @@ class VoterManager:
         running = await self._running(node_id)
         if running in (b"", UNKNOWN_INCARNATION, incarnation_id):
             return
-        known = self._proposals.image.members.get(node_id)
-        where = f" at {host_and_port(*known)}" if known else ""
+        known = self._proposals.image.members.get(node_id, NO_ADDRESS)
+        where = f" at {host_and_port(*known)}" if known != NO_ADDRESS else ""
         if node_id not in self.second_processes():
             logger.warning("refused %s: node %d runs already%s", host_and_port(*address), node_id, where)
         self._second[node_id] = (address, asyncio.get_running_loop().time())
@@ -261,6 +261,12 @@ class VoterManager:
                 await self._probe(node_id)
         except (PeerUnreachable, TimeoutError):
             await self._change(Change(ChangeKind.REMOVE, node_id))
+
+    def forget_address(self, node_id: int) -> None:
+        """Record that a broker fetches its Raft messages now, so that no node connects to its former port."""
+        if self._quorum.is_leader and self._proposals.image.members.get(node_id, NO_ADDRESS) != NO_ADDRESS:
+            with suppress(KafkaError):  # the next fetch tries again
+                self._proposals.submit([MemberRecord(node_id, *NO_ADDRESS)])
 
     async def _change(self, change: Change) -> None:
         async with self._one_change():

@@ -22,7 +22,7 @@ from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.log import LogManager
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.metadata.listener_view import ListenerView
-from millstream.broker.metadata_log import MemberAddresses, RaftQuorum
+from millstream.broker.metadata_log import MemberAddresses, RaftQuorum, RaftTransport
 from millstream.broker.network import ClientQuotas, NodeUsers, PeerConnection
 from millstream.broker.partition import LargeBatches, PartitionTable, TieredStorage
 from millstream.broker.platform.clock import ExpiryClock
@@ -66,6 +66,7 @@ class Services:
     replica_sessions: ReplicaSessions
     quorum: RaftQuorum
     members: MemberAddresses
+    raft_transport: RaftTransport
     brokers: BrokerManager
     voters: VoterManager
     features: FeatureManager

@@ -21,7 +21,7 @@ from types import ModuleType
 
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.calls import Handle, LazyHandler, answer, for_logged_in, forwarded
-from millstream.broker.handlers import api_versions, forward
+from millstream.broker.handlers import api_versions, forward, node_requests
 from millstream.broker.handlers.produce import one_batch
 from millstream.broker.network import Api
 from millstream.broker.request import RequestContext, internal_session
@@ -112,7 +112,8 @@ VERSIONS = {
 # ApiVersions lists them for other nodes only, which use the newest version that both sides support.
 CONTROLLER_VERSIONS: dict[ApiKey | PrivateApiKey, tuple[int, int]] = {
     PrivateApiKey.RAFT_MESSAGES: (0, 4),
-    PrivateApiKey.JOIN_QUORUM: (0, 2),
+    PrivateApiKey.FETCH_RAFT_MESSAGES: (0, 0),
+    PrivateApiKey.JOIN_QUORUM: (0, 3),
     PrivateApiKey.FORWARD: (0, 0),
     ApiKey.API_VERSIONS: VERSIONS[ApiKey.API_VERSIONS],
     PrivateApiKey.REMOTE_LOG: (0, 0),
@@ -197,6 +198,7 @@ SHARED_MODULES = {
     ),
     "node_requests": (
         PrivateApiKey.RAFT_MESSAGES,
+        PrivateApiKey.FETCH_RAFT_MESSAGES,
         PrivateApiKey.JOIN_QUORUM,
         PrivateApiKey.REMOTE_LOG,
         ApiKey.BROKER_REGISTRATION,
@@ -254,13 +256,14 @@ def _api(key: ApiKey, import_handler: Callable[[ApiKey], Handle]) -> Api:
 APIS = api_versions.with_apis(
     {key: _api(key, _handler_for_clients) for key in VERSIONS},
     *[Api(key, *versions, LazyHandler(partial(_handler_of, key))) for key, versions in PRIVATE_VERSIONS.items()],
+    Api(PrivateApiKey.RAFT_MESSAGES, *CONTROLLER_VERSIONS[PrivateApiKey.RAFT_MESSAGES], node_requests.probe_of_broker),
 )
 
 # The admin requests that brokers forward to the controller.
 FORWARDABLE: dict[int, Api] = {key: _api(key, _handler_of) for key in ADMIN}
 
-# The APIs that are served to other nodes. A broker without the controller role serves only these on its port for the
-# metadata log.
+# The APIs that are served to other nodes. A broker without the controller role serves only these on its port for nodes
+# before 0.6.0.
 NODE_APIS = api_versions.with_apis(
     {
         key: Api(key, *versions, LazyHandler(partial(_handler_of, key)) if key in RARE else _handler_of(key))

@@ -3,6 +3,7 @@
 | API | key | |
 |---|---|---|
 | RaftMessages | 10000 | a node delivers Raft messages. Raft's replies travel in separate requests |
+| FetchRaftMessages | 10009 | a broker without the controller role waits for its Raft messages |
 | JoinQuorum | 10001 | a node asks for the metadata log, or reports the directory id of a voter |
 | RemoteLog | 10004 | the leader of a partition reports what it copies to object storage (KIP-405) |
 | BrokerRegistration | 62 | a broker that has started registers its endpoints |
@@ -29,7 +30,8 @@ from millstream.broker.event_loop.background import shared
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.metadata import RemoteChange, RemoteSegment, machine_in
-from millstream.broker.request import CloseConnection, RequestContext
+from millstream.broker.metadata_log import NO_ADDRESS
+from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.broker.security import CLUSTER_ACTION
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.controller import (
@@ -44,6 +46,7 @@ from millstream.protocol.messages.controller import (
     BrokerState,
 )
 from millstream.protocol.messages.internal import (
+    FetchRaftMessagesRequest,
     JoinQuorumRequest,
     JoinQuorumResponse,
     RaftMessagesRequest,
@@ -85,10 +88,31 @@ def raft_messages(services: Services, context: RequestContext, request: RaftMess
     )
 
 
+def probe_of_broker(services: Services, context: RequestContext, request: RaftMessagesRequest) -> RaftMessagesResponse:
+    """RaftMessages on a listener for clients: another broker checks that this one is alive, and reads its clock.
+
+    The sender may be a client. So messages are refused, and the response omits the incarnation id."""
+    require(services, context, CLUSTER_ACTION)
+    if request.messages:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, "only a controller listener accepts Raft messages")
+    return RaftMessagesResponse(cluster_id=services.cluster_id, wall_ms=services.clock.machine_ms())
+
+
+def fetch_raft_messages(services: Services, context: RequestContext, request: FetchRaftMessagesRequest) -> Deferred:
+    """FetchRaftMessages: answer when this controller has Raft messages for the broker, or after `max_wait_ms`."""
+    require(services, context, CLUSTER_ACTION)
+    if request.cluster_id is not None and services.cluster_id and request.cluster_id != services.cluster_id:
+        raise KafkaError(ErrorCode.INCONSISTENT_CLUSTER_ID, f"this is cluster {services.cluster_id}")
+    response = services.raft_transport.serve_fetch(request, context.session)
+    services.voters.forget_address(request.node_id)
+    return response
+
+
 async def join_quorum(services: Services, context: RequestContext, request: JoinQuorumRequest) -> JoinQuorumResponse:
     """JoinQuorum: a node asks for the metadata log, or reports the directory id of a voter.
 
-    v1 says whether the node is a configured voter that starts with an empty directory, and v2 which process asks."""
+    v1 says whether the node is a configured voter that starts with an empty directory, v2 which process asks, and v3
+    whether it fetches its Raft messages."""
     require(services, context, CLUSTER_ACTION)
     if request.cluster_id is not None and not services.cluster_id:
         raise KafkaError(ErrorCode.NOT_CONTROLLER, "this node is not part of a cluster yet")
@@ -96,9 +120,11 @@ async def join_quorum(services: Services, context: RequestContext, request: Join
         raise KafkaError(ErrorCode.INCONSISTENT_CLUSTER_ID, f"this is cluster {services.cluster_id}")
     address = (request.host, request.port)
     await services.voters.refuse_second_process(request.node_id, request.incarnation_id, address)
+    if request.fetches:
+        address = NO_ADDRESS
     services.members.learn(request.node_id, address)
     await services.voters.join(request.node_id, request.directory_id, address, begins_as_voter=request.begins_as_voter)
-    return JoinQuorumResponse(cluster_id=services.cluster_id)
+    return JoinQuorumResponse(cluster_id=services.cluster_id, leader_id=services.node_id)
 
 
 async def remote_log(services: Services, context: RequestContext, request: RemoteLogRequest) -> RemoteLogResponse:

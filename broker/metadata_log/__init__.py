@@ -4,7 +4,9 @@
 is only one voter.
 """
 
+from millstream.broker.metadata_log.dialed_peer import needs_legacy_port
 from millstream.broker.metadata_log.log_storage import is_metadata_log_file
+from millstream.broker.metadata_log.member_addresses import NO_ADDRESS, MemberAddresses
 from millstream.broker.metadata_log.meta_properties import (
     MetaProperties,
     WrongDirectory,
@@ -25,16 +27,18 @@ from millstream.broker.metadata_log.offline import (
     is_voter,
     read_metadata,
 )
-from millstream.broker.metadata_log.peers import MemberAddresses
+from millstream.broker.metadata_log.own_node import OwnNode
 from millstream.broker.metadata_log.quorum import Quorum, QuorumSettings
 from millstream.broker.metadata_log.raft_quorum import RaftQuorum
 from millstream.broker.metadata_log.transport import RaftTransport, Transport
 from millstream.broker.metadata_log.watch import LeadershipWatch
 
 __all__ = [
+    "NO_ADDRESS",
     "LeadershipWatch",
     "MemberAddresses",
     "MetaProperties",
+    "OwnNode",
     "Quorum",
     "QuorumSettings",
     "RaftQuorum",
@@ -51,6 +55,7 @@ __all__ = [
     "is_metadata_log_file",
     "is_voter",
     "load_or_create_meta_properties",
+    "needs_legacy_port",
     "new_uuid",
     "read_meta_properties",
     "read_metadata",

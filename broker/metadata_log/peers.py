@@ -1,13 +1,11 @@
-"""The other members of the quorum: their addresses, and whether a majority of the voters is connected."""
+"""The other members of the quorum, and whether a majority of the voters is connected."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
-from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.metadata_log.transport import Transport
-from millstream.broker.network import Address
 from millstream.raft import Configuration, Message, Status
 
 
@@ -77,17 +75,3 @@ class Peers:
     async def stop(self) -> None:
         if self._transport is not None:
             await self._transport.stop()
-
-
-class MemberAddresses:
-    def __init__(self, configured: Mapping[int, Address], publisher: MetadataPublisher) -> None:
-        self.configured = dict(configured)
-        self._publisher = publisher
-        self._learned: dict[int, Address] = {}
-
-    def learn(self, node_id: int, address: Address) -> None:
-        """Store the address that a node reported for itself. The configuration and the log may not list it yet."""
-        self._learned[node_id] = address
-
-    def address_of(self, node_id: int) -> Address | None:
-        return self.configured.get(node_id) or self._learned.get(node_id) or self._publisher.image.members.get(node_id)

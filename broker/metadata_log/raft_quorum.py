@@ -101,6 +101,7 @@ class RaftQuorum:
         self.watch = LeadershipWatch()
         self._soft = SoftState(Role.FOLLOWER, NO_NODE, 0, self._settings.bootstrap)
         self._active_term = -1
+        self._leader_sent_s = -math.inf
         self._applied = AppliedLog(MetadataPublisher())
         self._pending = PendingProposals()
         # Outputs of the Raft core whose committed entries wait to be applied, in log order. One task applies them in
@@ -145,8 +146,8 @@ class RaftQuorum:
         return self._soft.configuration
 
     def confirmed_s(self) -> float:
-        """When a majority last confirmed that this node leads. Infinite if it does not lead."""
-        return self._peers.majority_responded_s() if self.is_leader else math.inf
+        """When this node's metadata was last known to be current: by a majority if it leads, or by its leader."""
+        return self._peers.majority_responded_s() if self.is_leader else self._leader_sent_s
 
     def status(self) -> Status:
         return self._node.status()
@@ -359,6 +360,8 @@ class RaftQuorum:
             self._elections.pre_vote_requested(message.sender, self.term)
         elif isinstance(message, AppendResponse | HeartbeatResponse):
             self._peers.responded(message.sender, asyncio.get_running_loop().time())
+        elif message.sender == self._soft.leader:
+            self._leader_sent_s = asyncio.get_running_loop().time()
         try:
             self._node.step(message)
         except ConflictingHistory as error:

@@ -284,3 +284,20 @@ class PeerConnector:
     async def look_up(self, host: str) -> None:
         """Wait for the first look-up of a name, so that it does not use up the time of a caller that gives up soon."""
         await has_addresses(self._names, host, LOOKUP_TIMEOUT_S)
+
+    async def is_refused(self, address: Address) -> bool:
+        """Whether nothing listens at any IP address of `address`. This needs no certificate and no login."""
+        host, port = address
+        if not await has_addresses(self._names, host, LOOKUP_TIMEOUT_S):
+            return False
+        for ip_address in self._names.addresses(host):
+            try:
+                async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                    transport, _ = await self._loop.create_connection(asyncio.Protocol, ip_address, port)
+            except ConnectionRefusedError:
+                continue
+            except OSError:  # includes TimeoutError
+                return False
+            transport.close()
+            return False
+        return True

@@ -23,6 +23,7 @@ from millstream.protocol.framing import FrameSplitter, frame
 from millstream.protocol.headers import RequestHeader, decode_response_header, encode_request_header
 from millstream.protocol.messages.api_versions import ApiVersionsRequest
 from millstream.protocol.messages.fetch import FetchRequest
+from millstream.protocol.messages.internal import FetchRaftMessagesRequest
 from millstream.protocol.messages.sasl import SaslAuthenticateResponse
 
 Address = tuple[str, int]
@@ -265,5 +266,7 @@ class PeerLink(asyncio.Protocol):
 def _working_s(request: Request, key: int, timeout_s: float) -> float:
     """How long a healthy node may keep a request. Most wait for disks or other nodes, up to their timeout."""
     if type(request) is FetchRequest and request.replica_state.replica_id >= 0:
+        return request.max_wait_ms / 1000
+    if type(request) is FetchRaftMessagesRequest:
         return request.max_wait_ms / 1000
     return _WORKING_S.get(key, timeout_s)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
+from dataclasses import replace
 
 from millstream.broker.config import BrokerConfig, ListenerSecurity
 from millstream.broker.config import Listener as ListenerSetting
+from millstream.broker.event_loop.background import shared
 from millstream.broker.network import Dispatcher, Listener, ListenerLimits, OpenConnections, RequestBudget
 from millstream.broker.network.binding import bind
 from millstream.broker.node.core import NodeCore
@@ -14,6 +16,7 @@ from millstream.broker.node.security import NodeSecurity
 
 # The most connections reserved for other nodes, so that they can still connect when clients have reached their limit.
 CONNECTIONS_FOR_NODES = 64
+LEGACY_LISTENER = "METADATA"
 
 
 class NodeListeners:
@@ -27,17 +30,39 @@ class NodeListeners:
         self.for_clients: list[Listener] = []
         self.for_metadata: list[Listener] = []
         self._started: set[Listener] = set()
+        # The advertised address of each listener for clients, once they are bound.
+        self.endpoints: dict[str, tuple[str, int]] = {}
+        self._opening_legacy_port: asyncio.Task[int] | None = None
 
-    async def bind(
-        self, dispatcher: Dispatcher, metadata_settings: Iterable[ListenerSetting], metadata_dispatcher: Dispatcher
-    ) -> None:
+    async def bind(self, dispatcher: Dispatcher, metadata_dispatcher: Dispatcher) -> None:
         """Bind all ports, without accepting connections yet."""
         for setting in self._config.listeners:
             security = self._config.security_of(setting.name)
             self.for_clients.append(await self._bind(setting, dispatcher, security))
-        for setting in metadata_settings:
+        for setting in self._config.controller_listeners:
             security_of_controllers = self._config.security_of_controllers()
             self.for_metadata.append(await self._bind(setting, metadata_dispatcher, security_of_controllers))
+        self.endpoints = self._config.advertised_endpoints({bound.name: bound.port for bound in self.for_clients})
+        self._metadata_dispatcher = metadata_dispatcher
+
+    async def open_legacy_port(self) -> int:
+        """Returns a port at which nodes before 0.6.0 reach this broker, which has no controller listener.
+
+        The system chooses it at the first call. Raises OSError."""
+        opening = self._opening_legacy_port
+        if opening is None or (opening.done() and opening.exception() is not None):
+            opening = self._opening_legacy_port = asyncio.create_task(self._open_legacy_port(), name="legacy-port")
+        return await shared(opening)
+
+    async def _open_legacy_port(self) -> int:
+        config = self._config
+        between_brokers = next(each for each in config.listeners if each.name == config.inter_broker_listener_name)
+        setting = replace(between_brokers, name=LEGACY_LISTENER, port=0)
+        listener = await self._bind(setting, self._metadata_dispatcher, config.security_of_controllers())
+        self.for_metadata.append(listener)
+        self._security.reload()  # certificates may have changed since the start
+        await listener.start()
+        return listener.port
 
     async def start(self, names: Collection[str | None]) -> None:
         """Accept connections on these listeners for clients, unless they already do."""
@@ -46,12 +71,12 @@ class NodeListeners:
                 self._started.add(listener)
                 await listener.start()
 
-    async def check_addresses(self, metadata_settings: Iterable[ListenerSetting]) -> None:
+    async def check_addresses(self) -> None:
         """Try to bind all addresses, and release them again.
 
         Raises OSError if a port is in use, or an address cannot be used."""
         loop = asyncio.get_running_loop()
-        for setting in (*self._config.listeners, *metadata_settings):
+        for setting in (*self._config.listeners, *self._config.controller_listeners):
             host = "" if setting.is_wildcard else setting.host
             (await bind(setting.name, host, setting.port, asyncio.Protocol, backlog=1, loop=loop)).close()
 

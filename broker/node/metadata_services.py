@@ -26,7 +26,6 @@ from millstream.broker.cluster import (
     quorum_settings,
     read_first_users,
 )
-from millstream.broker.config import BrokerConfig, Listener
 from millstream.broker.controller import (
     BrokerManager,
     Controller,
@@ -39,9 +38,10 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handlers import serve_here
 from millstream.broker.metadata import MetadataImage
-from millstream.broker.metadata_log import MemberAddresses, RaftQuorum, RaftTransport, uuid_text
-from millstream.broker.network import Address, PeerConnection, PeerConnector, PeerWatch
+from millstream.broker.metadata_log import NO_ADDRESS, MemberAddresses, OwnNode, RaftQuorum, RaftTransport, uuid_text
+from millstream.broker.network import Address, PeerConnection, PeerConnector, PeerUnreachable, PeerWatch
 from millstream.broker.node.core import NodeCore
+from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.security import NodeSecurity
 from millstream.broker.partition import ReplicaFiles
 from millstream.broker.platform.host_names import HostNames
@@ -49,10 +49,6 @@ from millstream.broker.request import ANONYMOUS
 from millstream.protocol import Request, Response
 
 logger = logging.getLogger(__name__)
-
-# The name of the listener on which a broker without the controller role receives the metadata log from its leader. Such
-# a broker has no controller listener.
-LEARNERS_LISTENER = "METADATA"
 
 
 class MetadataServices:
@@ -86,9 +82,7 @@ class MetadataServices:
         self._on_failure = on_failure
         self._on_unusable_settings = on_unusable_settings
         self._may_begin_cluster = may_begin_cluster
-        self._bound_ports: Mapping[str, int] = {}
-        # Listeners for metadata requests of other nodes.
-        self.listeners = metadata_listeners(config)
+        self._legacy_address: Address | None = None
         self.incarnation_id = core.platform.rng.randbytes(16)
         new_connector = partial(
             PeerConnector,
@@ -134,21 +128,31 @@ class MetadataServices:
     def _build_log(self) -> None:
         config, identity = self._config, self._identity
         identity.follow(self._publisher)
-        self.members = MemberAddresses(member_addresses(config), self._publisher)
+        self.members = MemberAddresses(config.node_id, member_addresses(config), self._publisher)
         self.clocks = ClockComparison(
             self._core.clock,
             machines=lambda: {node_id: each.machine for node_id, each in self._publisher.image.brokers.items()},
             machine=config.broker_machine,
             is_only_voter=self._is_only_voter,
         )
-        self._transport = transport = RaftTransport(
+        own = OwnNode(
             node_id=config.node_id,
-            address_of=self.members.address_of,
-            own_address=self._own_address,
-            cluster_id=lambda: identity.cluster_id or None,
+            incarnation_id=self.incarnation_id,
             loop=self._core.loop,
-            connector=self._connector,
+            fetches=not config.is_controller,
+            cluster_id=lambda: identity.cluster_id,
+            address=self._own_address,
+            open_legacy_port=self._open_legacy_port,
+            wall_ms=self._core.clock.machine_ms,
             on_clock=self.clocks.add,
+        )
+        self.transport = transport = RaftTransport(
+            own,
+            self.members,
+            self._publisher,
+            to_controllers=self._connector,
+            to_brokers=self._broker_connector,
+            broker_listener=config.inter_broker_listener_name or "",
         )
         self.departures = Departures(
             self._publisher,
@@ -174,19 +178,16 @@ class MetadataServices:
         )
         transport.begin(self.quorum)
         self._joiner = QuorumJoiner(
-            node_id=config.node_id,
+            own,
             directory_id=directory_id,
-            incarnation_id=self.incarnation_id,
-            cluster_id=lambda: identity.cluster_id,
-            own_address=self._own_address,
             addresses=self._controllers_to_ask,
             address_of=self.members.address_of,
             is_configured_voter=config.node_id in self.members.configured,
             missing_vote=MissingVote(self._core.platform.filesystem, config.data_directory),
             quorum=self.quorum,
-            loop=self._core.loop,
             connector=self._connector,
             on_no_messages=self._log_does_not_arrive,
+            fetch_from=transport.fetch_from,
         )
 
     def _is_only_voter(self) -> bool:
@@ -194,6 +195,9 @@ class MetadataServices:
 
     def _log_does_not_arrive(self) -> None:
         """Report that no Raft message has arrived, although a controller accepted this node seconds ago."""
+        if not self._config.is_controller and self._legacy_address is None:
+            logger.warning("a controller has accepted this broker, but fetching the metadata log from it fails")
+            return
         senders = self.controller_senders
         if senders is not None and senders.refused and not self.services.state.serves_clients:
             advice = "add it to super.users"
@@ -209,7 +213,7 @@ class MetadataServices:
         logger.warning(
             "a controller has accepted this node, but its messages do not arrive at %s:%d: check that it can reach "
             "this address, and that its principal is in super.users if this node has an authorizer",
-            *self._own_address(),
+            *(self._legacy_address or self._own_address()),
         )
 
     def _build_controller(self) -> None:
@@ -250,7 +254,7 @@ class MetadataServices:
             node_id=config.node_id,
             proposals=proposals,
             quorum=quorum,
-            features_of=self._transport.features_of,
+            features_of=self.transport.features_of,
         )
         self.tokens = DelegationTokenManager(
             proposals=proposals, config=self._core.dynamic_config.current, clock=self._core.clock
@@ -264,7 +268,7 @@ class MetadataServices:
             slices=self._core.slices,
             node_id=config.node_id,
             incarnation_id=self.incarnation_id,
-            probe=self._transport.probe,
+            probe=self.transport.probe,
         )
         publisher.subscribe(self.brokers.relapses.on_metadata_update)
         self.voters = VoterManager(
@@ -274,8 +278,8 @@ class MetadataServices:
             node_id=config.node_id,
             directory_id=self._directory_id,
             incarnation_id=self.incarnation_id,
-            features_of=self._transport.features_of,
-            probe=self._transport.probe,
+            features_of=self.transport.features_of,
+            probe=self.transport.probe,
         )
         quorum.watch.on_active(self.voters.active_changed)
 
@@ -284,9 +288,9 @@ class MetadataServices:
 
     # --- start and stop ------------------------------------------------------------------------------------------
 
-    async def start(self, bound_ports: Mapping[str, int]) -> None:
-        """Follow the metadata log, and vote in elections. `bound_ports` maps listener names to ports."""
-        self._bound_ports = bound_ports
+    async def start(self, listeners: NodeListeners) -> None:
+        """Follow the metadata log, and vote in elections. `listeners` must be bound."""
+        self._listeners = listeners
         if self._config.controller_listeners:
             self.members.learn(self._config.node_id, self._own_address())
         await self.quorum.start(self._publisher)
@@ -321,7 +325,7 @@ class MetadataServices:
 
     async def read_clocks(self) -> None:
         self.clocks.update()
-        self._transport.read_clocks()
+        self.transport.read_clocks()
 
     def connection_to(self, node_id: int, client_id: str) -> PeerConnection:
         """A connection to the inter-broker listener of another node."""
@@ -333,16 +337,21 @@ class MetadataServices:
     # --- addresses -----------------------------------------------------------------------------------------------
 
     def _own_address(self) -> Address:
-        """The address for metadata requests of other nodes."""
-        if not self.listeners:
-            return "", 0
-        bound = self.listeners[0]
-        advertised = self._config.advertised_controller_listeners
-        if bound.name == LEARNERS_LISTENER:
-            name = self._config.inter_broker_listener_name
-            host = next(listener.host for listener in self._config.advertised_listeners if listener.name == name)
-            return host, self._bound_ports[bound.name]
-        return advertised[0].host, advertised[0].port or self._bound_ports[bound.name]
+        """The address of the controller listener, or of the inter-broker listener if this node is only a broker."""
+        config = self._config
+        if not config.is_controller:
+            return self._listeners.endpoints[config.inter_broker_listener_name or ""]
+        if not config.controller_listeners:
+            return NO_ADDRESS
+        advertised = config.advertised_controller_listeners[0]
+        return advertised.host, advertised.port or self._listeners.for_metadata[0].port
+
+    async def _open_legacy_port(self) -> Address:
+        try:
+            self._legacy_address = self._own_address()[0], await self._listeners.open_legacy_port()
+        except OSError as error:
+            raise PeerUnreachable(f"cannot open a port for nodes of an earlier release: {error}") from None
+        return self._legacy_address
 
     def _configured_controllers(self) -> list[Address]:
         servers = [(server.host, server.port) for server in self._config.controller_quorum_bootstrap_servers]
@@ -355,11 +364,4 @@ class MetadataServices:
     def _controllers_to_ask(self) -> list[Address]:
         own = self._own_address()
         known = [*self._configured_controllers(), *self._publisher.image.members.values()]
-        return [address for address in dict.fromkeys(known) if address != own]
-
-
-def metadata_listeners(config: BrokerConfig) -> tuple[Listener, ...]:
-    if config.is_controller:
-        return config.controller_listeners
-    between_brokers = next(each for each in config.listeners if each.name == config.inter_broker_listener_name)
-    return (replace(between_brokers, name=LEARNERS_LISTENER, port=0),)
+        return [address for address in dict.fromkeys(known) if address not in (own, NO_ADDRESS)]

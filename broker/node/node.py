@@ -126,7 +126,7 @@ class Node:
             raise
         self._open_storage(config)
         self._build_services(config)
-        await self._bind_listeners(config)
+        await self._bind_listeners()
         self._partition_services.committer.start()
         await self._optional.before_joining(self._listeners)
         await self._join_cluster(config)
@@ -216,14 +216,14 @@ class Node:
         )
         self._reserve.restore()
 
-    async def _bind_listeners(self, config: BrokerConfig) -> None:
-        await self._listeners.bind(self._dispatcher, self._metadata_services.listeners, self._metadata_dispatcher)
-        self.endpoints = config.advertised_endpoints({bound.name: bound.port for bound in self._listeners.for_clients})
+    async def _bind_listeners(self) -> None:
+        await self._listeners.bind(self._dispatcher, self._metadata_dispatcher)
+        self.endpoints = self._listeners.endpoints
 
     async def _join_cluster(self, config: BrokerConfig) -> None:
         for listener in self._listeners.for_metadata:
             await listener.start()
-        await self._metadata_services.start({bound.name: bound.port for bound in self._listeners.for_metadata})
+        await self._metadata_services.start(self._listeners)
         self._state.has_started = True
         if config.is_broker:
             await self._register()

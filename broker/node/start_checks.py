@@ -43,7 +43,6 @@ from millstream.broker.metadata_log import (
 )
 from millstream.broker.network import PeerConnector
 from millstream.broker.node.listeners import NodeListeners
-from millstream.broker.node.metadata_services import metadata_listeners
 from millstream.broker.node.newer_formats import refuse_newer_entries, refuse_newer_files
 from millstream.broker.node.optional_parts import OptionalParts
 from millstream.broker.node.security import NodeSecurity
@@ -102,7 +101,7 @@ async def check_start(
     optional.check_setup(found.metadata)
     on_checked()
     security.load()
-    await listeners.check_addresses(metadata_listeners(config))
+    await listeners.check_addresses()
     await optional.check_settings()
     if found.must_find_cluster:
         await _find_cluster(found, config, platform, security)

@@ -3,7 +3,8 @@
 RaftMessages (10000): messages of `raft`, in order, in the format of `raft.encode_message`. The response only says
     whether the request was for this cluster; Raft's responses are sent as RaftMessages in the other direction.
 JoinQuorum (10001): a node that is not a voter asks the active controller for the metadata log. A voter reports the
-    id of its disk. v1 adds a flag for a voter that starts with an empty disk, v2 the process that asks.
+    id of its disk. v1 adds a flag for a voter that starts with an empty disk, v2 the process that asks, and v3 a
+    flag for a broker that fetches its Raft messages.
 Forward (10002): a broker forwards a client's request to the active controller. Like Kafka's Envelope (KIP-590), with
     more information about the client, and with the index in the metadata log that the response refers to.
 SchemaRegistry (10003): a broker forwards an HTTP request to the broker that leads `_schemas`.
@@ -13,6 +14,7 @@ Mirrors (10005): a command about mirrors from `millstream mirrors`, or a questio
 MirrorChange (10006): a node asks the active controller to change a mirror, or reports what it has done.
 CheckLog (10007): `millstream partitions check` or another node asks a broker to check one segment for damage.
 ReadReplica (10008): a broker asks another replica for batches that are damaged on its own disk.
+FetchRaftMessages (10009): a broker without the controller role waits for a controller's Raft messages.
 
 On each connection a node first requests the other node's versions (ApiVersions, on the controller listener). It then
 uses the newest version that both support. Old versions must remain here as long as a cluster may contain nodes that
@@ -65,7 +67,36 @@ class RaftMessagesResponse(Response, api=PrivateApiKey.RAFT_MESSAGES, versions=(
     wall_ms: Int64 = field(since=4, default=-1)
 
 
-class JoinQuorumRequest(Request, api=PrivateApiKey.JOIN_QUORUM, versions=(0, 2)):
+class SupportedLevels(Struct):
+    name: String = ""
+    min_level: Int16 = 0
+    max_level: Int16 = 0
+
+
+class FetchRaftMessagesRequest(Request, api=PrivateApiKey.FETCH_RAFT_MESSAGES, versions=(0, 0)):
+    cluster_id: NullableString = None
+    node_id: Int32 = -1
+    incarnation_id: Uuid = field()
+    # The broker's inter-broker listener.
+    host: String = ""
+    port: Uint16 = 0
+    features: Array[SupportedLevels] = field()
+    wall_ms: Int64 = -1
+    max_wait_ms: Int32 = 0
+
+
+class FetchRaftMessagesResponse(Response, api=PrivateApiKey.FETCH_RAFT_MESSAGES, versions=(0, 0)):
+    error_code: Int16 = 0
+    error_message: NullableString = None
+    cluster_id: String = ""
+    # The active controller. The host is empty if the node knows none.
+    leader_id: Int32 = -1
+    leader_host: String = ""
+    leader_port: Uint16 = 0
+    messages: Array[Bytes] = field()
+
+
+class JoinQuorumRequest(Request, api=PrivateApiKey.JOIN_QUORUM, versions=(0, 3)):
     cluster_id: NullableString = None
     node_id: Int32 = -1
     directory_id: Uuid = field()
@@ -76,12 +107,16 @@ class JoinQuorumRequest(Request, api=PrivateApiKey.JOIN_QUORUM, versions=(0, 2))
     begins_as_voter: Boolean = field(since=1, default=False)
     # The id of the asking process, as in RaftMessagesResponse. Zero if the node's version does not send it.
     incarnation_id: Uuid = field(since=2)
+    # True if the node fetches its Raft messages. `host` and `port` are then those of its inter-broker listener.
+    fetches: Boolean = field(since=3, default=False)
 
 
-class JoinQuorumResponse(Response, api=PrivateApiKey.JOIN_QUORUM, versions=(0, 2)):
+class JoinQuorumResponse(Response, api=PrivateApiKey.JOIN_QUORUM, versions=(0, 3)):
     error_code: Int16 = 0
     error_message: NullableString = None
     cluster_id: String = ""
+    # The id of the answering controller.
+    leader_id: Int32 = field(since=3, default=-1)
 
 
 class ForwardRequest(Request, api=PrivateApiKey.FORWARD, versions=(0, 0)):

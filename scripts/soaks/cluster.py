@@ -12,6 +12,7 @@
     scripts/soak cluster --operator                              lose, restore and exchange files of stopped nodes
     scripts/soak cluster --availability                          require writes while one node stays sick
     scripts/soak cluster --clocks                                set the clock of one node far off, while data expires
+    scripts/soak cluster --layouts                               use separate controllers, and start nodes at once
 
 Each seed simulates a cluster of three brokers in one process (tests/simulation/scenario.py). The production code runs
 with a simulated clock, network and disks. Faults are injected, and a checker compares the clients' histories with
@@ -25,6 +26,7 @@ from functools import partial
 
 from simulation.availability_scenario import run_availability_seed
 from simulation.consumer_groups import GROUP_SETTINGS, start_group_members
+from simulation.layout_scenario import run_layout_seed
 from simulation.mirrored_topics import start_mirror_clients
 from simulation.operator_scenario import run_operator_seed
 from simulation.scenario import run_cluster_seed
@@ -51,6 +53,7 @@ def run_seed(
     operator: bool,
     availability: bool,
     clocks: bool,
+    layouts: bool,
     verbose: bool,
 ) -> int:
     if operator:
@@ -59,6 +62,8 @@ def run_seed(
         return run_availability_seed(seed, verbose=verbose).faults
     if clocks:
         return run_clock_seed(seed, faults_max=faults_max, verbose=verbose).faults
+    if layouts:
+        return run_layout_seed(seed, faults_max=faults_max, verbose=verbose).faults
     if users:
         run = partial(run_cluster_seed, start_clients=start_users, settings=SECURE_SETTINGS)
     elif groups:
@@ -78,5 +83,5 @@ def run_seed(
 
 if __name__ == "__main__":
     kinds = ("transactions", "users", "groups", "sharing", "queues", "tiered", "mirrors", "operator", "availability")
-    switches = dict.fromkeys((*kinds, "clocks", "verbose"), False)
+    switches = dict.fromkeys((*kinds, "clocks", "layouts", "verbose"), False)
     soak(run_seed, about=__doc__, amounts={"faults_max": 8, **switches})

@@ -9,6 +9,7 @@ import pytest
 import trustme
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.cluster_process import ClusterProcess
+from support.processes.former_version import WITH_METADATA_PORT, former_version
 from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
 from support.processes.secure_broker import write_certificate
@@ -167,7 +168,29 @@ def roles(tmp_path: Path) -> Iterator[SeparateRoles]:
             node.kill()
 
 
+@pytest.fixture(scope="module")
+def former(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return former_version(WITH_METADATA_PORT, tmp_path_factory.mktemp("former"))
+
+
+@pytest.fixture
+def former_controller(roles: SeparateRoles, former: Path) -> None:
+    """It connects to the broker, which must decide whether to accept it."""
+    roles.controller.source = former
+
+
 @pytest.mark.exhaustive
+def test_controllers_need_no_permission_at_a_broker(roles: SeparateRoles) -> None:
+    roles.log_in_at_controllers(controller="other", broker="one")
+    start_controller(roles.controller)
+
+    roles.broker.start()
+
+    assert "super.users" not in roles.broker.log_text()
+
+
+@pytest.mark.exhaustive
+@pytest.mark.usefixtures("former_controller")
 @pytest.mark.parametrize("has_logins", [False, True])
 def test_broker_with_acls_joins_controllers_that_are_no_super_users(roles: SeparateRoles, has_logins: bool) -> None:
     if has_logins:
@@ -183,6 +206,7 @@ def test_broker_with_acls_joins_controllers_that_are_no_super_users(roles: Separ
 
 
 @pytest.mark.exhaustive
+@pytest.mark.usefixtures("former_controller")
 def test_broker_ends_with_advice_when_controllers_log_in_as_an_unknown_user(roles: SeparateRoles) -> None:
     roles.log_in_at_controllers(controller="other", broker="one")
     start_controller(roles.controller)
@@ -193,6 +217,7 @@ def test_broker_ends_with_advice_when_controllers_log_in_as_an_unknown_user(role
 
 
 @pytest.mark.exhaustive
+@pytest.mark.usefixtures("former_controller")
 def test_broker_takes_no_metadata_without_a_certificate_when_controllers_use_tls(
     roles: SeparateRoles, tmp_path: Path
 ) -> None:

@@ -6,6 +6,7 @@ MILLSTREAM_UPGRADE_FROM=v0.3.0 scripts/test tests/cluster/...
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,7 +15,7 @@ from support.faults.cluster_scenario import ClusterLoad, loaded
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
-from support.processes.former_version import former_refs, former_version
+from support.processes.former_version import WITH_METADATA_PORT, former_refs, former_version
 from support.processes.raw_client import RawClient
 
 from millstream.broker.metadata import METADATA_VERSION, NEWEST_LEVEL
@@ -132,3 +133,23 @@ def test_unfinished_upgrade_can_be_reverted(cluster: ClusterProcess, former: Pat
             cluster.nodes[node_id].stop()
             come_back(cluster, load, node_id, former)
     assert levels_of_all(cluster) == before
+
+
+@pytest.mark.parametrize("order", [(1, 2, 3), (3, 2, 1)], ids=["controller first", "brokers first"])
+def test_brokers_without_the_controller_role_are_upgraded_in_any_order(tmp_path: Path, order: tuple[int, ...]) -> None:
+    former = former_version(WITH_METADATA_PORT, tmp_path / "former")
+    cluster = ClusterProcess(tmp_path)
+    for node_id, node in cluster.nodes.items():
+        node.source = former
+        node.settings["controller.quorum.voters"] = f"1@127.0.0.1:{cluster.controller_ports[1]}"
+        if node_id != 1:
+            node.settings |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{node.bootstrap}"}
+    first, second, third = order
+    with cluster, loaded(cluster.bootstrap) as load:
+        for node_id, source in ((first, None), (second, None), (second, former), (second, None), (third, None)):
+            assert cluster.nodes[node_id].stop() == 0
+            come_back(cluster, load, node_id, source)
+        # Every stop was a controlled shutdown, so no node has taken a running one for ended.
+        assert not re.findall(r".*(?:WARN.*fencing broker|does not support|Traceback).*", cluster.log_text())
+        cluster.nodes[3].kill()
+        come_back(cluster, load, 3, None)

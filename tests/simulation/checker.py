@@ -26,6 +26,7 @@ from simulation import (
 )
 from simulation.clients.consumer import visible_records
 from simulation.history import History
+from simulation.invariants_of_broker_epochs import BrokerEpochs
 from simulation.run_result import Read, RunResult
 from simulation.simulated_broker import stored_records
 from simulation.watchers import (
@@ -75,7 +76,8 @@ class Checker:
     def __init__(self, cluster: SimulatedCluster, history: History) -> None:
         self._cluster = cluster
         self._history = history
-        self._brokers = {broker.machine.name: broker for broker in cluster.brokers.values()}
+        self._brokers = {broker.machine.name: broker for broker in cluster.nodes.values()}
+        self._broker_epochs = BrokerEpochs(cluster)
         self._high_watermarks = MonotonicValue("the high watermark of a replica")
         self._stable_offsets = MonotonicValue("the last stable offset of a leader")
         self._leader_epochs = MonotonicValue("the leader epoch of a replica")
@@ -104,6 +106,7 @@ class Checker:
             if image.metadata_offset > newest.metadata_offset:
                 newest = image
         self._newest = newest
+        self._broker_epochs.observe(broker)
         self._metadata_offsets.observe(node_id, process, broker.image.metadata_offset)
         if broker.quorum is not None and broker.quorum.term > 0:  # 0 until the quorum state was read from the disk
             self._terms.observe(node_id, process, broker.quorum.term)
@@ -201,7 +204,7 @@ class Checker:
         return RunResult(
             self._history,
             logs,
-            images={node_id: parts_of(broker.image) for node_id, broker in brokers.items()},
+            images={node_id: parts_of(node.image) for node_id, node in self._cluster.nodes.items()},
             topics=frozenset(image.topics_by_name),
             deleted=frozenset(deleted),
             coordinator_logs=self._coordinator_logs(image) if has_transactions else {},

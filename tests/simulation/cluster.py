@@ -37,14 +37,24 @@ SETTINGS = {
 
 
 class SimulatedCluster:
-    def __init__(self, world: World, *, nodes: int = 3, settings: Mapping[str, str] | None = None) -> None:
-        self.world = world
-        ids = range(1, nodes + 1)
-        voters = ",".join(f"{node_id}@node-{node_id}:{CONTROLLER_PORT}" for node_id in ids)
-        common = {**SETTINGS, "controller.quorum.voters": voters, **(settings or {})}
-        self.brokers = {node_id: self._broker(node_id, common) for node_id in ids}
+    """With `controllers`, that many further nodes are the only controllers. `nodes` has them, and the `brokers`."""
 
-    def _broker(self, node_id: int, common: Mapping[str, str]) -> SimulatedBroker:
+    def __init__(
+        self, world: World, *, nodes: int = 3, controllers: int = 0, settings: Mapping[str, str] | None = None
+    ) -> None:
+        self.world = world
+        ids, controller_ids = range(1, nodes + 1), range(nodes + 1, nodes + controllers + 1)
+        voters = ",".join(f"{node_id}@node-{node_id}:{CONTROLLER_PORT}" for node_id in controller_ids or ids)
+        common = {**SETTINGS, "controller.quorum.voters": voters, **(settings or {})}
+        roles = "broker" if controllers else "broker,controller"
+        self.brokers = {node_id: self._broker(node_id, common, roles) for node_id in ids}
+        self.controllers = {node_id: self._broker(node_id, common, "controller") for node_id in controller_ids}
+
+    @property
+    def nodes(self) -> dict[int, SimulatedBroker]:
+        return self.brokers | self.controllers
+
+    def _broker(self, node_id: int, common: Mapping[str, str], roles: str) -> SimulatedBroker:
         rng, host = self.world.rng, f"node-{node_id}"
         clock = SimulatedClock(
             self.world,
@@ -53,10 +63,14 @@ class SimulatedCluster:
             wall_offset_ms=rng.randrange(-CLOCK_ERROR_MS, CLOCK_ERROR_MS),
         )
         logins = f",SASL_PLAINTEXT://{host}:{LOGIN_PORT}" if "sasl.enabled.mechanisms" in common else ""
+        listeners = {
+            "broker": f"PLAINTEXT://{host}:{CLIENT_PORT}{logins}",
+            "controller": f"CONTROLLER://{host}:{CONTROLLER_PORT}",
+        }
         settings = {
             **common,
-            "process.roles": "broker,controller",
-            "listeners": f"PLAINTEXT://{host}:{CLIENT_PORT},CONTROLLER://{host}:{CONTROLLER_PORT}{logins}",
+            "process.roles": roles,
+            "listeners": ",".join(listeners[role] for role in roles.split(",")),
             "controller.listener.names": "CONTROLLER",
         }
         return SimulatedBroker(self.world, node_id, self.world.machine(host, clock=clock), settings)
@@ -68,17 +82,17 @@ class SimulatedCluster:
     @property
     def clocks_differ_s(self) -> float:
         """The largest difference between two wall clocks, at any time until now."""
-        jumped_ms = sum(broker.machine.clock.jumped_ms for broker in self.brokers.values())
+        jumped_ms = sum(node.machine.clock.jumped_ms for node in self.nodes.values())
         return (2 * CLOCK_ERROR_MS + jumped_ms) / 1000
 
     def start(self) -> None:
-        for broker in self.brokers.values():
-            broker.start()
+        for node in self.nodes.values():
+            node.start()
 
     @property
     def links(self) -> list[tuple[str, str]]:
         """The names of all pairs of nodes, in both directions."""
-        return list(permutations((broker.machine.name for broker in self.brokers.values()), 2))
+        return list(permutations((node.machine.name for node in self.nodes.values()), 2))
 
     def close_controller_ports(self) -> None:
         """No node reaches the controller of another one, so there is no quorum. Followers and clients still fetch."""
@@ -93,6 +107,10 @@ class SimulatedCluster:
     def running(self) -> list[SimulatedBroker]:
         return [broker for broker in self.brokers.values() if broker.is_running]
 
+    @property
+    def running_nodes(self) -> list[SimulatedBroker]:
+        return [node for node in self.nodes.values() if node.is_running]
+
     def is_healed(self) -> bool:
         """Whether all brokers run and all replicas are in sync."""
         if not self.is_ready():
@@ -106,7 +124,7 @@ class SimulatedCluster:
 
     def is_quiet(self) -> bool:
         """Whether the cluster is healed, and all replicas have the same records, high watermark and metadata."""
-        if not self.is_healed() or len({broker.image.metadata_offset for broker in self.brokers.values()}) > 1:
+        if not self.is_healed() or len({node.image.metadata_offset for node in self.nodes.values()}) > 1:
             return False
         ends: dict[tuple[bytes, int], set[tuple[int, int]]] = {}
         for broker in self.brokers.values():

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from millstream.broker.controller import brokers
+from millstream.broker.controller.proposals import Proposals
 from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.coordination.partition_runtime import PartitionRuntime, _deliver
 from millstream.broker.durability import Committer
@@ -43,12 +44,12 @@ from millstream.protocol.messages.fetch import EpochEndOffset
 from millstream.protocol.messages.transactions import WritableTxnMarker
 from millstream.protocol.records import BatchHeader
 from millstream.wal import Buffer
+from simulation import invariants_of_broker_epochs as epochs
 from simulation import invariants_of_groups_and_metadata as groups
 from simulation import invariants_of_share_groups as share_groups
 from simulation import invariants_of_transactions as transactions
 from simulation import invariants_of_users as users
 from simulation.consumer_groups import GROUP_SETTINGS, start_group_members
-from simulation.run_result import RunResult
 from simulation.scenario import StartClients
 from simulation.share_groups import SHARE_SETTINGS, start_share_members
 from simulation.transactional_workload import start_transactional_clients
@@ -70,7 +71,7 @@ class Mutant:
     first_seed: int = 0
     start_clients: StartClients = start_clients
     settings: Mapping[str, str] | None = None
-    rules: tuple[Callable[[RunResult], str | None], ...] = ()
+    rules: tuple[Callable[..., str | None], ...] = ()
 
 
 def records_are_acknowledged_before_they_are_durable(patch: pytest.MonkeyPatch) -> None:
@@ -371,7 +372,30 @@ def acceptance_of_shared_records_is_not_stored(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(SharePartition, "_apply", apply)
 
 
+def broker_epochs_skip_the_entries_of_raft(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Proposals, "next_offset", property(lambda proposals: proposals.image.metadata_offset + 1))
+
+
+def brokers_are_unfenced_with_old_metadata(patch: pytest.MonkeyPatch) -> None:
+    handle = brokers.BrokerManager.heartbeat
+    patch.setattr(
+        brokers.BrokerManager,
+        "heartbeat",
+        lambda manager, heartbeat: handle(manager, replace(heartbeat, metadata_offset=heartbeat.broker_epoch)),
+    )
+
+
 MUTANTS = (
+    Mutant(
+        broker_epochs_skip_the_entries_of_raft,
+        ("simultaneous_start",),
+        rules=(epochs.a_broker_epoch_is_the_offset_of_its_registration,),
+    ),
+    Mutant(
+        brokers_are_unfenced_with_old_metadata,
+        ("simultaneous_start", "slow_disk"),
+        rules=(epochs.an_unfenced_broker_has_applied_its_registration,),
+    ),
     Mutant(records_are_acknowledged_before_they_are_durable, ("blackout", "slow_disk"), 60),
     Mutant(high_watermark_without_followers, CHANGES_OF_LEADERS),
     Mutant(high_watermark_of_the_fastest_follower, CHANGES_OF_LEADERS),

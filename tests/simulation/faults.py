@@ -37,7 +37,7 @@ class Faults:
         self.is_healed = False
         # Brokers that are not started again before `end_all`.
         self.kept_down: set[SimulatedBroker] = set()
-        for broker in cluster.brokers.values():
+        for broker in cluster.nodes.values():
             broker.on_exit = self._on_exit
 
     def start_random_fault(self) -> None:
@@ -45,7 +45,7 @@ class Faults:
 
     def start_fault(self, kind: str) -> None:
         if kind in SILENT_FAULTS:
-            victim = self.rng.choice(list(self.cluster.brokers.values()))
+            victim = self.rng.choice(list(self.cluster.nodes.values()))
             lasts_s = self._later(SILENT_FAULTS[kind](self.cluster, victim, self.rng))
             self.record(f"{kind} of {victim} for {lasts_s:.1f} s; {self.network}")
         else:
@@ -66,7 +66,7 @@ class Faults:
         self.kept_down.clear()
         self.network.slowness = 1.0
         self.network.restore_all()
-        for broker in self.cluster.brokers.values():
+        for broker in self.cluster.nodes.values():
             machine = broker.machine
             machine.disk_slowness = 1.0
             machine.disk_delays.release()
@@ -80,7 +80,7 @@ class Faults:
 
     def _operate(self) -> None:
         """Restart the brokers whose logs ask for it, as an operator would do."""
-        for broker in self.cluster.running:
+        for broker in self.cluster.running_nodes:
             if broker.restart_reason:
                 self.record(f"{broker} is restarted by an operator: {broker.restart_reason}")
                 broker.kill()
@@ -99,7 +99,7 @@ class Faults:
             broker.start()
 
     def _any_broker(self) -> SimulatedBroker | None:
-        running = [broker for broker in self.cluster.running if not broker.is_paused]
+        running = [broker for broker in self.cluster.running_nodes if not broker.is_paused]
         return self.rng.choice(running) if running else None
 
     def _later(self, act: Callable[..., object], *arguments: object) -> float:
@@ -125,8 +125,23 @@ class Faults:
 
     def _blackout(self) -> None:
         self.record("all machines lose power")
-        for broker in self.cluster.running:
+        for broker in self.cluster.running_nodes:
             broker.power_loss()
+
+    def _simultaneous_start(self) -> None:
+        """Some or all nodes end, and start at the same moment. Registrations then race with elections and joins."""
+        nodes = list(self.cluster.nodes.values())
+        chosen = self.rng.sample(nodes, self.rng.choice((2, len(nodes) - 1, len(nodes))))
+        self.kept_down.update(chosen)
+        for node in chosen:
+            if node.is_running:
+                self.rng.choice((node.kill, node.power_loss))()
+        self.record(f"{chosen} are down for {self._later(self._start_together, chosen):.1f} s")
+
+    def _start_together(self, nodes: list[SimulatedBroker]) -> None:
+        self.kept_down.difference_update(nodes)
+        for node in nodes:
+            self._start(node)
 
     def _pause(self) -> None:
         if (broker := self._any_broker()) is not None:
@@ -145,7 +160,7 @@ class Faults:
     def _rolling_restart(self) -> None:
         """Restart the brokers one after the other, as in an upgrade."""
         self.record("rolling restart")
-        self._roll(list(self.cluster.brokers.values()))
+        self._roll(list(self.cluster.nodes.values()))
 
     def _roll(self, remaining: list[SimulatedBroker]) -> None:
         if remaining:
@@ -170,7 +185,7 @@ class Faults:
     # --- network ---
 
     def _names(self) -> list[str]:
-        return [broker.machine.name for broker in self.cluster.brokers.values()]
+        return [broker.machine.name for broker in self.cluster.nodes.values()]
 
     def _cut(self) -> None:
         self._cut_link(one_way=False)
@@ -237,14 +252,14 @@ class Faults:
     # --- disks and clocks ---
 
     def _slow_disk(self) -> None:
-        broker = self.rng.choice(list(self.cluster.brokers.values()))
+        broker = self.rng.choice(list(self.cluster.nodes.values()))
         broker.machine.disk_slowness = self.rng.choice((20.0, 200.0, 1500.0))
         lasts_s = self._later(setattr, broker.machine, "disk_slowness", 1.0)
         self.record(f"disk of {broker} {broker.machine.disk_slowness:.0f} times slower for {lasts_s:.1f} s")
 
     def _slow_cpu(self) -> None:
         """Requests and metadata changes accumulate, so the broker handles many of them at once."""
-        broker = self.rng.choice(list(self.cluster.brokers.values()))
+        broker = self.rng.choice(list(self.cluster.nodes.values()))
         broker.machine.cpu_slowness = self.rng.choice((50.0, 200.0, 800.0))
         lasts_s = self._later(setattr, broker.machine, "cpu_slowness", 1.0)
         self.record(f"CPU of {broker} {broker.machine.cpu_slowness:.0f} times slower for {lasts_s:.1f} s")
@@ -256,7 +271,7 @@ class Faults:
             self.record(f"{broker} will crash in one of its next disk operations")
 
     def _disk_error(self) -> None:
-        broker = self.rng.choice(list(self.cluster.brokers.values()))
+        broker = self.rng.choice(list(self.cluster.nodes.values()))
         operation, error = self.rng.choice(
             (("datasync", errno.EIO), ("write", errno.EIO), ("rename", errno.EIO), ("create", errno.ENOSPC))
         )
@@ -264,13 +279,13 @@ class Faults:
         self.record(f"a {operation} of {broker} will fail ({errno.errorcode[error]})")
 
     def _full_disk(self) -> None:
-        broker = self.rng.choice(list(self.cluster.brokers.values()))
+        broker = self.rng.choice(list(self.cluster.nodes.values()))
         machine = broker.machine
         machine.capacity_bytes = machine.disk.names.used_bytes() + self.rng.choice((0, 100, 3000, 20_000))
         self.record(f"disk of {broker} is full for {self._later(setattr, machine, 'capacity_bytes', None):.1f} s")
 
     def _clock_jump(self) -> None:
-        broker = self.rng.choice(list(self.cluster.brokers.values()))
+        broker = self.rng.choice(list(self.cluster.nodes.values()))
         jump_ms = self.rng.choice(CLOCK_JUMPS_MS)
         broker.machine.clock.jump(jump_ms)
         self.record(f"the wall clock of {broker} jumps by {jump_ms} ms")

@@ -73,6 +73,8 @@ class Network:
         self.slowness = 1.0
         self.split_probability = 0.02
         self.backs_off = False
+        # A firewall answers new connections from a source to a target and port with a reset.
+        self.refusing: set[tuple[str, str, int]] = set()
         self._cut: dict[tuple[str, str], None] = {}
         self._closed_ports: dict[tuple[str, str, int], None] = {}
         self._held: dict[Endpoint, None] = {}
@@ -257,7 +259,7 @@ class _Attempt:
             return
         self._is_answered = True
         latency_s = self._network.latency_s(target, source)
-        if server is None:
+        if server is None or (source.name, target.name, self._port) in self._network.refusing:
             self._world.after(latency_s, self._refused)
             return
         here = Endpoint(self._network, self._process, self._source_port)

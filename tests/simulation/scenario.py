@@ -95,6 +95,7 @@ class Scenario:
         faults_max: int = FAULTS_MAX,
         kinds: tuple[str, ...] | None = None,
         settings: Mapping[str, str] | None = None,
+        controllers: int = 0,
     ) -> None:
         self.seed = seed
         self._start_clients = start_clients
@@ -102,7 +103,7 @@ class Scenario:
         self.world = World(seed)
         self.rng = random.Random(self.world.rng.getrandbits(64))
         self.settings = {**self._settings(), **(settings or {})}
-        self.cluster = SimulatedCluster(self.world, settings=self.settings)
+        self.cluster = SimulatedCluster(self.world, controllers=controllers, settings=self.settings)
         self.faults = Faults(self.cluster, random.Random(self.rng.getrandbits(64)), kinds)
         self.faults_count = self.rng.randint(1, faults_max)
         self.history = History(lambda: self.world.now_s)
@@ -175,7 +176,7 @@ class Scenario:
 
     def _error_message(self, error: BaseException) -> str:
         settings = ", ".join(f"{key}={value}" for key, value in self.settings.items())
-        states = "\n  ".join(broker.state() for broker in self.cluster.brokers.values())
+        states = "\n  ".join(node.state() for node in self.cluster.nodes.values())
         events = "\n  ".join(self.faults.events)
         internal = "\n  ".join(self.world.faults)
         return (

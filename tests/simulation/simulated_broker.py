@@ -263,6 +263,10 @@ class SimulatedBroker:
         return self._read(lambda node: node._metadata_services._directory_id)
 
     @property
+    def incarnation_id(self) -> bytes | None:
+        return self._read(lambda node: node._metadata_services.incarnation_id)
+
+    @property
     def damaged_partitions(self) -> list[TopicPartition]:
         """Partitions that stay offline until an operator restores or deletes their directories."""
         logs = self._read(lambda node: node._storage.logs)

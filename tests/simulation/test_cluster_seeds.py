@@ -18,6 +18,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 
 from simulation.consumer_groups import GROUP_SETTINGS, start_group_members
+from simulation.layout_scenario import run_layout_seed
 from simulation.mirrored_topics import start_mirror_clients
 from simulation.scenario import StartClients, run_cluster_seed
 from simulation.share_groups import SHARE_SETTINGS, start_share_members, start_workers
@@ -77,6 +78,13 @@ def test_no_job_is_early_or_lost_under_faults(first_seed: int) -> None:
 def test_copy_of_another_cluster_can_be_taken_over_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 5):
         run_cluster_seed(seed, start_clients=start_mirror_clients, faults_max=FAULTS_MAX)
+
+
+@pytest.mark.essential
+@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 24, 2)))
+def test_separate_controllers_and_simultaneous_starts_keep_all_invariants(first_seed: int) -> None:
+    for seed in range(first_seed, first_seed + 2):
+        run_layout_seed(seed, faults_max=FAULTS_MAX)
 
 
 def test_runs_are_identical_only_when_they_have_the_same_seed() -> None:

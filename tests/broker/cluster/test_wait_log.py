@@ -11,6 +11,7 @@ from support.processes.ports import free_ports
 
 from millstream.broker.cluster import MissingVote, QuorumJoiner
 from millstream.broker.cluster.wait_log import LONGEST_PAUSE_S, WaitLog
+from millstream.broker.metadata_log import OwnNode
 from millstream.broker.network import PeerConnector
 from millstream.raft import Configuration
 
@@ -87,22 +88,33 @@ def test_all_unreachable_controllers_are_named_in_one_log_line(caplog: pytest.Lo
     """One line for each attempt would fill the log during a long outage."""
     nobody = [("127.0.0.1", port) for port in free_ports(2)]
 
+    def unexpected(*arguments):
+        pytest.fail("no controller has answered")
+
     async def look_for_one() -> None:
         quorum = NoLeaderYet()
-        joiner = QuorumJoiner(
+        own = OwnNode(
             node_id=5,
-            directory_id=DIRECTORY_ID,
             incarnation_id=bytes(16),
+            loop=asyncio.get_running_loop(),
+            fetches=True,
             cluster_id=lambda: "",
-            own_address=lambda: ("127.0.0.1", 9093),
+            address=lambda: ("127.0.0.1", 9092),
+            open_legacy_port=unexpected,
+            wall_ms=unexpected,
+            on_clock=unexpected,
+        )
+        joiner = QuorumJoiner(
+            own,
+            directory_id=DIRECTORY_ID,
             addresses=lambda: nobody,
             address_of=lambda node_id: None,
             is_configured_voter=False,
             missing_vote=MissingVote(SimulatedFilesystem(), "data"),
             quorum=quorum,
-            loop=asyncio.get_running_loop(),
             connector=PeerConnector(asyncio.get_running_loop()),
-            on_no_messages=lambda: pytest.fail("no controller has answered"),
+            on_no_messages=unexpected,
+            fetch_from=unexpected,
         )
         joiner.start()
         await quorum.has_settled.wait()

@@ -17,6 +17,8 @@ import pytest
 
 PROJECT = Path(__file__).resolve().parents[3]
 PREVIOUS_COMMIT = "HEAD~1"
+# Release 0.5.0, the last whose controllers connect to brokers.
+WITH_METADATA_PORT = "71a15fa6"
 
 
 def former_refs() -> list[str]:

@@ -58,6 +58,7 @@ def services_of(node: MetadataNode) -> Services:
         replica_sessions=absent,
         quorum=node.quorum,
         members=absent,
+        raft_transport=absent,
         brokers=absent,
         voters=absent,
         features=absent,
