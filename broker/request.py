@@ -49,6 +49,8 @@ class Session:
     reauthentication: Relogin | None = None
     # True if the request comes from a node itself and not from a client. No client can set it.
     is_internal: bool = False
+    # The incarnation id that the sender has named in ApiVersions. Only `NodeUsers` can tell whether it is a broker's.
+    claimed_incarnation: bytes = b""
     client_port: int = 0
     # Callbacks to run when the connection ends, by key. None until the first one is added.
     on_disconnect: dict[Hashable, Callable[[], object]] | None = None

@@ -89,6 +89,14 @@ def require(services: Services, context: RequestContext, permission: Permission,
         raise KafkaError(code, message + _how_to_grant(services, context, permission, name))
 
 
+def may_be_replica(services: Services, context: RequestContext) -> bool:
+    """Whether the sender uses the inter-broker listener, or has proved to be a broker. Check CLUSTER_ACTION, too."""
+    session, users = context.session, services.node_users
+    return session.listener_name == services.config.inter_broker_listener_name or (
+        users is not None and users.is_registered_broker(session)
+    )
+
+
 def permissions_of(services: Services, context: RequestContext) -> object:
     """A value that stays equal as long as checks that have allowed something need not be repeated."""
     authorizer, session = services.authorizer, context.session

@@ -19,7 +19,7 @@ from functools import partial
 
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import KRAFT_VERSION, SUPPORTED, finalized
-from millstream.broker.network import NODE_SOFTWARE, Api, identity_field
+from millstream.broker.network import NODE_SOFTWARE, Api, identity_field, incarnation_in
 from millstream.broker.request import ANONYMOUS, RequestContext
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey, PrivateApiKey
 from millstream.protocol.errors import ErrorCode
@@ -75,6 +75,7 @@ def handle(
         ],
     )
     if (request.client_software_name, request.client_software_version) == NODE_SOFTWARE:
+        context.session.claimed_incarnation = incarnation_in(request)
         response.unknown_tagged_fields = identity_field(services.node_id, _visible_cluster_id(services, context))
     return response
 
@@ -82,7 +83,6 @@ def handle(
 def _visible_cluster_id(services: Services, context: RequestContext) -> str:
     """The cluster id, or "" for a client that may have yet to log in."""
     session = context.session
-    # The listener on which a broker receives the metadata log is not in the settings.
     is_open = any(
         listener.name == session.listener_name and not listener.security_protocol.startswith("SASL")
         for listener in services.config.listeners

@@ -46,7 +46,7 @@ from millstream.broker.fetching import (
     replica_selector,
 )
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import check, permissions_of, require
+from millstream.broker.handler_support.access import check, may_be_replica, permissions_of, require
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_id, find_by_name
 from millstream.broker.metadata.listener_view import MOVED, LeaderHints
@@ -208,8 +208,8 @@ def _add_leader_hints(services: Services, context: RequestContext, response: Fet
 # watermark that the follower knows (KIP-1166). Followers are brokers of this cluster, so that none uses a version below
 # v15.
 #
-# Acknowledgements move the high watermark, so the sender must prove that it is a follower. It must use the listener for
-# brokers (`inter.broker.listener.name`) and send the broker epoch of its current registration. The errors are
+# Acknowledgements move the high watermark, so the sender must prove that it is a follower. It must be recognised as a
+# broker (`may_be_replica`) and send the broker epoch of its current registration. The errors are
 # CLUSTER_AUTHORIZATION_FAILED, BROKER_ID_NOT_REGISTERED and STALE_BROKER_EPOCH. The last one also occurs if this broker
 # has not received the newer registration yet; the follower then retries. Kafka without an authorizer accepts such
 # requests on any listener, and checks only that the epoch is not older than the registered one.
@@ -247,6 +247,6 @@ def _refusal(services: Services, context: RequestContext, follower: Follower) ->
     broker = services.metadata.image.brokers.get(follower.node_id)
     if broker is None:
         return ErrorCode.BROKER_ID_NOT_REGISTERED
-    if context.session.listener_name != services.config.inter_broker_listener_name:
+    if not may_be_replica(services, context):
         return ErrorCode.CLUSTER_AUTHORIZATION_FAILED
     return ErrorCode.NONE if broker.broker_epoch == follower.broker_epoch else ErrorCode.STALE_BROKER_EPOCH

@@ -12,7 +12,7 @@ from functools import partial
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.access import may_be_replica, require
 from millstream.broker.handler_support.locating import find_by_id
 from millstream.broker.replication import read_replica as read_batches
 from millstream.broker.request import RequestContext
@@ -58,8 +58,8 @@ def read_replica(
 
     Any replica answers, whatever its role. As for the fetch of a follower, only brokers may ask."""
     require(services, context, CLUSTER_ACTION)
-    if context.session.listener_name != services.config.inter_broker_listener_name:
-        raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "only the listener for brokers serves this request")
+    if not may_be_replica(services, context):
+        raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "only brokers may send this request")
     partition = find_by_id(services, request.topic_id, request.partition)
     try:
         return (

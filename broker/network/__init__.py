@@ -12,7 +12,7 @@ from millstream.broker.network.login_settings import LoginRules, NodeUsers
 from millstream.broker.network.peer import PeerConnection, PeerConnector
 from millstream.broker.network.peer_dialer import OtherCluster, PeerRefused
 from millstream.broker.network.peer_link import Address, PeerUnreachable
-from millstream.broker.network.peer_versions import PeerVersions, identity_field
+from millstream.broker.network.peer_versions import PeerVersions, identity_field, incarnation_in
 from millstream.broker.network.peer_watch import PeerWatch
 from millstream.broker.network.pending_response import Encoder, PendingResponse
 from millstream.broker.network.request_budget import RequestBudget
@@ -46,4 +46,5 @@ __all__ = [
     "TlsRules",
     "error_response",
     "identity_field",
+    "incarnation_in",
 ]

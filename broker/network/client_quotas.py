@@ -247,7 +247,11 @@ class ClientQuotas:
         if session.is_internal:
             return True
         software = session.client_software_name, session.client_software_version
-        if software != NODE_SOFTWARE or session.listener_name != self._node_listener:
+        if software != NODE_SOFTWARE:
+            return False
+        if session.listener_name != self._node_listener and not (
+            self._node_users is not None and self._node_users.is_registered_broker(session)
+        ):
             return False
         if self._authorizer is None:
             return self._node_users is None or self._node_users.include(session)

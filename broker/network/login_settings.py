@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from hmac import compare_digest
 from typing import ParamSpec, TypeVar
 
 from millstream.broker.event_loop.background import in_worker
@@ -64,16 +65,24 @@ class NodeUsers:
     On a listener with logins, nodes are the super users and the user with which this node logs in to other nodes. On a
     listener without logins, clients and nodes look the same, so every sender counts as a node.
 
+    A registered broker is a node on every listener. It proves that with its incarnation id, a random number that only
+    the nodes know. So brokers may differ in their inter-broker listener and user, as they do during a rolling change.
+
     `by_listener` has the principals of nodes, for each listener with logins. Its owner may replace it.
     """
 
-    def __init__(self, audit_log: AuditLog) -> None:
+    def __init__(self, audit_log: AuditLog, incarnation_ids: Callable[[], Iterable[bytes]]) -> None:
+        self._incarnation_ids = incarnation_ids
         self.by_listener: Mapping[str, frozenset[str]] = {}
         self._audit_log = audit_log
 
     def include(self, session: Session) -> bool:
         users = self.by_listener.get(session.listener_name)
-        return users is None or session.principal in users
+        return users is None or session.principal in users or self.is_registered_broker(session)
+
+    def is_registered_broker(self, session: Session) -> bool:
+        claimed = session.claimed_incarnation
+        return bool(claimed) and any(compare_digest(claimed, each) for each in self._incarnation_ids())
 
     def log_denial(self, session: Session, *, api: str) -> None:
         self._audit_log.denied.log(

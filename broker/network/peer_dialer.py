@@ -125,7 +125,7 @@ class PeerDialer:
         try:
             await self._connect(link, ip_address, security.context, where)
             await self._log_in(link, security, where)
-            response = await self._request_versions(link, where)
+            response = await self._request_versions(link, security, where)
             self._require_identity(response, where)
         except BaseException:
             link.abort("this node closed the connection")
@@ -160,10 +160,11 @@ class PeerDialer:
         except (LoginFailed, TimeoutError) as error:
             raise PeerUnreachable(f"the login to {where} failed: {str(error) or 'it does not answer'}") from None
 
-    async def _request_versions(self, link: PeerLink, where: str) -> ApiVersionsResponse:
+    async def _request_versions(self, link: PeerLink, security: ClientSecurity, where: str) -> ApiVersionsResponse:
+        request = api_versions_request(security.incarnation_id)
         try:
             async with asyncio.timeout(self.handshake_timeout_s):
-                response = await link.send(api_versions_request(), ApiVersionsResponse, API_VERSIONS_VERSION)
+                response = await link.send(request, ApiVersionsResponse, API_VERSIONS_VERSION)
         except TimeoutError:
             raise PeerUnreachable(f"{where} accepts connections, but does not answer ApiVersions") from None
         except PeerUnreachable:

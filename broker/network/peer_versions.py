@@ -7,6 +7,10 @@ and an error is logged once for each connection.
 The response to a node has a tagged field. Kafka's own check in version 5 does not suit nodes without a cluster id.
 
     10000: the node id (32 bits), then the cluster id in UTF-8, which is empty if the node has none yet
+
+The request of a broker to another has one, too. With it, the broker is recognised on any listener (`NodeUsers`).
+
+    10000: the incarnation id of its process
 """
 
 from __future__ import annotations
@@ -23,6 +27,7 @@ logger = logging.getLogger(__name__)
 # The version of ApiVersions that nodes send: the first whose response includes features with a lowest level of 0.
 API_VERSIONS_VERSION = 4
 IDENTITY_TAG = 10_000
+INCARNATION_BYTES = 16
 
 Range = tuple[int, int]
 
@@ -72,8 +77,17 @@ class PeerVersions:
         return NoCommonVersion(problem)
 
 
-def api_versions_request() -> ApiVersionsRequest:
-    return ApiVersionsRequest(client_software_name="millstream", client_software_version="node")
+def api_versions_request(incarnation_id: bytes = b"") -> ApiVersionsRequest:
+    request = ApiVersionsRequest(client_software_name="millstream", client_software_version="node")
+    if incarnation_id:
+        request.unknown_tagged_fields = [(IDENTITY_TAG, incarnation_id)]
+    return request
+
+
+def incarnation_in(request: ApiVersionsRequest) -> bytes:
+    """The incarnation id that the sender claims to have, or b""."""
+    claimed = dict(request.unknown_tagged_fields or ()).get(IDENTITY_TAG, b"")
+    return bytes(claimed) if len(claimed) == INCARNATION_BYTES and any(claimed) else b""
 
 
 def identity_field(node_id: int, cluster_id: str) -> list[tuple[int, bytes]]:

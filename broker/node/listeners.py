@@ -40,8 +40,8 @@ class NodeListeners:
             security = self._config.security_of(setting.name)
             self.for_clients.append(await self._bind(setting, dispatcher, security))
         for setting in self._config.controller_listeners:
-            security_of_controllers = self._config.security_of_controllers()
-            self.for_metadata.append(await self._bind(setting, metadata_dispatcher, security_of_controllers))
+            security = self._config.security_of(setting.name)
+            self.for_metadata.append(await self._bind(setting, metadata_dispatcher, security))
         self.endpoints = self._config.advertised_endpoints({bound.name: bound.port for bound in self.for_clients})
         self._metadata_dispatcher = metadata_dispatcher
 

@@ -93,7 +93,9 @@ class MetadataServices:
             watch=PeerWatch(core.loop),
         )
         self._connector = new_connector(security=security.security_of_controllers)
-        self._broker_connector = new_connector(security=security.security_of_brokers)
+        self._broker_connector = new_connector(
+            security=lambda: replace(security.security_of_brokers(), incarnation_id=self.incarnation_id)
+        )
         senders = ControllerSenders(
             controllers=self._controller_addresses,
             reached=self._connector.reached,
@@ -343,8 +345,11 @@ class MetadataServices:
             return self._listeners.endpoints[config.inter_broker_listener_name or ""]
         if not config.controller_listeners:
             return NO_ADDRESS
-        advertised = config.advertised_controller_listeners[0]
-        return advertised.host, advertised.port or self._listeners.for_metadata[0].port
+        # Nodes connect with the security of the first name.
+        name = config.controller_listener_names[0].upper()
+        advertised = min(config.advertised_controller_listeners, key=lambda each: each.name != name)
+        bound = min(self._listeners.for_metadata, key=lambda each: each.name != advertised.name)
+        return advertised.host, advertised.port or bound.port
 
     async def _open_legacy_port(self) -> Address:
         try:

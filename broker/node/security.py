@@ -81,7 +81,9 @@ class NodeSecurity:
         # The certificates in use, by listener name. If a change of the files is invalid, the former ones stay here.
         self._used_certificates: dict[str, tuple[UsedCertificate, ...]] = {}
         self._to_brokers = self._to_controllers = ClientSecurity()
-        self.node_users = NodeUsers(AuditLog(clock))
+        self.node_users = NodeUsers(
+            AuditLog(clock), lambda: [each.incarnation_id for each in publisher.image.brokers.values()]
+        )
         self._loaded: Mapping[str, tuple[LoginRules | None, TlsRules | None]] = {}
         self._connect()
         self._files = _file_states(self._securities())
@@ -270,13 +272,24 @@ class NodeSecurity:
                 self._used_certificates[controllers.name] = used_certificates(controllers.settings)
             if controllers.uses_sasl:
                 node_users[controllers.name] = super_users | _own_users(controllers, mechanism)
+        for security in self._further_controller_listeners():
+            if security.uses_sasl:
+                # Other nodes may already use this listener, with a mechanism that this node has not chosen yet.
+                own_users = [_own_users(security, mechanism) for mechanism in security.login_modules]
+                node_users[security.name] = super_users.union(*own_users)
         self.node_users.by_listener = node_users
 
     def _securities(self) -> list[ListenerSecurity]:
         config = self._config()
         securities = [config.security_of(listener.name) for listener in config.listeners]
         controllers = config.security_of_controllers()
-        return securities if controllers is None else [*securities, controllers]
+        return securities if controllers is None else [*securities, controllers, *self._further_controller_listeners()]
+
+    def _further_controller_listeners(self) -> list[ListenerSecurity]:
+        """Those after the first of `controller.listener.names`, which is the one that this node connects to."""
+        config = self._config()
+        names = [listener.name for listener in config.controller_listeners]
+        return [config.security_of(name) for name in names if name != config.controller_listener_names[0].upper()]
 
 
 def _kerberos_exchange(security: ListenerSecurity) -> Callable[[], ServerExchange]:

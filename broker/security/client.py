@@ -31,6 +31,8 @@ class ClientSecurity:
     # The user that logs in, if it is known.
     user: str | None = None
     problem: str = ""
+    # With this, a broker proves to another that it is one.
+    incarnation_id: bytes = field(default=b"", repr=False)
 
 
 def login_with(mechanism: str, user: str, password: str) -> Callable[[str], ClientExchange]:
