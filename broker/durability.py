@@ -111,6 +111,8 @@ class Committer:
         self._wake_anywhere = worker.wake_on_any_core if isinstance(worker, FollowingThread) else self._wake_worker
         # Size of the entries that were appended since the last `wake`.
         self._new_bytes = 0
+        # The bytes that the disk was given to sync since the start.
+        self.appended_bytes = 0
         # For how many more iterations with appends the event loop counts as busy, see BUSY_BYTES_MIN.
         self._busy_iterations = 0
         # For how many event-loop iterations the next commit has been delayed. None if no commit is being delayed.
@@ -157,6 +159,7 @@ class Committer:
         `is_optional`: the data can be found without the entry, so the entry may be lost after it was acknowledged."""
         sequence = self.journal.enqueue_reference(kind, [payload], sync, size_bytes, is_optional=is_optional)
         self._waiting.append((sequence, on_durable))
+        self.appended_bytes += size_bytes
         if not self._is_busy:
             self._is_busy = True
         elif self._early_syncs is not None:
@@ -174,6 +177,7 @@ class Committer:
 
         A commit costs as much processor time as many small requests, so fewer, larger commits raise the throughput."""
         new_bytes, self._new_bytes = self._new_bytes, 0
+        self.appended_bytes += new_bytes
         if new_bytes >= BUSY_BYTES_MIN:
             self._busy_iterations = BUSY_ITERATIONS
         elif self._busy_iterations:

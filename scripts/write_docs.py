@@ -101,7 +101,7 @@ DIFFERENCES: Mapping[str, tuple[str, str]] = {
     ),
     "offsets.topic.replication.factor": ("3", "consumer groups also work with fewer than 3 brokers"),
     "broker.session.timeout.ms": ("9000", "a broker that hangs is replaced sooner"),
-    "broker.heartbeat.interval.ms": ("2000", "a broker that pauses for up to 1.7 s keeps its leaders"),
+    "broker.heartbeat.interval.ms": ("2000", "a broker that pauses for up to 3.7 s keeps its leaders"),
     "flush": ("page cache (`os` here)", "an acknowledged record survives a power failure"),
 }
 

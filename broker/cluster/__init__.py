@@ -4,7 +4,7 @@ from millstream.broker.cluster.clocks import READ_CLOCKS_S, ClockComparison, las
 from millstream.broker.cluster.controller_channel import ControllerChannel, Forwarder
 from millstream.broker.cluster.controller_senders import ControllerSenders
 from millstream.broker.cluster.departures import Departures
-from millstream.broker.cluster.disk_watch import CHECK_MS, SLOW_MS, DiskReport, DiskWatch
+from millstream.broker.cluster.disk_watch import SLOW_MS, DiskActivity, DiskReport
 from millstream.broker.cluster.first_users import (
     read_first_cluster_id,
     read_first_users,
@@ -16,17 +16,19 @@ from millstream.broker.cluster.handover import Handover
 from millstream.broker.cluster.identity import ClusterIdentity
 from millstream.broker.cluster.joining import MissingVote, QuorumJoiner, find_cluster
 from millstream.broker.cluster.lifecycle import BrokerLifecycle
+from millstream.broker.cluster.node_status import NodeStatus, Observation, Status
 from millstream.broker.cluster.quorum_config import member_addresses, quorum_settings, stands_alone
 from millstream.broker.cluster.tagged_fields import (
     read_directory_state,
     read_disk_report,
+    read_handover,
     read_replica_reports,
     read_unreachable_leaders,
+    write_handover,
     write_probe_request,
 )
 
 __all__ = [
-    "CHECK_MS",
     "READ_CLOCKS_S",
     "SLOW_MS",
     "BrokerLifecycle",
@@ -35,12 +37,15 @@ __all__ = [
     "ControllerChannel",
     "ControllerSenders",
     "Departures",
+    "DiskActivity",
     "DiskReport",
-    "DiskWatch",
     "Forwarder",
     "Handover",
     "MissingVote",
+    "NodeStatus",
+    "Observation",
     "QuorumJoiner",
+    "Status",
     "find_cluster",
     "last_write_ms",
     "member_addresses",
@@ -49,11 +54,13 @@ __all__ = [
     "read_disk_report",
     "read_first_cluster_id",
     "read_first_users",
+    "read_handover",
     "read_replica_reports",
     "read_unreachable_leaders",
     "stands_alone",
     "was_used",
     "write_first_cluster_id",
     "write_first_users",
+    "write_handover",
     "write_probe_request",
 ]

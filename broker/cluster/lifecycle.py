@@ -18,18 +18,19 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Protocol
 
 from millstream.broker.cluster.controller_channel import ControllerChannel
-from millstream.broker.cluster.disk_watch import DiskWatch
+from millstream.broker.cluster.node_status import Answer, NodeStatus
 from millstream.broker.cluster.tagged_fields import (
     UNKNOWN_OFFSET,
+    read_handover,
     read_probe_request,
     write_directory_state,
     write_disk_report,
+    write_handover,
     write_replica_reports,
     write_unreachable_leaders,
 )
 from millstream.broker.cluster.wait_log import WaitLog
 from millstream.broker.config import BrokerConfig
-from millstream.broker.event_loop.background import Drainer
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.metadata import (
     NO_LEADER,
@@ -63,8 +64,6 @@ SHUTDOWN_TIMEOUT_S = 5.0
 # How long a controlled shutdown waits until this broker's image shows the new leaders of its partitions. If it does not
 # know them, it cannot pass waiting produce requests on, and the producers get an error.
 HANDOVER_SEEN_TIMEOUT_S = 2.0
-TIMEOUT_CHECKS_PER_SESSION = 10
-TIMEOUT_CHECK_S_MIN = 0.001
 
 _MUST_REGISTER_AGAIN = (ErrorCode.BROKER_ID_NOT_REGISTERED, ErrorCode.STALE_BROKER_EPOCH)
 
@@ -80,16 +79,23 @@ class ReplicaFiles(Protocol):
     def reports(self, image: MetadataImage) -> ReplicaReports: ...
 
 
+class Reporter(Protocol):
+    """What heartbeats need of a node that serves. `node/failover.py` implements it."""
+
+    def unreachable_leaders(self) -> Collection[int]: ...
+
+    def has_handed_over(self) -> bool: ...
+
+    def controller_answered(self) -> None: ...
+
+
 class BrokerLifecycle:
     """Registers this broker, sends its heartbeats, and requests its controlled shutdown.
 
     `on_joined` runs once, during the publication of the first metadata image that shows this run of the broker
     unfenced.
 
-    `on_isolated(True)` is called when no controller has answered for one session timeout. By then the controller may
-    have fenced this broker, or there is no controller at all. `on_isolated(False)` is called when a
-    controller answers again and this broker is not fenced. Before that call, `barrier` is awaited: it returns when this
-    broker has applied all committed metadata changes.
+    `status` gets the controller's answers. `barrier` returns when this broker has applied all committed metadata.
 
     `lost` returns the nodes whose processes are known to have ended. While this node is the active controller,
     `confirmed_s` returns when the other controllers last confirmed that.
@@ -105,11 +111,10 @@ class BrokerLifecycle:
         incarnation_id: bytes,
         directory_id: bytes,
         on_joined: Callable[[MetadataImage], Steps[None]],
-        on_isolated: Callable[[bool], None],
+        status: NodeStatus,
         barrier: Callable[[], Awaitable[None]],
         confirmed_s: Callable[[], float] = lambda: math.inf,
         lost: Callable[[], Collection[int]] = frozenset,
-        disk: DiskWatch | None = None,
     ) -> None:
         self._node_id = node_id
         self._channel = channel
@@ -118,16 +123,13 @@ class BrokerLifecycle:
         self._incarnation_id = incarnation_id
         self._directory_id = directory_id
         self._on_joined = on_joined
-        self._on_isolated = on_isolated
+        self._status = status
         self._confirmed_s = confirmed_s
         self._barrier = barrier
         self._lost = lost
-        self._disk = disk
-        self._is_isolated = False
-        self._rejoining = Drainer("rejoin", self._rejoin, loop=asyncio.get_running_loop())
+        self._reporter: Reporter | None = None
         self._wait_log = WaitLog(logger, "a controller that answers this broker")
-        self._sent_s = self._answered_s = 0.0
-        self._timeout_check: asyncio.TimerHandle | None = None
+        self._sent_s = 0.0
         self._endpoints: Mapping[str, tuple[str, int]] = {}
         self._metadata_offset = UNKNOWN_OFFSET
         self._replica_files: ReplicaFiles | None = None
@@ -135,7 +137,6 @@ class BrokerLifecycle:
         self._joined = asyncio.Event()
         self._heartbeat_now = asyncio.Event()
         self._wants_shut_down = False
-        self._unreachable_leaders: Collection[int] = ()
         self._may_shut_down = False
         self._shut_down_progress = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
@@ -152,18 +153,13 @@ class BrokerLifecycle:
     async def start(self, endpoints: Mapping[str, tuple[str, int]]) -> None:
         """Return when this broker is registered and unfenced. Waits as long as there is no controller."""
         self._endpoints = endpoints
-        self._answered_s = asyncio.get_running_loop().time()
         self._task = asyncio.get_running_loop().create_task(self._run(), name="broker-lifecycle")
         joined = asyncio.ensure_future(self._joined.wait())
         await asyncio.wait([joined, self._task], return_when=asyncio.FIRST_COMPLETED)
         if not joined.done():
             joined.cancel()
             self._task.result()
-        # This broker is unfenced, so the controller has received a heartbeat, but the response may not have arrived
-        # yet. Count the latest heartbeat as answered. Otherwise, after a long wait for a controller, the check below
-        # would take this broker for isolated.
-        self._answered_s = max(self._answered_s, self._sent_s)
-        self._check_controller_timeout()
+        self._status.joined(self._sent_s)
 
     @property
     def is_stopping(self) -> bool:
@@ -206,12 +202,9 @@ class BrokerLifecycle:
             working.cancel()
 
     async def stop(self) -> None:
-        if self._timeout_check is not None:
-            self._timeout_check.cancel()
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
-        await self._rejoining.cancel()
 
     def controller_changed(self) -> None:
         """Send a heartbeat at once, because a new controller has not received any."""
@@ -221,10 +214,8 @@ class BrokerLifecycle:
         """Send a heartbeat at once, because the replicas on this broker have something to report."""
         self._heartbeat_now.set()
 
-    def report_unreachable_leaders(self, node_ids: Collection[int]) -> None:
-        """Report the leaders that this broker cannot fetch from: at once, and in every heartbeat."""
-        self._unreachable_leaders = node_ids
-        self._heartbeat_now.set()
+    def report_for(self, reporter: Reporter | None) -> None:
+        self._reporter = reporter
 
     def node_lost(self, node_id: int) -> None:
         """Wake a waiting shutdown: the ended node may have been the last broker able to take over leadership."""
@@ -270,41 +261,6 @@ class BrokerLifecycle:
         no controller left to answer them."""
         return not self.other_active_brokers <= set(self._lost())
 
-    # --- controller timeout --------------------------------------------------------------------------------------
-
-    def _check_controller_timeout(self) -> None:
-        loop, timeout_s = asyncio.get_running_loop(), self._config().broker_session_timeout_ms / 1000
-        left_s = self._answered_s + timeout_s - loop.time()
-        has_timed_out = left_s <= 0
-        # Check exactly when the session ends, because the controller fences this broker at that time.
-        next_check_s = timeout_s / TIMEOUT_CHECKS_PER_SESSION if has_timed_out else max(left_s, TIMEOUT_CHECK_S_MIN)
-        self._timeout_check = loop.call_later(next_check_s, self._check_controller_timeout)
-        if has_timed_out and not self._is_isolated and self.other_active_brokers:
-            logger.warning("no controller has answered for %.1f s: leading only where followers still fetch", timeout_s)
-            self._is_isolated = True
-            self._on_isolated(True)
-
-    def _controller_answered(self, sent_s: float, *, is_fenced: bool) -> None:
-        # Count the session from when the heartbeat was sent. The controller counts from when it received it, so this
-        # broker notices a timeout no later than the controller fences it. A controller on this node still answers
-        # when the node is cut off, so its answer counts only from its own last contact.
-        self._answered_s = max(self._answered_s, min(sent_s, self._confirmed_s()))
-        if self._is_isolated and not is_fenced:
-            self._rejoining.begin()
-
-    async def _rejoin(self) -> None:
-        """Apply all changes that were committed meanwhile. Then this broker may act on its image again.
-
-        Heartbeats continue during this wait. If it fails, the next answer to one starts it again."""
-        try:
-            async with asyncio.timeout_at(self._answered_s + self._config().broker_session_timeout_ms / 1000):
-                await self._barrier()
-        except (KafkaError, TimeoutError):
-            return
-        logger.info("the controller answers again")
-        self._is_isolated = False
-        self._on_isolated(False)
-
     # --- the task ------------------------------------------------------------------------------------------------
 
     async def _run(self) -> None:
@@ -321,10 +277,8 @@ class BrokerLifecycle:
             if answer.error_code in _MUST_REGISTER_AGAIN:
                 await self._register()
                 continue
-            if self._disk is not None:
-                self._disk.controller_answered(read_probe_request(answer))
             if not answer.error_code:
-                self._controller_answered(sent_s, is_fenced=answer.is_fenced)
+                self._controller_answered(sent_s, answer)
             if answer.should_shut_down:
                 self._may_shut_down = True
                 self._shut_down_progress.set()
@@ -333,6 +287,19 @@ class BrokerLifecycle:
             else:
                 # This broker is still fenced, so send the next heartbeat soon.
                 await self._pause(REGISTRATION_RETRY_S)
+
+    def _controller_answered(self, sent_s: float, response: BrokerHeartbeatResponse) -> None:
+        # Count the session from when the heartbeat was sent. The controller counts from when it received it, so this
+        # broker notices a timeout no later than the controller fences it. A controller on this node still answers
+        # when the node is cut off, so its answer counts only from its own last contact.
+        since_s, was_asked = min(sent_s, self._confirmed_s()), self._status.must_hand_over
+        self._status.controller_answered(
+            Answer(since_s, response.is_fenced, bool(read_handover(response)), read_probe_request(response))
+        )
+        if self._reporter is not None:
+            self._reporter.controller_answered()
+        if self._status.must_hand_over and not was_asked:
+            self._heartbeat_now.set()
 
     async def _pause(self, seconds: float) -> None:
         try:
@@ -402,15 +369,15 @@ class BrokerLifecycle:
             current_metadata_offset=offset,
             want_shut_down=self._wants_shut_down,
         )
-        write_unreachable_leaders(request, self._unreachable_leaders)
+        write_unreachable_leaders(request, () if self._reporter is None else self._reporter.unreachable_leaders())
+        write_handover(request, self._reporter is not None and self._reporter.has_handed_over())
         if self._replica_files is not None and is_caught_up:
             has_joined = self._joined.is_set()
             reports = self._replica_files.reports if has_joined else self._replica_files.reports_at_start
             write_replica_reports(request, reports(image))
         if own is not None and own.machine is None:
             request.unknown_tagged_fields = with_machine(request.unknown_tagged_fields, config.broker_machine)
-        if self._disk is not None:
-            write_disk_report(request, self._disk.report)
+        write_disk_report(request, self._status.disk)
         return await self._channel.send(
             request,
             BrokerHeartbeatResponse,

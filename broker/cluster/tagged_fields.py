@@ -10,8 +10,11 @@ know. Integers are signed and big-endian.
     BrokerHeartbeat    10001: the number of replicas to report (32 bits), and the first of them: topic id (16 bytes),
                               partition (32), state (8), leader epoch (32), epoch and end offset of the log (32, 64)
     BrokerHeartbeat    10002: as for BrokerRegistration, while the metadata do not have it
-    BrokerHeartbeat    10003: the `DiskReport`: worst_ms (64 bits), is_measured (8), delay_ms (64), hangs (8)
+    BrokerHeartbeat    10003: the `DiskReport`: worst_ms (64 bits), is_measured (8), delay_ms (64), hangs (8),
+                              and after 0.5.0 load_bytes (64)
     its response       10003: asks the broker to probe its disk. The metadata offset of the controller, 64 bits
+    BrokerHeartbeat    10004: whether the broker has handed over (8), see `controller/handovers.py`
+    its response       10004: whether the controller asks for that (8)
 
 The first field reveals a directory that was restored from an old copy: its metadata log ends before a registration that
 the broker has made.
@@ -41,6 +44,7 @@ REPLICA_REPORTS_TAG = 10_001
 # A heartbeat reports no more replicas than this, and the controller reads no more. The next heartbeats have the others.
 REPLICA_REPORTS_MAX = 5000
 DISK_TAG = 10_003
+HANDOVER_TAG = 10_004
 
 UNKNOWN_OFFSET = -1
 
@@ -49,6 +53,7 @@ _PARTITION = struct.Struct(">16si")
 _COUNT = struct.Struct(">i")
 _REPORT = struct.Struct(">16siBiiq")
 _DISK = struct.Struct(">q?q?")
+_DISK_WITH_LOAD = struct.Struct(">q?q?q")
 _STATES = frozenset(ReplicaState)
 
 
@@ -121,13 +126,15 @@ def read_replica_reports(request: BrokerHeartbeatRequest) -> tuple[ReplicaReport
 
 
 def write_disk_report(request: BrokerHeartbeatRequest, report: DiskReport) -> None:
-    _add(request, DISK_TAG, _DISK.pack(report.worst_ms, report.is_measured, report.delay_ms, report.hangs))
+    values = (report.worst_ms, report.is_measured, report.delay_ms, report.hangs, report.load_bytes)
+    _add(request, DISK_TAG, _DISK_WITH_LOAD.pack(*values))
 
 
 def read_disk_report(request: BrokerHeartbeatRequest) -> DiskReport | None:
     """None if the broker's release does not report its disk."""
     field = dict(request.unknown_tagged_fields or ()).get(DISK_TAG, b"")
-    return DiskReport(*_DISK.unpack_from(field)) if len(field) >= _DISK.size else None
+    layout = _DISK_WITH_LOAD if len(field) >= _DISK_WITH_LOAD.size else _DISK
+    return DiskReport(*layout.unpack_from(field)) if len(field) >= layout.size else None
 
 
 def write_probe_request(response: BrokerHeartbeatResponse, metadata_offset: int) -> None:
@@ -138,6 +145,16 @@ def read_probe_request(response: BrokerHeartbeatResponse) -> int | None:
     """The controller's metadata offset, or None if it does not ask for probes."""
     field = dict(response.unknown_tagged_fields or ()).get(DISK_TAG, b"")
     return _OFFSET.unpack_from(field)[0] if len(field) >= _OFFSET.size else None
+
+
+def write_handover(message: BrokerHeartbeatRequest | BrokerHeartbeatResponse, value: bool) -> None:
+    _add(message, HANDOVER_TAG, bytes([value]))
+
+
+def read_handover(message: BrokerHeartbeatRequest | BrokerHeartbeatResponse) -> bool | None:
+    """None if the sender's release has no handovers."""
+    field = dict(message.unknown_tagged_fields or ()).get(HANDOVER_TAG, b"")
+    return bool(field[0]) if field else None
 
 
 def _add(message: BrokerHeartbeatRequest | BrokerHeartbeatResponse, tag: int, value: bytes) -> None:

@@ -48,7 +48,7 @@ class ClusterSettings:
         minimum=100,
     )
     broker_session_timeout_ms: int = integer(
-        2000,
+        4000,
         "How long the controller waits for a broker's heartbeat before it fences the broker and moves its "
         "partition leaders. A broker whose process has ended is fenced at once. Kafka's default is 9000.",
         minimum=100,
@@ -73,8 +73,8 @@ class ReplicationSettings:
     replica_lag_time_max_ms: int = long(
         30000,
         "How long a follower may lag behind the end of the leader's log before it is removed from the ISR. "
-        "One that makes no progress at all is removed after broker.session.timeout.ms plus replica.fetch.wait.max.ms, "
-        "if min.insync.replicas others remain.",
+        "One that receives nothing or cannot store is removed after a few seconds, if min.insync.replicas others "
+        "remain.",
         minimum=1,
     )
     replica_fetch_max_bytes: int = integer(

@@ -4,17 +4,19 @@ registered ─► fenced ──caught up──► active ──requests shutdown
                 ▲                      │                                    │                incarnation registers
                 └─ session expired, or process ended ◄──────────────────────┘
 
-A broker with a sick disk is in controlled shutdown, too, but becomes active again: see `sick_disks`.
+A broker with a sick disk is in controlled shutdown, too, but becomes active again: see `remedies`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from millstream.broker.cluster import DiskReport
 from millstream.broker.controller.leadership import (
+    ANY_BROKER,
     MayBeUnclean,
+    Successors,
     decide_broker_back,
     decide_broker_gone,
     decide_not_eligible,
@@ -77,6 +79,8 @@ class Heartbeat:
     machine: str | None = None
     # None if the broker's version does not report it.
     disk: DiskReport | None = None
+    # Whether the broker confirms the handover that it was asked for. None if its version has no handovers.
+    has_handed_over: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,15 +99,13 @@ def decide_registration(
     *,
     has_valid_session: bool,
     fenced: bool = True,
-    silent: Collection[int] = (),
+    successors: Successors = ANY_BROKER,
     awaits_leaders: bool = False,
     offset: int = 0,
 ) -> tuple[list[MetadataRecord], int]:
     """Returns the records and the broker epoch. The epoch is the offset of the registration in the metadata log.
 
     `offset`: that offset, which need not follow the image's, because Raft has entries of its own.
-    `silent`: brokers that have sent nothing to this controller. They may have failed at the same time as the
-    registering broker.
     `awaits_leaders`: the controller does not know yet whether the leaders of this broker's partitions are alive.
 
     Raises KafkaError DUPLICATE_BROKER_REGISTRATION while another process with this id is alive. A process at the same
@@ -136,7 +138,7 @@ def decide_registration(
             comes_back=True,
             lost_directory=former_directory,
             is_incomplete=is_incomplete,
-            silent=silent,
+            successors=successors,
         )
         records += decide_not_eligible(image, node_id, lambda *key: bool(former_directory) or is_incomplete(*key))
     epoch = max(offset, image.metadata_offset + 1)
@@ -190,21 +192,17 @@ def decide_heartbeat(
     heartbeat: Heartbeat,
     *,
     may_be_unclean: MayBeUnclean,
-    silent: Collection[int] = (),
-    avoided: Collection[int] = (),
+    successors: Successors = ANY_BROKER,
 ) -> HeartbeatDecision:
     """Decide on a heartbeat: fence, unfence or shut down its broker, and handle the replicas that it has lost.
-
-    `silent`: other brokers that may have failed, although they are not fenced yet.
-    `avoided`: brokers that take over only if no other can.
 
     Raises KafkaError BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH."""
     broker = registered(image, heartbeat.node_id, heartbeat.broker_epoch)
     # A broker reports an offset below its epoch until it has applied its registration, and all metadata before it.
     is_caught_up = heartbeat.metadata_offset >= broker.broker_epoch
     if heartbeat.wants_shut_down:
-        return _decide_shutdown(image, broker, is_caught_up, silent, avoided)
-    lost = decide_lost_replicas(image, broker.node_id, heartbeat.replica_reports, silent=silent)
+        return _decide_shutdown(image, broker, is_caught_up, successors)
+    lost = decide_lost_replicas(image, broker.node_id, heartbeat.replica_reports, successors=successors)
     if broker.fenced:
         if heartbeat.wants_fence or not is_caught_up:
             return HeartbeatDecision(is_caught_up=is_caught_up, is_fenced=True)
@@ -214,7 +212,7 @@ def decide_heartbeat(
         back = decide_broker_back(image, broker.node_id, may_be_unclean=may_be_unclean)
         return HeartbeatDecision([BrokerChangeRecord(broker.node_id, broker.broker_epoch, fenced=False), *back])
     if heartbeat.wants_fence:
-        return HeartbeatDecision(decide_fence(image, broker.node_id, silent=silent), is_fenced=True)
+        return HeartbeatDecision(decide_fence(image, broker.node_id, successors=successors), is_fenced=True)
     records: list[MetadataRecord] = [*lost]
     if heartbeat.machine and not broker.machine and finalized(image)[METADATA_VERSION] >= MACHINES_MIN_LEVEL:
         records.append(BrokerChangeRecord(broker.node_id, broker.broker_epoch, machine=heartbeat.machine))
@@ -225,36 +223,33 @@ def _decide_shutdown(
     image: MetadataImage,
     broker: BrokerRegistration,
     is_caught_up: bool,
-    silent: Collection[int],
-    avoided: Collection[int],
+    successors: Successors,
 ) -> HeartbeatDecision:
     if broker.fenced:
         return HeartbeatDecision(is_caught_up=is_caught_up, is_fenced=True, may_shut_down=True)
     records: list[MetadataRecord] = []
     if not broker.in_controlled_shutdown:
         records.append(BrokerChangeRecord(broker.node_id, broker.broker_epoch, in_controlled_shutdown=True))
-    records += decide_shutdown(image, broker.node_id, silent=silent, avoided=avoided)
+    records += decide_shutdown(image, broker.node_id, successors=successors)
     return HeartbeatDecision(records, is_caught_up=is_caught_up, may_shut_down=True)
 
 
-def decide_fence(
-    image: MetadataImage, node_id: int, *, silent: Collection[int] = (), avoided: Collection[int] = ()
-) -> list[MetadataRecord]:
-    """Fence a broker until it sends heartbeats again. `silent`: other brokers that may have failed as well.
+def decide_fence(image: MetadataImage, node_id: int, *, successors: Successors = ANY_BROKER) -> list[MetadataRecord]:
+    """Fence a broker until it sends heartbeats again.
 
     If the broker is fenced already, only its partitions change. A broker that has registered but never became active is
     fenced, and may still be the leader of partitions."""
     broker = image.brokers.get(node_id)
     if broker is None:
         return []
-    gone = decide_broker_gone(image, node_id, silent=silent, avoided=avoided)
+    gone = decide_broker_gone(image, node_id, successors=successors)
     return [*gone] if broker.fenced else [BrokerChangeRecord(node_id, broker.broker_epoch, fenced=True), *gone]
 
 
-def decide_unregistration(image: MetadataImage, node_id: int, *, silent: Collection[int] = ()) -> list[MetadataRecord]:
+def decide_unregistration(
+    image: MetadataImage, node_id: int, *, successors: Successors = ANY_BROKER
+) -> list[MetadataRecord]:
     """Returns the records that unregister a broker and change its partitions.
-
-    `silent`: other brokers that may have failed, although they are not fenced yet.
 
     Raises KafkaError BROKER_ID_NOT_REGISTERED."""
     broker = image.brokers.get(node_id)
@@ -267,7 +262,7 @@ def decide_unregistration(image: MetadataImage, node_id: int, *, silent: Collect
         node_id,
         lost_directory=broker.directory_id,
         is_incomplete=lambda topic_id, partition: True,
-        silent=silent,
+        successors=successors,
     )
     not_eligible = decide_not_eligible(image, node_id, lambda topic_id, partition: True)
     return [*gone, *not_eligible, UnregisterBrokerRecord(node_id, broker.broker_epoch)]

@@ -1,8 +1,7 @@
 """The active controller's answers to brokers, and to operators who move or elect leaders.
 
 The functions in `broker_registry`, `leadership`, `lost_replicas` and `isr_changes` decide which metadata records to
-write. This module calls them, and keeps in memory what brokers report in their heartbeats. `broker_failures` finds out
-which brokers have failed.
+write. This module calls them, and feeds `broker_health` with heartbeats and ticks.
 """
 
 from __future__ import annotations
@@ -16,6 +15,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.alive_brokers import Probe
 from millstream.broker.controller.broker_changes import BrokerChanges
 from millstream.broker.controller.broker_failures import BrokerFailures
+from millstream.broker.controller.broker_health import BrokerHealth, Occasion
 from millstream.broker.controller.broker_registry import (
     Heartbeat,
     HeartbeatDecision,
@@ -27,22 +27,21 @@ from millstream.broker.controller.broker_registry import (
     lost_directory,
     registered,
 )
-from millstream.broker.controller.broker_sessions import ReportedReplicas
-from millstream.broker.controller.elect_leaders import all_partitions, decide_elections
+from millstream.broker.controller.elect_leaders import all_partitions, decide_elections, unpreferred_leaders
+from millstream.broker.controller.handovers import Handovers
 from millstream.broker.controller.isr_changes import decide_isr_changes
 from millstream.broker.controller.leadership import (
     MayBeUnclean,
-    decide_preferred_leaders,
-    decide_unreachable_leaders,
     unclean_elections_allowed,
 )
 from millstream.broker.controller.lost_replicas import decide_found_replicas, missing_reports, unreadable_partitions
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.controller.reassignment import Reassignment, decide_reassignments
-from millstream.broker.controller.relapses import Relapses
-from millstream.broker.controller.sick_disks import SickDisks
+from millstream.broker.controller.remedies import Remedies
+from millstream.broker.controller.reported_replicas import ReportedReplicas
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Slices
+from millstream.broker.event_loop.ticker import Ticker
 from millstream.broker.metadata import (
     NO_LEADER,
     MetadataImage,
@@ -74,6 +73,7 @@ class BrokerManager:
         clock: Clock,
         loop: asyncio.AbstractEventLoop,
         slices: Slices,
+        ticker: Ticker,
         node_id: int,
         incarnation_id: bytes,
         probe: Probe,
@@ -84,39 +84,41 @@ class BrokerManager:
         self._config = config
         self._clock = clock
         self._loop = loop
-        # By broker: the leaders that it could not fetch from, as of its last heartbeat.
-        self._unreachable: dict[int, frozenset[int]] = {}
+        self._ticker = ticker
+        self._watch = watch
+        self._node_id = node_id
         self._replicas = ReportedReplicas()
         self._changes = BrokerChanges(proposals, watch)
-        self.relapses = Relapses(clock.monotonic_ms)
-        self._disks = SickDisks(self._changes, self.relapses, config=config, monotonic_ms=clock.monotonic_ms)
+        self.health = BrokerHealth(
+            session_timeout_ms=config().broker_session_timeout_ms,
+            heartbeat_interval_ms=config().broker_heartbeat_interval_ms,
+        )
+        self._handovers = Handovers(self.health, config().replica_lag_time_max_ms)
+        self._remedies = Remedies(self._changes, self.health, self._handovers, config)
         self._failures = BrokerFailures(
             self._changes,
             watch,
+            self.health,
             config=config,
-            clock=clock,
             loop=loop,
             slices=slices,
             node_id=node_id,
             incarnation_id=incarnation_id,
             probe=probe,
-            on_fence=self._forget_reports,
-            avoided=self.relapses.waiting,
+            on_fence=self._replicas.forget,
         )
         self._is_active = False
         self._balancing: asyncio.TimerHandle | None = None
         watch.on_active(self._active_changed)
+        ticker.subscribe(self._tick)
 
     @property
     def unclean_election_count(self) -> int:
         """The number of unclean elections since this process started."""
         return self._changes.unclean_election_count
 
-    @property
-    def wants_disk_probes(self) -> bool:
-        return self._disks.wants_probes
-
     def close(self) -> None:
+        self._ticker.unsubscribe(self._tick)
         self._active_changed(False)
 
     # --- requests of brokers ---------------------------------------------------------------------------------------
@@ -139,13 +141,13 @@ class BrokerManager:
         records, epoch = decide_registration(
             image,
             registration,
-            has_valid_session=self._failures.has_valid_session(node_id),
-            silent=self._failures.silent(),
+            has_valid_session=self.health.has_valid_session(node_id),
+            successors=self.health.successors(Occasion.GONE, image, node_id),
             awaits_leaders=self._failures.restarts(node_id),
             offset=self._proposals.next_offset,
         )
         committed = self._changes.propose(records)
-        self._failures.has_registered(node_id)
+        self.health.fenced(node_id)
         await shared(committed)
         if lost:
             _warn_of_lost_directory(node_id, lost, records)
@@ -155,7 +157,7 @@ class BrokerManager:
                 "power failure. It leads only partitions that have no other complete replica",
                 node_id,
             )
-        self._failures.renew(node_id)
+        self.health.alive(node_id)
         return epoch
 
     async def heartbeat(self, heartbeat: Heartbeat) -> HeartbeatDecision:
@@ -165,28 +167,28 @@ class BrokerManager:
             await self._failures.until_known()
             await self._failures.ask_brokers(but=node_id)
         image = self._proposals.image
-        silent = self._failures.silent()
         decision = decide_heartbeat(
             image,
             heartbeat,
             may_be_unclean=self._may_be_unclean(image),
-            silent=silent - {node_id},
-            avoided=self.relapses.waiting(),
+            successors=self.health.successors(Occasion.GONE, image, node_id),
         )
         if not self._is_active:
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "this node is not the controller")
-        self._failures.heartbeat_received(node_id)
+        is_first = not self.health.is_alive(node_id)
+        # A heartbeat may be handled after its process has ended.
+        if node_id not in self._watch.lost or node_id not in self.health.to_fence():
+            self.health.heartbeat(heartbeat, image)
         committed = None
         if decision.records:
             _warn_of_awaited_files(image, node_id, decision.records)
             committed = self._changes.propose(decision.records)
         # The calls below may elect leaders. They come after the proposal, so that they do not elect a replica that this
         # heartbeat reported as lost.
-        if node_id in silent:
+        if is_first and self.health.is_alive(node_id):
             self._failures.first_heartbeat_received(node_id)
-        self._report_unreachable(node_id, heartbeat.unreachable_leaders)
-        if not (decision.is_fenced or heartbeat.wants_shut_down):
-            self._disks.reported(node_id, heartbeat.disk, silent - {node_id})
+        self._handovers.health_changed()
+        self._remedies.heartbeat_received(node_id)
         if committed is not None:
             await shared(committed)
         if not decision.is_fenced:
@@ -205,11 +207,9 @@ class BrokerManager:
 
     async def unregister(self, node_id: int) -> None:
         await self._failures.ask_brokers(but=node_id)
-        await self._changes.commit(
-            decide_unregistration(self._proposals.image, node_id, silent=self._failures.silent())
-        )
-        self._failures.forget(node_id)
-        self._disks.forget(node_id)
+        image = self._proposals.image
+        successors = self.health.successors(Occasion.GONE, image, node_id)
+        await self._changes.commit(decide_unregistration(image, node_id, successors=successors))
 
     # --- requests of operators -------------------------------------------------------------------------------------
 
@@ -240,7 +240,8 @@ class BrokerManager:
         asked = list(all_partitions(self._proposals.image) if partitions is None else _once(partitions))
         if unclean:
             await self._until_reported(asked)
-        return await self._proposals.commit_each(asked, decide)
+        async with self._handovers.of(() if unclean else unpreferred_leaders(self._proposals.image, asked)):
+            return await self._proposals.commit_each(asked, decide)
 
     def unreadable_partitions(self) -> Iterator[TopicIdPartition]:
         """On the active controller: partitions without a leader that no active broker could open."""
@@ -251,34 +252,21 @@ class BrokerManager:
         if self._balancing is not None:
             self._balancing.cancel()
             self._balancing = None
-        self._unreachable.clear()
         self._replicas.clear()
-        self._disks.clear()
+        self._remedies.cancel()
         self._failures.end()
+        self._handovers.health_changed()
         if is_active:
             self._failures.begin()
             self._schedule_balancing()
 
+    def _tick(self) -> None:
+        self.health.tick(self._ticker.period_ms, {self._node_id, *self._watch.take_responsive()})
+        if self._is_active:
+            self._failures.check()
+            self._handovers.health_changed()
+
     # --- what brokers report ---------------------------------------------------------------------------------------
-
-    def _forget_reports(self, node_id: int) -> None:
-        self._replicas.forget(node_id)
-        self._disks.forget(node_id)
-
-    def _report_unreachable(self, node_id: int, leaders: frozenset[int]) -> None:
-        """Store what a heartbeat reported, and replace leaders that none of their followers can fetch from."""
-        self._unreachable.pop(node_id, None)
-        if not leaders:
-            return
-        self._unreachable[node_id] = leaders
-        image = self._proposals.image
-        records = decide_unreachable_leaders(image, self._unreachable)
-        if not records:
-            return
-        for leader in {image.topics_by_id[each.topic_id].partitions[each.partition].leader for each in records}:
-            self.relapses.add(leader)
-        logger.warning("moving the leadership of %d partitions: no follower can fetch from their leaders", len(records))
-        self._changes.submit(records, "could not replace the leaders that followers cannot fetch from")
 
     def _report_replicas(self, node_id: int, reports: ReplicaReports) -> None:
         """Store what a heartbeat reported, and elect leaders for the partitions that this broker can lead now."""
@@ -323,17 +311,7 @@ class BrokerManager:
 
     def _balance(self) -> None:
         self._schedule_balancing()
-        unreachable = frozenset[int]().union(*self._unreachable.values())
-        waiting = self.relapses.waiting()
-        for node_id in sorted(waiting):
-            logger.info(
-                "broker %d does not lead again yet: it has failed %d times", node_id, self.relapses.count(node_id)
-            )
-        records = decide_preferred_leaders(self._proposals.image, unreachable | waiting | self._disks.sick())
-        if not records:
-            return
-        logger.info("moving the leadership of %d partitions back to their preferred leaders", len(records))
-        self._changes.submit(records, "could not move leadership back to the preferred leaders")
+        self._remedies.balance()
 
     def _may_be_unclean(self, image: MetadataImage) -> MayBeUnclean:
         return unclean_elections_allowed(self._config(), image)

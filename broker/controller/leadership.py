@@ -19,8 +19,8 @@ after KIP-858). Two other replicas can end that wait (lost_replicas.py):
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 
 from millstream.broker.config import BrokerConfig, topic_value
 from millstream.broker.metadata import (
@@ -40,6 +40,23 @@ MayBeUnclean = Callable[[str], bool]
 IsIncomplete = Callable[[bytes, int], bool]
 # A partition that has a given broker in its in-sync set: topic id, the partition's metadata, and topic name.
 InSyncPartition = tuple[bytes, PartitionImage, str]
+
+
+@dataclass(frozen=True, slots=True)
+class Successors:
+    """Which brokers may take over from a leader. `BrokerHealth.successors` decides that."""
+
+    excluded: Collection[int] = frozenset()
+    # A broker is elected only if none with a lower rank can lead. The default is 0.
+    ranks: Mapping[int, int] = field(default_factory=dict)
+
+    def choose(self, replicas: Sequence[int], able: Collection[int]) -> int:
+        """The first of the best replicas among those that are `able` to lead, or NO_LEADER."""
+        allowed = [node_id for node_id in replicas if node_id in able and node_id not in self.excluded]
+        return min(allowed, key=lambda node_id: self.ranks.get(node_id, 0), default=NO_LEADER)
+
+
+ANY_BROKER = Successors()
 
 
 def unclean_elections_allowed(config: BrokerConfig, image: MetadataImage) -> MayBeUnclean:
@@ -106,8 +123,7 @@ def decide_broker_gone(
     comes_back: bool = False,
     lost_directory: bytes = b"",
     is_incomplete: IsIncomplete = lambda topic_id, partition: False,
-    silent: Collection[int] = (),
-    avoided: Collection[int] = (),
+    successors: Successors = ANY_BROKER,
     partitions: Iterable[InSyncPartition] | None = None,
 ) -> list[PartitionChangeRecord]:
     """Returns the new leaders and in-sync sets of the partitions of a broker that has stopped or restarted.
@@ -115,14 +131,13 @@ def decide_broker_gone(
     `partitions`: the partitions to change. By default, all that have the broker in their in-sync set.
     `comes_back`: the broker is registering again. It keeps leading partitions that no other broker can lead.
     `lost_directory`: the id of the broker's former data directory, if it no longer has that directory.
-    `silent`: brokers that may have failed as well, although they are not fenced yet. They are not elected, and the
-    partitions that they lead do not change.
-    `avoided`: brokers that have failed again and again. They are elected only if no other replica can lead.
+    `successors`: those that it excludes may have failed as well, although they are not fenced yet. The partitions that
+    they lead do not change.
 
     Without a live leader nobody commits records, so all members have every record and stay in the in-sync set. The
     exception is a broker that lost records: it leaves the set if there are other members."""
     unfenced = {broker.node_id for broker in image.brokers.values() if not broker.fenced} - {node_id}
-    present = unfenced.difference(silent)
+    present = unfenced.difference(successors.excluded)
     active = {each for each in present if image.brokers[each].is_active}
     records = []
     for topic_id, partition, _ in partitions_in_sync(image, node_id) if partitions is None else partitions:
@@ -136,8 +151,7 @@ def decide_broker_gone(
                 continue
         was_leader = partition.leader == node_id
         if was_leader:
-            able = [replica for replica in others if replica in active]
-            leader = choose_leader(partition.replicas, [each for each in able if each not in avoided] or able)
+            leader = successors.choose(partition.replicas, active.intersection(others))
         else:
             leader = partition.leader if partition.leader in present else NO_LEADER
         if leader != NO_LEADER:
@@ -220,72 +234,92 @@ def decide_broker_alive(
 
 
 def decide_shutdown(
-    image: MetadataImage, node_id: int, *, silent: Collection[int] = (), avoided: Collection[int] = ()
+    image: MetadataImage, node_id: int, successors: Successors = ANY_BROKER
 ) -> list[PartitionChangeRecord]:
     """Controlled shutdown: move leadership to other replicas, and remove the broker from in-sync sets."""
-    return decide_broker_gone(image, node_id, comes_back=True, silent=silent, avoided=avoided)
+    return decide_broker_gone(image, node_id, comes_back=True, successors=successors)
 
 
-def decide_other_leaders(image: MetadataImage, node_id: int, excluded: Collection[int]) -> list[PartitionChangeRecord]:
-    """Move the leadership of a broker to in-sync replicas that are not `excluded`. The broker stays in sync."""
+def decide_other_leaders(image: MetadataImage, node_id: int, successors: Successors) -> list[PartitionChangeRecord]:
+    """Move the leadership of a broker to other in-sync replicas. The broker stays in sync."""
     records = []
     for topic_id, partition, _ in partitions_in_sync(image, node_id):
         if partition.leader == node_id:
-            able = [each for each in {*partition.isr} - {node_id, *excluded} if may_lead(image, partition, each)]
-            if able:
-                records.append(_change(topic_id, partition, leader=choose_leader(partition.replicas, able)))
+            able = [each for each in partition.isr if each != node_id and may_lead(image, partition, each)]
+            if (successor := successors.choose(partition.replicas, able)) != NO_LEADER:
+                records.append(_change(topic_id, partition, leader=successor))
     return records
 
 
-def decide_unreachable_leaders(
-    image: MetadataImage, unreachable: Mapping[int, Collection[int]]
+def decide_unreachable_leader(
+    image: MetadataImage, leader: int, unreachable: Mapping[int, Collection[int]], successors: Successors = ANY_BROKER
 ) -> list[PartitionChangeRecord]:
-    """Replace leaders that the controller can reach, but their followers cannot.
+    """Replace a leader that the controller can reach, but none of its active followers.
 
     `unreachable`: by broker, the leaders that it cannot fetch from.
 
-    A leader is replaced when all its active followers report it as unreachable. The successor must be in sync, and no
-    broker except the old leader may report it as unreachable. Also, the successor must have reported fewer leaders than
-    there are brokers that report the old leader. Otherwise the successor may be the broker that is cut off. So if two
-    brokers lose only the link between them, both keep their partitions.
+    The successor must have reported fewer leaders than there are brokers that report the old leader. Otherwise it may
+    be the broker that is cut off. So if two brokers lose only the link between them, both keep their partitions.
 
     The old leader leaves the in-sync set, so that writes do not wait for it. It rejoins when it has caught up."""
-    reports = {node_id: named for node_id, named in unreachable.items() if is_active(image, node_id)}
-    reporters = Counter(leader for named in reports.values() for leader in named)
+    reporters = {node_id for node_id, named in unreachable.items() if leader in named and is_active(image, node_id)}
+    connected = [node_id for node_id in reporters if len(unreachable[node_id]) < len(reporters)]
     records = []
-    for topic_id, topic in image.topics_by_id.items():
-        for partition in topic.partitions:
-            leader = partition.leader
-            if not reporters[leader]:
-                continue
-            followers = [each for each in partition.replicas if each != leader and is_active(image, each)]
-            if not all(leader in reports.get(each, ()) for each in followers):
-                continue
-            successors = [
-                each
-                for each in followers
-                if may_lead(image, partition, each)
-                and not any(each in named for node_id, named in reports.items() if node_id != leader)
-                and len(reports[each]) < reporters[leader]
-            ]
-            successor = choose_leader(partition.replicas, successors)
-            if successor != NO_LEADER:
+    for topic_id, partition, _ in partitions_in_sync(image, leader) if connected else ():
+        followers = (each for each in partition.replicas if each != leader and is_active(image, each))
+        if partition.leader == leader and reporters.issuperset(followers):
+            able = [each for each in connected if may_lead(image, partition, each)]
+            if (successor := successors.choose(partition.replicas, able)) != NO_LEADER:
                 isr = [each for each in partition.isr if each != leader]
                 records.append(_change(topic_id, partition, isr=isr, leader=successor))
     return records
 
 
-def decide_preferred_leaders(
-    image: MetadataImage, avoided: Collection[int] = frozenset()
+def decide_cut_off_followers(
+    image: MetadataImage, leader: int, followers: Collection[int], config: BrokerConfig
 ) -> list[PartitionChangeRecord]:
-    """Move leadership back to each preferred leader that is active and in sync.
+    """Remove followers that cannot reach a live leader from its in-sync sets.
 
-    `avoided` brokers get no leadership: they are unreachable, have sick disks, or have failed again and again."""
+    Below min.insync.replicas, producers would gain nothing, and the partition would lose a possible leader."""
+    records = []
+    for topic_id, topic in image.topics_by_id.items():
+        minimum = _min_isr(image, topic.name, config)
+        for partition in topic.partitions:
+            if partition.leader == leader:
+                isr = [each for each in partition.isr if each == leader or each not in followers]
+                if len(isr) < len(partition.isr) and _is_enough(image, isr, partition.replicas, minimum):
+                    records.append(_change(topic_id, partition, isr=isr))
+    return records
+
+
+def is_needed(image: MetadataImage, node_id: int, config: BrokerConfig) -> bool:
+    """Whether a partition with several replicas is below min.insync.replicas without this broker."""
+    for topic in image.topics_by_id.values():
+        minimum = _min_isr(image, topic.name, config)
+        for replicas, isr in {(each.replicas, each.isr) for each in topic.partitions}:
+            others = [each for each in isr if each != node_id and is_active(image, each)]
+            if node_id in replicas and len(replicas) > 1 and not _is_enough(image, others, replicas, minimum):
+                return True
+    return False
+
+
+def _min_isr(image: MetadataImage, topic: str, config: BrokerConfig) -> int:
+    minimum = topic_value(config, image.topic_configs(topic), "min.insync.replicas")
+    assert isinstance(minimum, int), "min.insync.replicas is a number"
+    return minimum
+
+
+def _is_enough(image: MetadataImage, isr: Sequence[int], replicas: Sequence[int], minimum: int) -> bool:
+    return len(image.machines_of(isr)) >= min(minimum, len(image.machines_of(replicas)))
+
+
+def decide_preferred_leaders(image: MetadataImage, successors: Successors = ANY_BROKER) -> list[PartitionChangeRecord]:
+    """Move leadership back to each preferred leader that is active and in sync."""
     records = []
     for topic_id, topic in image.topics_by_id.items():
         for partition in topic.partitions:
             preferred = partition.replicas[0]
-            if partition.leader != preferred and preferred not in avoided and may_lead(image, partition, preferred):
+            if preferred not in (partition.leader, *successors.excluded) and may_lead(image, partition, preferred):
                 records.append(_change(topic_id, partition, leader=preferred))
     return records
 

@@ -28,8 +28,9 @@ from msgspec.structs import replace
 
 from millstream.broker.config import BrokerConfig, topic_value
 from millstream.broker.controller.leadership import (
+    ANY_BROKER,
     MayBeUnclean,
-    choose_leader,
+    Successors,
     elect_eligible,
     is_active,
     may_lead,
@@ -68,13 +69,10 @@ def decide_lost_replicas(
     node_id: int,
     reports: ReplicaReports,
     *,
-    silent: Collection[int] = (),
+    successors: Successors = ANY_BROKER,
 ) -> list[PartitionChangeRecord]:
-    """Returns the changes for in-sync or eligible replicas that broker `node_id` reports to have lost records.
-
-    `silent`: other brokers that may have failed, although they are not fenced yet. They are not elected."""
+    """Returns the changes for in-sync or eligible replicas that broker `node_id` reports to have lost records."""
     records = []
-    present = {each for each in image.brokers if is_active(image, each)}.difference(silent)
     for topic, partition, report in _known(image, reports):
         has_lost = report.state in (ReplicaState.LOST_RECORDS, ReplicaState.NEVER_WRITTEN)
         if not has_lost or not must_report_loss(image, partition, node_id):
@@ -84,7 +82,7 @@ def decide_lost_replicas(
             # new report.
             continue
         if node_id in partition.isr:
-            records.append(_without(image, topic, partition, node_id, present))
+            records.append(_without(image, topic, partition, node_id, successors))
         else:
             eligible = [each for each in partition.eligible_replicas if each != node_id]
             records.append(PartitionChangeRecord(topic.topic_id, partition.partition, eligible_replicas=eligible))
@@ -92,16 +90,16 @@ def decide_lost_replicas(
 
 
 def _without(
-    image: MetadataImage, topic: TopicImage, partition: PartitionImage, node_id: int, present: Collection[int]
+    image: MetadataImage, topic: TopicImage, partition: PartitionImage, node_id: int, successors: Successors
 ) -> PartitionChangeRecord:
     topic_id, index = topic.topic_id, partition.partition
     others = [each for each in partition.isr if each != node_id]
     eligible = [each for each in partition.eligible_replicas if each != node_id]
-    active = [each for each in partition.replicas if each in present]
+    active = [each for each in partition.replicas if is_active(image, each) and each not in successors.excluded]
     if others:
         if partition.leader in others and is_active(image, partition.leader):
             return PartitionChangeRecord(topic_id, index, isr=others, eligible_replicas=eligible)
-        leader = choose_leader(partition.replicas, [each for each in others if each in active])
+        leader = successors.choose(partition.replicas, [each for each in others if each in active])
         # If a leader is elected, remove the inactive members from the in-sync set, because it commits without them.
         isr = others if leader == NO_LEADER else [each for each in others if is_active(image, each)]
         return PartitionChangeRecord(topic_id, index, isr=isr, leader=leader, eligible_replicas=eligible)

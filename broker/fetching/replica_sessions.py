@@ -101,6 +101,8 @@ class ReplicaTarget:
         """Store the follower's new request for this partition.
 
         A valid fetch offset acknowledges all records below it."""
+        if request.current_leader_epoch != self.request.current_leader_epoch:
+            self.session.version += 1
         self.request = request
         self.awaits_request = self.has_stale_role = False
         if request.high_watermark != UNKNOWN_HIGH_WATERMARK:
@@ -175,6 +177,8 @@ class ReplicaSession:
         self._throttle = throttle
         self.follower = follower
         self.epoch = INITIAL_EPOCH
+        # Grows when the follower adds or forgets a partition, or names another leader epoch.
+        self.version = 0
         self._loop = loop
         self._targets: dict[TopicIdPartition, ReplicaTarget] = {}
         # Partitions with new records, in the order in which they got them. Those that did not fit into a response come
@@ -193,32 +197,22 @@ class ReplicaSession:
         self._answered_s = loop.time()
         # A time after which the follower sent its last request: that of the response before it. The time of arrival
         # proves nothing, because a request may wait in the network or in the socket for long.
-        self._requested_after_s = -math.inf
-
-    @property
-    def silent_s(self) -> float:
-        """For how long this session has waited for the follower's next request."""
-        return 0.0 if self._waiting is not None else self._loop.time() - self._answered_s
+        self.requested_after_s = -math.inf
 
     @property
     def is_in_use(self) -> bool:
         """Whether a fetch of this session is waiting for records, or was answered a moment ago."""
-        return self.silent_s <= REQUESTS_APART_S_MAX
-
-    def has_unsent_records(self, key: TopicIdPartition) -> bool:
-        """Whether the follower has requested records of this partition that no response has carried yet."""
-        target = self._targets.get(key)
-        return target is not None and target.has_unsent_records
+        return self._waiting is not None or self._loop.time() - self._answered_s <= REQUESTS_APART_S_MAX
 
     def follows(self, key: TopicIdPartition, leader_epoch: int, since_s: float) -> bool:
         """Whether the follower took this node for the partition's leader in this epoch at a time after `since_s`."""
         target = self._targets.get(key)
         is_current = target is not None and target.request.current_leader_epoch == leader_epoch
-        return is_current and self._requested_after_s >= since_s
+        return is_current and self.requested_after_s >= since_s
 
     def fetch(self, request: FetchRequest, find: FindPartition) -> FetchResponse | Deferred:
         if self.epoch != INITIAL_EPOCH:
-            self._requested_after_s = self._answered_s
+            self.requested_after_s = self._answered_s
         if self._waiting is not None:
             self._waiting.end()
         self.epoch = 1 if self.epoch == EPOCH_MAX else self.epoch + 1
@@ -258,6 +252,7 @@ class ReplicaSession:
     def _forget(self, key: TopicIdPartition) -> None:
         target = self._targets.pop(key, None)
         if target is not None:
+            self.version += 1
             target.partition.readers.remove_replica(target)
             self._loads.forget(target)
             self._unqueue(target)
@@ -437,10 +432,15 @@ class ReplicaSessions:
     def __len__(self) -> int:
         return len(self._by_fetcher)
 
-    def followers_of(self, key: TopicIdPartition, leader_epoch: int, within_s: float) -> set[int]:
-        """The brokers that have fetched this partition in this leader epoch during the last `within_s` seconds."""
-        since_s = self._loop.time() - within_s
+    def followers_of(self, key: TopicIdPartition, leader_epoch: int, since_s: float) -> set[int]:
+        """The brokers that have fetched this partition in this leader epoch after `since_s`."""
         return {each.follower.node_id for each in self._by_fetcher.values() if each.follows(key, leader_epoch, since_s)}
+
+    def versions(self, since_s: float) -> dict[int, int]:
+        """The version of each session that was used after `since_s`."""
+        return {
+            each.session_id: each.version for each in self._by_fetcher.values() if each.requested_after_s >= since_s
+        }
 
     def open(self, request: FetchRequest, follower: Follower, client_id: str) -> ReplicaSession:
         """Return the session of this request, or create it.

@@ -21,8 +21,10 @@ import msgspec
 from millstream.broker.cluster import (
     read_directory_state,
     read_disk_report,
+    read_handover,
     read_replica_reports,
     read_unreachable_leaders,
+    write_handover,
     write_probe_request,
 )
 from millstream.broker.controller import Heartbeat, Registration
@@ -205,6 +207,7 @@ async def broker_heartbeat(
             replica_reports=reports,
             has_more_reports=has_more_reports,
             disk=read_disk_report(request),
+            has_handed_over=read_handover(request),
             machine=machine_in(request.unknown_tagged_fields),
         )
     )
@@ -213,7 +216,8 @@ async def broker_heartbeat(
         is_fenced=decision.is_fenced,
         should_shut_down=decision.may_shut_down,
     )
-    if services.brokers.wants_disk_probes:
+    write_handover(response, services.brokers.health.wants_handover(request.broker_id))
+    if services.brokers.health.wants_probes:
         write_probe_request(response, services.metadata.image.metadata_offset)
     return response
 

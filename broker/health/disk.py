@@ -1,10 +1,11 @@
-"""The disk of the data directory: full, nearly full, or without an answer.
+"""The disk of the data directory: whether it is full, and what it is doing.
 
 A full disk needs no restart: the node writes again when there is space. So each check measures the disk again, and only
 remembers whether a write has failed. After such a failure, the check also writes a small file, because writes can fail
 despite free space: with a quota, or on a read-only file system.
 
-Checks run in one thread at a time and have a timeout, so a disk that hangs blocks only that thread.
+Checks run in one thread at a time, so a disk that hangs blocks only that thread. `cluster/disk_watch.py` decides
+whether it hangs.
 """
 
 from __future__ import annotations
@@ -12,8 +13,12 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from dataclasses import dataclass
 
+from millstream.broker.cluster import DiskActivity
+from millstream.broker.platform.data_directory import PROBE_FILE
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.wal import Filesystem
 
@@ -22,13 +27,13 @@ FULL_BYTES = 1024 * 1024
 # A disk is nearly full if its free space is below both of these limits. The second one is for large disks.
 NEARLY_FULL_SHARE = 0.1
 NEARLY_FULL_BYTES = 10 * 1024 * 1024 * 1024
+# If a check takes longer, the result of the one before counts.
 ANSWER_TIMEOUT_S = 2.0
-# The disk hangs if a commit takes longer than this. A slow disk needs a second; producers give up after 30 seconds.
-COMMIT_MS_MAX = 10_000
 # The errors of a full disk: no space for data or for another file, or a quota that is used up.
 _NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT})
 _TRIED_FILE = ".write-check"
 _TRIED_BYTES = 64 * 1024
+_PROBE_BYTES = bytes(512)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,16 +70,26 @@ class Disk:
         monotonic_ms: Callable[[], int],
         answer_timeout_s: float = ANSWER_TIMEOUT_S,
         reserve: DiskReserve | None = None,
+        appended_bytes: Callable[[], int] = int,
     ) -> None:
+        self._appended_bytes = appended_bytes
         self._reserve = reserve
         self._filesystem = filesystem
         self._directory = directory
         self._answer_timeout_s = answer_timeout_s
         self._monotonic_ms = monotonic_ms
         self._has_failed = False
-        # When the running commit began. None while no commit is running.
+        # When the running commit and the running check began. None while there is none.
         self._commit_began_ms: int | None = None
+        self._check_began_ms: int | None = None
+        self._committed_sequence = 0
+        # `appended_bytes` when the last finished commit began, and when the running one did.
+        self._committed_bytes = self._committing_bytes = 0
         self._check: asyncio.Future[DiskState] | None = None
+        self._state = DiskState()
+        # Not the shared threads: a disk that hangs may block all of them.
+        self._prober = ThreadPoolExecutor(max_workers=1, thread_name_prefix="disk-probe")
+        self._probe: asyncio.Future[int] | None = None
 
     def write_failed(self) -> None:
         """Note that a write of records failed. The next checks then test the disk by writing a small file."""
@@ -84,27 +99,62 @@ class Disk:
         """Wrap the journal's `commit`, so that a call which does not return is noticed."""
 
         def run() -> int:
-            self._commit_began_ms = self._monotonic_ms()
+            self._commit_began_ms, self._committing_bytes = self._monotonic_ms(), self._appended_bytes()
             try:
-                return commit()
+                self._committed_sequence = commit()
+                return self._committed_sequence
             finally:
-                self._commit_began_ms = None
+                self._commit_began_ms, self._committed_bytes = None, self._committing_bytes
 
         return run
 
-    @property
-    def commit_waits_ms(self) -> int:
-        """The age of the running commit. 0 if there is none."""
-        began_ms = self._commit_began_ms
-        return 0 if began_ms is None else self._monotonic_ms() - began_ms
+    def activity(self, metadata_waits_ms: int) -> DiskActivity:
+        """What the disk is doing. The result of a probe is returned once."""
+        probe_ms = None
+        if self._probe is not None and self._probe.done():
+            probe_ms, self._probe = self._probe.result(), None
+        return DiskActivity(
+            commit_ms=self._age_ms(self._commit_began_ms),
+            commit_bytes=max(0, self._committing_bytes - self._committed_bytes),
+            other_ms=max(metadata_waits_ms, self._age_ms(self._check_began_ms)),
+            appended_bytes=self._appended_bytes(),
+            committed_sequence=self._committed_sequence,
+            probe_ms=probe_ms,
+        )
+
+    def probe(self) -> None:
+        """Begin a probe, unless one is running."""
+        if self._probe is None:
+            self._probe = asyncio.get_running_loop().run_in_executor(self._prober, self._write_probe)
+
+    async def stop_probing(self) -> None:
+        if self._probe is not None:
+            await asyncio.wait([self._probe])
+        self._prober.shutdown()
 
     async def state(self) -> DiskState:
-        if self.commit_waits_ms > COMMIT_MS_MAX:
-            return DiskState(hangs=True)
         if self._check is None or self._check.done():
-            self._check = asyncio.ensure_future(asyncio.to_thread(self._measure))
-        await asyncio.wait([self._check], timeout=self._answer_timeout_s)
-        return self._check.result() if self._check.done() else DiskState(hangs=True)
+            self._check = asyncio.ensure_future(asyncio.to_thread(self._timed_check))
+        await asyncio.wait([check := self._check], timeout=self._answer_timeout_s)
+        return check.result() if check.done() else self._state
+
+    def _age_ms(self, began_ms: int | None) -> int:
+        return 0 if began_ms is None else self._monotonic_ms() - began_ms
+
+    def _write_probe(self) -> int:
+        """Returns how long the disk took to answer. An error is an answer, too: the node's other writes report it."""
+        began_ms = self._monotonic_ms()
+        with suppress(OSError), closing(self._filesystem.open(f"{self._directory}/{PROBE_FILE}", create=True)) as file:
+            file.write_durably([_PROBE_BYTES], 0)
+        return self._age_ms(began_ms)
+
+    def _timed_check(self) -> DiskState:
+        self._check_began_ms = self._monotonic_ms()
+        try:
+            self._state = self._measure()
+            return self._state
+        finally:
+            self._check_began_ms = None
 
     def _measure(self) -> DiskState:
         """Check the disk. Runs in a thread, because some disks take long to answer."""

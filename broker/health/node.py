@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from millstream.broker.cluster import SLOW_MS
+from millstream.broker.cluster import SLOW_MS, NodeStatus, Status
 from millstream.broker.health.disk import Disk, DiskState
 from millstream.broker.health.findings import Finding, Kind, Severity
 
@@ -34,22 +34,14 @@ class NodeState:
     serves_clients: bool = False
     # Why the node has not applied its set-up file yet. Empty if it does not wait for that.
     waits_for_setup: str = ""
-    # This broker has not reached a controller for a whole session timeout. Other brokers may lead its partitions now.
-    is_isolated: bool = False
-    # While it is isolated: its followers still fetch, so it serves all its partitions.
-    has_leases: bool = False
     # The storage error that blocks writes until the node is restarted. Empty if there is none.
     storage_failure: str = ""
-    # What the probes of the disk show, and whether other brokers have taken over because of it.
-    disk_hangs: bool = False
-    disk_is_slow: bool = False
-    is_demoted: bool = False
-    # The disk hangs, and this node receives no more changes of the metadata.
-    has_old_metadata: bool = False
+    # The state machine of failover.
+    status: NodeStatus = field(default_factory=NodeStatus)
 
     @property
     def is_cut_off(self) -> bool:
-        return self.is_isolated and not self.has_leases
+        return self.status.state is Status.CUT_OFF
 
     def why_not_serving(self) -> str:
         """Why this node does not answer clients. Empty if it does."""
@@ -121,7 +113,7 @@ class NodeHealth:
         self._logged = found
 
     async def _disk_state(self) -> DiskState:
-        return DiskState(hangs=True) if self._state.disk_hangs else await self._disk.state()
+        return DiskState(hangs=True) if self._state.status.disk.hangs else await self._disk.state()
 
     def _of_disk(self, disk: DiskState) -> Iterator[Finding]:
         node_id, where = self._node_id, f"the disk of node {self._node_id}"
@@ -168,7 +160,8 @@ class NodeHealth:
             )
 
     def _of_disk_speed(self, disk: DiskState) -> Iterator[Finding]:
-        if self._state.disk_is_slow and not disk.hangs:
+        status = self._state.status
+        if status.disk.delay_ms and not disk.hangs and (status.is_demoted or not status.disk.is_loaded):
             yield Finding(
                 Kind.DISK_SLOW,
                 Severity.WARNING,
@@ -176,7 +169,7 @@ class NodeHealth:
                 "Check the disk, and what else uses it.",
                 self._node_id,
             )
-        if self._state.is_demoted:
+        if status.is_demoted:
             yield Finding(
                 Kind.NODE_DEMOTED,
                 Severity.WARNING,
@@ -187,7 +180,7 @@ class NodeHealth:
             )
 
     def _of_partitions(self) -> Iterator[Finding]:
-        if self._state.is_isolated:
+        if self._state.status.is_isolated:
             yield Finding(
                 Kind.ISOLATED,
                 Severity.CRITICAL,

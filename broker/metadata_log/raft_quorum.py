@@ -24,7 +24,6 @@ from millstream.broker.metadata_log.log_storage import open_log
 from millstream.broker.metadata_log.peers import Peers
 from millstream.broker.metadata_log.quorum import QuorumSettings
 from millstream.broker.metadata_log.ready_loop import ReadyLoop, SnapshotTaker
-from millstream.broker.metadata_log.slow_leader import SlowLeader
 from millstream.broker.metadata_log.snapshot_file import Snapshot
 from millstream.broker.metadata_log.transport import Transport
 from millstream.broker.metadata_log.watch import LeadershipWatch
@@ -175,6 +174,12 @@ class RaftQuorum:
     @property
     def write_waits_ms(self) -> int:
         return self._readies.write_waits_ms
+
+    @property
+    def is_overtaken(self) -> bool:
+        """Whether this node leads, and the other voters have committed entries that it has not stored."""
+        _, stable_index, committed = self._node.indexes
+        return self.is_leader and committed > stable_index
 
     def bypass_stalled_disk(self) -> None:
         """From now on, apply committed entries even while this node cannot store them."""
@@ -359,6 +364,7 @@ class RaftQuorum:
         if isinstance(message, VoteRequest) and message.pre_vote:
             self._elections.pre_vote_requested(message.sender, self.term)
         elif isinstance(message, AppendResponse | HeartbeatResponse):
+            self.watch.peer_responded(message.sender)
             self._peers.responded(message.sender, asyncio.get_running_loop().time())
         elif message.sender == self._soft.leader:
             self._leader_sent_s = asyncio.get_running_loop().time()
@@ -402,8 +408,6 @@ class RaftQuorum:
                 self._elections.schedule()  # a node without a log may have just finished waiting for the other voters
             self._node.tick()
             self._readies.schedule()
-        if self.is_leader and self._slow_leader.tick(*self._node.indexes) and self.begin_transfer() is not None:
-            logger.warning("handing over the metadata log: the other controllers store it far faster than this disk")
 
     # --- applying ------------------------------------------------------------------------------------------------
 
@@ -459,7 +463,6 @@ class RaftQuorum:
     def _entries_applied(self, entries: Sequence[Entry]) -> None:
         if entries[-1].term == self._soft.term and self._node.is_leader and self._active_term != self._soft.term:
             self._active_term = self._soft.term
-            self._slow_leader = SlowLeader(self._settings.election_timeout_ms // self._settings.tick_ms)
             self.watch.notify(self)
         self._snapshots.applied(sum(len(entry.data) for entry in entries))
 

@@ -25,6 +25,7 @@ class LeadershipWatch:
         self.lost: set[int] = set()
         # The last other node that was the active controller. None if there has been none.
         self.deposed: int | None = None
+        self._responsive: set[int] = set()
         self._is_active = False
         self._leader_id: int | None = None
         self._on_active: list[Callable[[bool], None]] = []
@@ -98,6 +99,14 @@ class LeadershipWatch:
         for future in waiting:
             if not future.done():
                 future.set_result(None)
+
+    def peer_responded(self, node_id: int) -> None:
+        self._responsive.add(node_id)
+
+    def take_responsive(self) -> set[int]:
+        """The nodes that have responded to this leader since the last call."""
+        responsive, self._responsive = self._responsive, set()
+        return responsive
 
     def peer_connected(self, node_id: int) -> None:
         self.lost.discard(node_id)

@@ -81,6 +81,8 @@ class PeerConnection:
         self._silence_s = SILENCE_S
         # Whether a request was answered over the current connection.
         self._has_answered = False
+        # The bytes that earlier connections received after their handshakes.
+        self._received_bytes = 0
         self._jitter = jitter
         self._link: PeerLink | None = None
         self._connecting: asyncio.Task[PeerLink] | None = None
@@ -91,6 +93,11 @@ class PeerConnection:
     @property
     def is_connected(self) -> bool:
         return self._link is not None
+
+    @property
+    def received_bytes(self) -> int:
+        """The bytes of all responses so far, complete or not. Handshakes do not count."""
+        return self._received_bytes + (0 if self._link is None else self._link.received_bytes)
 
     @property
     def versions(self) -> PeerVersions | None:
@@ -181,7 +188,7 @@ class PeerConnection:
             self._back_off(began_s)
             raise
         self._link, self._has_answered = link, False
-        link.on_ended = self._link_ended
+        link.on_ended, link.received_bytes = self._link_ended, 0
         self._watch.add(link, self._try_another, self._silence_s)
         if link.login_lifetime_ms:
             renewing = self._loop.create_task(self._renew_login(link), name="renew-login")
@@ -227,6 +234,7 @@ class PeerConnection:
 
     def _link_ended(self, link: PeerLink) -> None:
         self._link = None
+        self._received_bytes += link.received_bytes
         self._watch.remove(link)
         if self._closed:
             return

@@ -90,6 +90,7 @@ class PeerLink(asyncio.Protocol):
         # The lifetime of the last login. 0 if it never expires.
         self.login_lifetime_ms = 0
         self.is_given_up = False
+        self.received_bytes = 0
         # The time that `count_time` has counted, and its value when the last bytes were received.
         self._now_s = self._received_s = 0.0
 
@@ -212,6 +213,7 @@ class PeerLink(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._received_s = self._now_s
+        self.received_bytes += len(data)
         try:
             for body in self._frames.feed(data):
                 self._response_received(body)

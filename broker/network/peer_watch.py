@@ -15,7 +15,7 @@ Silence alone does not tell a lost connection from a busy node. A second connect
 Connections are seldom lost alone. Silent ones to the same listener are closed with the first, although their requests
 may take longer.
 
-Time is counted in checks, so a pause of this process is not blamed on another node.
+Time is counted in ticks, so a pause of this process is not blamed on another node.
 """
 
 from __future__ import annotations
@@ -25,12 +25,14 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any
 
+from millstream.broker.event_loop.ticker import Ticker
 from millstream.broker.network.peer_link import PeerLink
 
-CHECK_S = 0.25
 IDLE_S = 5.0
 SILENCE_S = 1.0
 GIVE_UP_S = 3.0
+# After the second connection has worked, the first gets this much more time, and twice as long as the second took.
+GRACE_S = 0.125
 
 # Tries a second connection. Returns why it failed, or "" if the node answered.
 Trial = Callable[[], Coroutine[Any, Any, str]]
@@ -49,31 +51,28 @@ class _Watched:
 
 
 class PeerWatch:
-    """Checks open connections until they end. It has no timer while there are none."""
+    """Checks open connections until they end."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, ticker: Ticker | None = None) -> None:
         self._loop = loop
         self._links: dict[PeerLink, _Watched] = {}
-        self._timer: asyncio.TimerHandle | None = None
+        self._ticker = ticker or Ticker(loop)
 
     def add(self, link: PeerLink, try_another: Trial, silence_s: float) -> None:
         """`silence_s` replaces SILENCE_S for this connection."""
         self._links[link] = _Watched(try_another, silence_s)
-        if self._timer is None:
-            self._timer = self._loop.call_later(CHECK_S, self._check_all)
+        self._ticker.subscribe(self._check_all)
 
     def remove(self, link: PeerLink) -> None:
         self._links.pop(link).end_trial()
-        if not self._links and self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        if not self._links:
+            self._ticker.unsubscribe(self._check_all)
 
     def _check_all(self) -> None:
-        self._timer = self._loop.call_later(CHECK_S, self._check_all)
         for link, watched in self._links.items():
             self._check(link, watched)
         for link in self._links:
-            link.count_time(CHECK_S)
+            link.count_time(self._ticker.period_ms / 1000)
 
     def _check(self, link: PeerLink, watched: _Watched) -> None:
         if (timeout_s := link.exceeded_timeout_s()) is not None:
@@ -105,7 +104,9 @@ class PeerWatch:
 
 
 async def _try(try_another: Trial) -> str:
+    loop = asyncio.get_running_loop()
+    began_s = loop.time()
     problem = await try_another()
-    # A node that continues after a pause serves its connections in any order.
-    await asyncio.sleep(CHECK_S / 2)
+    # A node that is busy, or continues after a pause, serves its connections in any order.
+    await asyncio.sleep(GRACE_S if problem else GRACE_S + min(2 * (loop.time() - began_s), GIVE_UP_S))
     return problem

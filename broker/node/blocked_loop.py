@@ -66,10 +66,10 @@ class BlockedLoopWatch:
                 self._loop.call_soon_threadsafe(self._answer)
                 blocked_s = 0.0
                 continue
-            blocked_s += CHECK_S
             former, place = place, self._place_of_loop()
             # An event loop that moves on is only busy, and will answer by itself.
-            if blocked_s >= self._limit_s and place == former and self._may_disconnect:
+            blocked_s = blocked_s + CHECK_S if place == former else 0.0
+            if blocked_s >= self._limit_s and self._may_disconnect:
                 self._disconnect_until_answered(place)
 
     def _place_of_loop(self) -> str:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 
+from millstream.broker.cluster import NodeStatus
 from millstream.broker.config import DynamicConfig
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices
+from millstream.broker.event_loop.ticker import Ticker
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.metadata_log import new_uuid
 from millstream.broker.platform.clock import ExpiryClock
@@ -25,6 +27,8 @@ class NodeCore:
     loop: asyncio.AbstractEventLoop
     slices: Slices
     end_of_iteration: EndOfIteration
+    ticker: Ticker
+    status: NodeStatus
 
     def new_uuid(self) -> bytes:
         return new_uuid(self.platform.rng)

@@ -18,7 +18,6 @@ from millstream.broker.cluster import (
     ControllerChannel,
     ControllerSenders,
     Departures,
-    DiskWatch,
     Forwarder,
     MissingVote,
     QuorumJoiner,
@@ -68,7 +67,6 @@ class MetadataServices:
         security: NodeSecurity,
         *,
         on_joined: Callable[[MetadataImage], Steps[None]],
-        on_isolated: Callable[[bool], None],
         on_failure: Callable[[Exception], None],
         on_unusable_settings: Callable[[str], None],
         may_begin_cluster: bool,
@@ -90,7 +88,7 @@ class MetadataServices:
             jitter=core.platform.rng.random,
             cluster_id=lambda: identity.cluster_id,
             names=HostNames(core.platform.look_up, lambda: core.clock.monotonic_ms() / 1000),
-            watch=PeerWatch(core.loop),
+            watch=PeerWatch(core.loop, core.ticker),
         )
         self._connector = new_connector(security=security.security_of_controllers)
         self._broker_connector = new_connector(
@@ -104,12 +102,6 @@ class MetadataServices:
         self.controller_senders = None if config.is_controller else senders
         self._build_log()
         self._build_controller()
-        self.disk_watch = DiskWatch(
-            core.platform.filesystem,
-            config.data_directory,
-            monotonic_ms=core.clock.monotonic_ms,
-            session_timeout_ms=config.broker_session_timeout_ms,
-        )
         self.lifecycle = BrokerLifecycle(
             node_id=config.node_id,
             channel=self._heartbeat_channel,
@@ -118,11 +110,10 @@ class MetadataServices:
             incarnation_id=self.incarnation_id,
             directory_id=self._directory_id,
             on_joined=on_joined,
-            on_isolated=on_isolated,
+            status=core.status,
             barrier=self.quorum.barrier,
             confirmed_s=self.quorum.confirmed_s,
             lost=lambda: self.quorum.watch.lost,
-            disk=self.disk_watch,
         )
         self.quorum.watch.on_leader(self.lifecycle.controller_changed)
         self.quorum.watch.on_lost(self.lifecycle.node_lost)
@@ -264,6 +255,7 @@ class MetadataServices:
         self.brokers = BrokerManager(
             proposals=proposals,
             watch=quorum.watch,
+            ticker=self._core.ticker,
             config=self._core.dynamic_config.current,
             clock=self._core.clock,
             loop=self._core.loop,
@@ -272,7 +264,7 @@ class MetadataServices:
             incarnation_id=self.incarnation_id,
             probe=self.transport.probe,
         )
-        publisher.subscribe(self.brokers.relapses.on_metadata_update)
+        publisher.subscribe(self.brokers.health.on_metadata_update)
         self.voters = VoterManager(
             proposals=proposals,
             quorum=quorum,

@@ -24,11 +24,12 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
-from millstream.broker.cluster import READ_CLOCKS_S, ClusterIdentity, last_write_ms
+from millstream.broker.cluster import READ_CLOCKS_S, ClusterIdentity, NodeStatus, last_write_ms
 from millstream.broker.config import BrokerConfig, DynamicConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.event_loop.ticker import Ticker, tick_ms_of
 from millstream.broker.handler_support import Services
 from millstream.broker.handlers import APIS, CONTROLLER_APIS, NODE_APIS
 from millstream.broker.health.clocks import clock_findings
@@ -41,6 +42,7 @@ from millstream.broker.node.blocked_loop import BlockedLoopWatch
 from millstream.broker.node.coordinators import Coordinators
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.diagnostics import describe_node, warn_of_single_replicas
+from millstream.broker.node.failover import Failover
 from millstream.broker.node.file_watch import FILE_CHECK_S, FileWatch
 from millstream.broker.node.handler_services import build_services
 from millstream.broker.node.housekeeping import Housekeeping
@@ -49,7 +51,6 @@ from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.optional_parts import OptionalParts
 from millstream.broker.node.partition_services import PartitionServices
 from millstream.broker.node.security import NodeSecurity
-from millstream.broker.node.sick_disk import SickDisk
 from millstream.broker.node.start_checks import check_start, forget_votes, make_room, unreadable_remote_logs
 from millstream.broker.node.storage import MetadataOffsetCheckpoint, forget_missing_records, open_storage
 from millstream.broker.partition import Partition
@@ -57,16 +58,14 @@ from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import share_descriptors
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.broker.platform.platform import Platform
-from millstream.broker.replication import LeaderLeases
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
 
 # How often the node checks its health and logs the problems.
 HEALTH_CHECK_S = 60.0
-# How long a stopping node keeps its leadership while produce requests wait for followers. Requests that still wait when
-# the leadership moves get an error.
-COMMIT_TIMEOUT_S = 2.0
+# How long a stopping node keeps its leadership while its followers copy its records. Kubernetes waits for 30 s.
+COMMIT_TIMEOUT_S = 20.0
 # How long a stopping node's last requests may wait for followers, which may be stopping, too. After that, the requests
 # get an error, and their clients retry.
 COMMIT_GRACE_S = 0.3
@@ -98,7 +97,10 @@ class Node:
         self.stop_requested: asyncio.Event = asyncio.Event()
         # Why the node requests its own stop after a disk failure. A clean `stop` is then impossible: call `leave`.
         self.failure = ""
-        self._state = NodeState(waits_for_controller=config.is_broker)
+        status = NodeStatus(
+            session_timeout_ms=config.broker_session_timeout_ms, fetch_wait_ms=config.replica_fetch_wait_max_ms
+        )
+        self._state = NodeState(waits_for_controller=config.is_broker, status=status)
         self._optional = OptionalParts(config, self._platform, other_processes)
         self._services: Services
 
@@ -160,7 +162,7 @@ class Node:
 
     def watch_event_loop(self) -> BlockedLoopWatch:
         """For a node that has its process to itself."""
-        return self._sick_disk.watch_event_loop({listener.port for listener in self._listeners.for_clients})
+        return self._failover.watch_event_loop({listener.port for listener in self._listeners.for_clients})
 
     async def leave(self) -> None:
         """Move leadership to other brokers after a `failure`. Call it instead of `stop`, and then end the process.
@@ -181,12 +183,11 @@ class Node:
         self._coordinators.close_channels()
         self._handover.close()
         await self._background.stop()
-        await self._sick_disk.stop()
+        await self._failover.stop()
         await self._optional.stop_background_work()
         await self._partition_services.stop()
         self._optional.close()
         await self._metadata_services.stop()
-        self._leases.close()
         for listener in self._listeners.for_metadata:
             await listener.stop()
         self._security.close()
@@ -272,8 +273,7 @@ class Node:
             self._fail(problem)
 
     def _start_background_tasks(self, config: BrokerConfig) -> None:
-        self._sick_disk = SickDisk(self._core, self._metadata_services, self._partitions, self._disk, self._state)
-        self._sick_disk.start()
+        self._failover.start()
         self._housekeeping.start(self._background)
         self._partition_services.start_replication(self._background)
         self._background.every(FILE_CHECK_S, "files", self._file_watch.check)
@@ -319,6 +319,8 @@ class Node:
             loop,
             Slices(loop, now_ms=self._platform.working_ms),
             EndOfIteration(loop),
+            Ticker(loop, tick_ms_of(self._dynamic_config.static.broker_session_timeout_ms)),
+            self._state.status,
         )
 
     def _build_services(self, config: BrokerConfig) -> None:
@@ -327,14 +329,17 @@ class Node:
             self._identity,
             self._security,
             on_joined=self._joined,
-            on_isolated=self._set_isolated,
             on_failure=self._storage_failed,
             on_unusable_settings=self._fail,
             may_begin_cluster=not self._found.must_find_cluster,
             make_room=self._reserve.release,
         )
         self._disk = Disk(
-            self._filesystem, config.data_directory, monotonic_ms=self._core.clock.monotonic_ms, reserve=self._reserve
+            self._filesystem,
+            config.data_directory,
+            monotonic_ms=self._core.clock.monotonic_ms,
+            reserve=self._reserve,
+            appended_bytes=lambda: self._partition_services.committer.appended_bytes,
         )
         self._partition_services = PartitionServices(
             self._core,
@@ -381,13 +386,8 @@ class Node:
             state=self._state,
         )
         self._handover = self._services.handover
-        self._leases = LeaderLeases(
-            self._partitions,
-            followers_of=self._services.replica_sessions.followers_of,
-            voters=lambda: self._metadata_services.quorum.configuration.voters,
-            on_checked=self._leases_checked,
-            config=config,
-            loop=self._core.loop,
+        self._failover = Failover(
+            self._core, self._metadata_services, self._partition_services, self._services.replica_sessions, self._disk
         )
         self._connect_services()
 
@@ -442,17 +442,6 @@ class Node:
         """Where clients find the schema registry. Empty if it is off."""
         return self._optional.schema_registry_url
 
-    def _set_isolated(self, is_isolated: bool) -> None:
-        """While no controller answers, it may elect other leaders. So this broker then leads only with leases."""
-        self._state.is_isolated = is_isolated
-        if is_isolated:
-            self._leases.begin()
-        else:
-            self._leases.end()
-
-    def _leases_checked(self, is_confirmed: bool) -> None:
-        self._state.has_leases = is_confirmed
-
     # --- changes at run time -----------------------------------------------------------------------------------
 
     def _reconfigure(self, delta: MetadataDelta, image: MetadataImage) -> Steps[None]:
@@ -471,6 +460,7 @@ class Node:
     def _storage_failed(self, error: Exception) -> None:
         reason = f"{error}; this node acknowledges no writes until it is restarted"
         self._state.storage_failure = reason
+        self._state.status.storage_failed()
         logger.critical("STORAGE FAILED: %s", reason)
         self._partitions.fail_all(reason)
         is_registered = self._dynamic_config.static.is_broker and not self._state.waits_for_controller

@@ -82,7 +82,7 @@ class PartitionServices:
             publisher=publisher,
             loop=loop,
         )
-        self._replication = Replication(
+        self.replication = Replication(
             config=dynamic_config.current,
             connect=metadata.connection_to,
             partitions=self.table,
@@ -93,12 +93,10 @@ class PartitionServices:
             throttle=self.new_throttle(replication.FOLLOWER),
             on_damage=self.log_checks.leader_sent_damage,
             directory_sync=self._directory_sync,
-            own_sync_s=lambda: metadata.disk_watch.report.worst_ms / 1000,
         )
-        self._replication.on_unreachable_leaders(metadata.lifecycle.report_unreachable_leaders)
         self.tiering = build_tiering(self.table)
         if self.tiering is not None:
-            self._replication.use_remote_logs(self.tiering.reader.earlier_records)
+            self.replication.use_remote_logs(self.tiering.reader.earlier_records)
 
     def new_throttle(self, settings: replication.ThrottleSettings) -> replication.ReplicationThrottle:
         return replication.ReplicationThrottle(
@@ -121,11 +119,11 @@ class PartitionServices:
     def findings(self) -> Iterator[Finding]:
         """The health findings about this node's replicas: damaged segments, and followers that make no progress."""
         yield from damage_findings(self.table.node_id, self.log_checks.problems())
-        yield from stalled_findings(self.table.node_id, self._replication.stalled)
+        yield from stalled_findings(self.table.node_id, self.replication.stalled)
 
     def start_replication(self, background: BackgroundTasks) -> None:
         """Copy records to other brokers, and to the object store if there is one."""
-        self._replication.start(background)
+        self.replication.start(background)
         self.log_checks.start(background)
         if self.tiering is not None:
             self.tiering.start(background)
@@ -138,7 +136,7 @@ class PartitionServices:
         # Stop the directory sync before `large_batches`, whose batches may wait for it.
         await self._directory_sync.stop()
         await self.large_batches.stop()
-        await self._replication.stop()
+        await self.replication.stop()
         await self._truncation_queue.stop()
         self.table.write_out()
         if isinstance(self.table.durability, PageCache):

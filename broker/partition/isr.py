@@ -19,12 +19,12 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
-from millstream.protocol import TopicIdPartition
-
 UNKNOWN_OFFSET = -1
 UNKNOWN_BROKER_EPOCH = -1
 # The high watermark waits for a follower outside the isr only if that had all records at most this long ago.
 JOINING_LAG_MS_MAX = 1500
+# A follower cannot store its records if it asks for the same ones this often. Its back-off makes that about 3 s.
+REPEATS_MAX = 9
 
 
 class FollowerSession(Protocol):
@@ -33,15 +33,6 @@ class FollowerSession(Protocol):
     @property
     def is_in_use(self) -> bool:
         """Whether a request of this session is waiting here, or was answered recently."""
-        ...
-
-    @property
-    def silent_s(self) -> float:
-        """For how long this session has waited for the follower's next request."""
-        ...
-
-    def has_unsent_records(self, key: TopicIdPartition) -> bool:
-        """Whether the follower has requested records of this partition that no response has carried yet."""
         ...
 
 
@@ -60,6 +51,8 @@ class FollowerProgress:
     # The follower's fetch session. A follower may not name an idle partition in a fetch for hours, so only the activity
     # of its session shows that it is still fetching.
     session: FollowerSession | None = None
+    # How often in a row it has asked again for records that the leader had at its previous fetch.
+    repeats: int = 0
 
     def fetched(self, fetch_offset: int, leader_end_offset: int, now_ms: int) -> None:
         """Record a fetch from `fetch_offset`, at a time when the leader's log ended at `leader_end_offset`."""
@@ -68,6 +61,7 @@ class FollowerProgress:
         elif self.last_leader_end_offset != UNKNOWN_OFFSET and fetch_offset >= self.last_leader_end_offset:
             # The follower has every record that existed at its previous fetch, so it was caught up then (as in Kafka).
             self.caught_up_ms = max(self.caught_up_ms, self.last_fetch_ms)
+        self.repeats = self.repeats + 1 if fetch_offset == self.end_offset < self.last_leader_end_offset else 0
         self.end_offset = fetch_offset
         self.last_fetch_ms = now_ms
         self.last_leader_end_offset = leader_end_offset
@@ -83,7 +77,9 @@ class FollowerProgress:
     def keeps_up(self, leader_end_offset: int, now_ms: int, lag_time_max_ms: int) -> bool:
         """Whether the follower is caught up and still fetching: the condition for a replica outside the isr to join."""
         is_fetching = self.session is not None and self.session.is_in_use
-        return is_fetching and self.is_caught_up(leader_end_offset, now_ms, lag_time_max_ms)
+        return (
+            is_fetching and self.repeats < REPEATS_MAX and self.is_caught_up(leader_end_offset, now_ms, lag_time_max_ms)
+        )
 
 
 def maximal_isr(isr: Iterable[int], proposed: Iterable[int] | None) -> frozenset[int]:

@@ -104,6 +104,8 @@ class LeaderRole:
         self.followers: dict[int, FollowerProgress] = {}
         # Whether the controller may have replaced this leader. Then acks=1 waits for the high watermark, too.
         self.is_provisional = False
+        # While it is provisional: the end of the records that it may have acknowledged without its followers.
+        self._acknowledged_end_offset = 0
         self.promise = Promise(self)
         self.proposal: Proposal | None = None
         self.replicas: tuple[int, ...] = ()
@@ -181,7 +183,25 @@ class LeaderRole:
     def set_provisional(self, is_provisional: bool) -> None:
         if is_provisional != self.is_provisional:
             self.is_provisional = is_provisional
+            self._acknowledged_end_offset = self.durable_end_offset
             self._end_promise(ErrorCode.NONE)
+
+    @property
+    def has_handed_over(self) -> bool:
+        """Whether every possible successor has all records that this provisional leader has acknowledged."""
+        end_offset = self._acknowledged_end_offset
+        return self.committed.progress >= end_offset or all(each.end_offset >= end_offset for each in self._counted)
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether time alone changes nothing: no request waits, and no follower can leave or join the isr."""
+        if self.committed or self._joining or self.proposal is not None:
+            return False
+        end_offset, is_eligible = self._log.journalled_end_offset, self._host.is_eligible
+        return all(
+            each.end_offset >= end_offset if node_id in self.isr else not is_eligible(node_id, UNKNOWN_BROKER_EPOCH)
+            for node_id, each in self.followers.items()
+        )
 
     def _end_promise(self, error: ErrorCode) -> None:
         former, self.promise = self.promise, Promise(self)
@@ -259,13 +279,15 @@ class LeaderRole:
 
     # --- in-sync replicas ----------------------------------------------------------------------------------------
 
-    def propose(self, now_ms: int, stalled: frozenset[int] = frozenset()) -> Proposal | None:
-        """Return the in-sync set to request from the controller; None if it is right, or if a request is under way.
-
-        `stalled`: followers to leave out before `replica.lag.time.max.ms` is over."""
+    def propose(self, now_ms: int) -> Proposal | None:
+        """Return the in-sync set to request from the controller; None if it is right, or a request is under way."""
         if self.proposal is not None:
             return None
-        kept = set(self.isr) - self.lagging(now_ms) - stalled
+        kept = set(self.isr) - self.lagging(now_ms)
+        storing = kept - {node_id for node_id, each in self.followers.items() if each.repeats >= rules.REPEATS_MAX}
+        # Below min.insync.replicas, producers would gain nothing, and the partition would lose a possible leader.
+        if storing != kept and not self.is_below_minimum(storing):
+            kept = storing
         wanted = tuple(node_id for node_id in self.replicas if node_id in kept or self._may_join(node_id, now_ms))
         if set(wanted) == set(self.isr):
             return None

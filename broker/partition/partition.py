@@ -55,6 +55,7 @@ class Partition:
         self.topic_id = log.topic_id
         self.index = log.partition
         self._host = host
+        self._unsettled = host.unsettled
         # Whether this partition is internal: only a coordinator may write to it, and no client.
         self._belongs_to_broker = is_internal(log.topic)
         # The mirror that copies this partition from another cluster. Empty for an ordinary partition.
@@ -104,7 +105,7 @@ class Partition:
     def lead(self, assigned: PartitionImage, *, is_provisional: bool = False) -> None:
         """Become the leader. If this node already leads, apply the newer metadata.
 
-        `is_provisional`: no controller answers, so the metadata may be outdated."""
+        `is_provisional`: the controller may elect another leader at any moment."""
         now_ms = self._host.clock.monotonic_ms()
         role = self.leading
         if role is not None:
@@ -125,6 +126,7 @@ class Partition:
             if former_epoch == role.leader_epoch and role.resume(proposal):
                 self._host.isr_change_proposed(self)
         role.set_provisional(is_provisional and bool(role.followers))
+        self._unsettled[self] = None
         self.update_high_watermark()
 
     def follow(self, leader_id: int, leader_epoch: int, unclean_leader_epoch: int = ANY_EPOCH) -> None:
@@ -293,6 +295,7 @@ class Partition:
         if has_written and role is not None and role.followers:
             role.log_grew(former_end_offset, self._host.clock.monotonic_ms())
             self.readers.log_grew()
+            self._unsettled[self] = None
 
     @property
     def durable_end_offset(self) -> int:
@@ -349,6 +352,7 @@ class Partition:
         role = self._leader()
         deadline_ms = NO_DEADLINE if timeout_ms is None else self._host.clock.monotonic_ms() + timeout_ms
         role.committed.wait_for(end_offset, waiter, deadline_ms)
+        self._unsettled[self] = None
 
     def replica_fetched(
         self, node_id: int, fetch_offset: int, *, log_start_offset: int, broker_epoch: int, session: FollowerSession
@@ -383,8 +387,8 @@ class Partition:
             self.leading.isr_or_config_changed()
             self.update_high_watermark()
 
-    def run_periodic_checks(self, now_ms: int, stalled: frozenset[int]) -> None:
-        """End expired waits, and remove the followers that fell behind or are `stalled`. `now_ms` is monotonic."""
+    def run_periodic_checks(self, now_ms: int) -> None:
+        """End expired waits, and remove the followers that fell behind. `now_ms` is monotonic."""
         role = self.leading
         if role is None:
             return
@@ -394,7 +398,7 @@ class Partition:
             return
         role.drop_lagging_joiners(now_ms)
         self.update_high_watermark()
-        if role.proposal is None and role.propose(now_ms, stalled) is not None:
+        if role.proposal is None and role.propose(now_ms) is not None:
             self._host.isr_change_proposed(self)
 
     async def delete_records_before(self, offset: int, *, timeout_ms: int) -> int:
@@ -402,7 +406,9 @@ class Partition:
 
         As in Kafka, `timeout_ms` limits the wait for followers, not the local deletion. Raises KafkaError
         REQUEST_TIMED_OUT if a follower has not deleted the records in time. It will still delete them later."""
-        return await self._deletions.delete_everywhere(self.deletion_target(offset), timeout_ms)
+        target = self.deletion_target(offset)
+        self.require_journal()
+        return await self._deletions.delete_everywhere(target, timeout_ms)
 
     def deletion_target(self, offset: int) -> int:
         """Returns the offset before which a DeleteRecords request deletes the records. Raises KafkaError."""
@@ -575,6 +581,10 @@ class PartitionHost(LeaderHost, WriterHost, Protocol):
 
     @property
     def clock(self) -> Clock: ...
+
+    @property
+    def unsettled(self) -> dict[Partition, None]:
+        """An ordered set. A leader adds itself when it needs `run_periodic_checks`."""
 
     def schedule_write(self, partition: Partition) -> None:
         """Call `write_out` at the end of this event-loop iteration."""

@@ -106,6 +106,11 @@ class PartitionTable:
         self._has_resigned_all = False
         # Set while no controller answers, see `replication/leases.py`.
         self._has_lease: HasLease | None = None
+        self._is_provisional = False
+        # Why the partitions refuse writes. Empty while the journal works.
+        self._failure = ""
+        # The leaders that need periodic checks, as an ordered set. Idle partitions cost nothing.
+        self.unsettled: dict[Partition, None] = {}
         # Grows whenever this node starts or stops leading a partition.
         self.leadership_changes = 0
         self._is_shutting_down = False
@@ -185,6 +190,8 @@ class PartitionTable:
         with any broker that lags behind the metadata log.
         """
         self._image = image
+        if delta.changed_broker_ids:
+            self.unsettled.update((each, None) for each in self if each.leading is not None)
         # Remove all deleted topics before this generator first yields to the event loop. The image may already have a
         # new topic of the same name, and a client must not write to the old one.
         deleted = [self._forget_topic(topic.topic_id) for topic in delta.deleted_topics]
@@ -282,20 +289,34 @@ class PartitionTable:
         if waits:
             await asyncio.wait(waits)
 
-    def require_leases(self, has_lease: HasLease | None) -> None:
-        """Lead only the partitions for which `has_lease` is true. None ends this."""
-        self._has_lease = has_lease
-        self._assign_roles()
+    def check_leader(self, partition: Partition, now_ms: int) -> None:
+        """Run the periodic checks of one of the `unsettled` partitions."""
+        partition.run_periodic_checks(now_ms)
+        if partition.leading is None or partition.leading.is_settled:
+            self.unsettled.pop(partition, None)
 
-    def check_leases(self) -> int:
-        """Resign where a lease has ended, and lead where one has begun. Returns how many partitions have none."""
-        count = 0
+    def set_provisional(self, is_provisional: bool) -> None:
+        """While this is set, acks=1 waits for the in-sync replicas, too."""
+        if is_provisional != self._is_provisional:
+            self._is_provisional = is_provisional
+            for partition in self:
+                if partition.leading is not None and partition.leading.followers:
+                    partition.leading.set_provisional(is_provisional)
+
+    def has_handed_over(self) -> bool:
+        """Whether any in-sync replica can take over without the loss of a record that this node has acknowledged."""
+        return self._is_provisional and all(each.leading.has_handed_over for each in self.unsettled if each.leading)
+
+    def require_leases(self, has_lease: HasLease | None) -> int:
+        """Lead only the partitions for which `has_lease` is true. None ends this. Returns how many have no lease."""
+        self._has_lease, count = has_lease, 0
         for partition, assigned in self._assignments():
             if assigned.leader == self.node_id:
-                if partition.is_leader != self._may_lead(partition, assigned):
+                may_lead = self._may_lead(partition, assigned)
+                if partition.is_leader != may_lead:
                     self._assign_role(partition, assigned)
-                count += not partition.is_leader
-        return count
+                count += not may_lead
+        return 0 if has_lease is None else count
 
     def has_given_up(self, topic_id: bytes, index: int) -> bool:
         """Whether this node refuses to lead a partition whose leader it is according to the image."""
@@ -375,7 +396,7 @@ class PartitionTable:
         former_epoch, was_leader = partition.leader_epoch, partition.is_leader
         leads = assigned.leader == self.node_id
         if leads and self._may_lead(partition, assigned):
-            partition.lead(assigned, is_provisional=self._has_lease is not None)
+            partition.lead(assigned, is_provisional=self._is_provisional)
         elif leads or assigned.leader == NO_LEADER or (self._is_shutting_down and was_leader):
             partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         else:
@@ -413,6 +434,8 @@ class PartitionTable:
         # belongs to the directory that the node used while the original was missing.
         high_watermark = None if key in self._put_back else self._high_watermarks.get(key)
         partition = Partition(log, self, high_watermark=high_watermark)
+        if self._failure:
+            partition.fail(self._failure)
         partitions = self._by_name.setdefault(topic.name, {})
         partitions[index] = partition
         self._by_id[topic.topic_id] = partitions
@@ -498,9 +521,18 @@ class PartitionTable:
 
     def fail_all(self, reason: str) -> None:
         """Make all partitions stop acknowledging, because the journal has failed or hangs. Reads continue."""
-        for partition in self:
-            partition.fail(reason)
+        if reason != self._failure:
+            self._failure = reason
+            for partition in self:
+                partition.fail(reason)
         self._group_commit.end_all()
+
+    def recover_all(self, reason: str) -> None:
+        """Undo `fail_all`, if its last call had this reason."""
+        if reason == self._failure:
+            self._failure = ""
+            for partition in self:
+                partition.recover()
 
 
 def _end_wait(wait: asyncio.Future[None], error: ErrorCode) -> None:

@@ -22,13 +22,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from itertools import islice
 from typing import Protocol
 
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.log import EarlierRecords
+from millstream.broker.metadata import name_some
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.partition import (
     LogDirectorySync,
@@ -54,6 +55,7 @@ REQUESTS_MAX = 2
 # which takes only a moment.
 BACKOFF_S_MIN = 0.01
 FAILURES_BEFORE_LOGGING = 4
+PROBLEMS_LOGGED_MAX = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +77,9 @@ class Peer(Protocol):
 
         Raises PeerUnreachable. All requests in flight have failed then, and the next call connects again."""
         ...
+
+    @property
+    def received_bytes(self) -> int: ...
 
     def close(self) -> None: ...
 
@@ -143,11 +148,11 @@ class Fetcher:
         self._requests_in_flight: dict[asyncio.Task[None], None] = {}
         self._requests = 0
         # The numbers of the last request that was sent, and of the last one that was answered.
-        self._sent = self._answered = 0
-        # The event-loop time since which the leader has left requests unanswered. None if no request is waiting.
-        self._unanswered_since_s: float | None = None
-        # The event-loop time of the last response.
-        self.answered_s = -math.inf
+        self._sent = self._answered = self._answered_at_check = 0
+        # Whether the leader owes a response. A failed connection does not end that.
+        self.awaits_leader = False
+        # The problems of partitions that the next `log_problems` reports.
+        self._to_log: dict[str, list[str]] = {}
         self._is_send_scheduled = False
         self._problem = ""
         self._is_stopped = False
@@ -217,27 +222,34 @@ class Fetcher:
         await asyncio.gather(*self._requests_in_flight, *self._restarting.values(), return_exceptions=True)
 
     @property
-    def unanswered_s(self) -> float:
-        """How long the leader has not answered. A healthy leader may wait for records up to the request's
-        `max_wait_ms`."""
-        return 0.0 if self._unanswered_since_s is None else self._loop.time() - self._unanswered_since_s
+    def received_bytes(self) -> int:
+        return self._peer.received_bytes
+
+    def log_problems(self) -> None:
+        """Log one line for each new problem, however many partitions have it."""
+        problems, self._to_log = self._to_log, {}
+        for problem, names in islice(problems.items(), PROBLEMS_LOGGED_MAX):
+            logger.info("%s: %s", name_some(names), problem)
 
     def leader_fenced(self) -> None:
         """Stop counting the leader's silence: it was fenced, so no response is expected."""
-        self._unanswered_since_s = None
+        self.awaits_leader = False
         self._moved.clear()
 
-    def find_stalled(self, limit_s: float) -> dict[Partition, str]:
+    def find_stalled(self, now_s: float, limit_s: float, *, is_silent: bool) -> dict[Partition, str]:
         """Returns the partitions that have made no progress for `limit_s`, with the reason. Call it periodically."""
-        now_s, stalled = self._loop.time(), {}
-        is_catching_up = any(each.progress.is_catching_up for each in self._followed.values())
+        stalled = {}
+        # Without a complete response since the last call, one is still arriving, or the leader is silent.
+        is_receiving = self.awaits_leader and self._answered == self._answered_at_check
+        self._answered_at_check = self._answered
+        is_catching_up = is_receiving or any(each.progress.is_catching_up for each in self._followed.values())
         for followed in self._followed.values():
-            reason = self._why_waiting(followed, limit_s, is_catching_up)
+            reason = self._why_waiting(followed, is_silent, is_catching_up)
             if stall := followed.progress.check(reason, now_s=now_s, limit_s=limit_s):
                 stalled[followed.partition] = stall
         return stalled
 
-    def _why_waiting(self, followed: Followed, limit_s: float, is_catching_up: bool) -> str:
+    def _why_waiting(self, followed: Followed, is_silent: bool, is_catching_up: bool) -> str:
         """Returns why the partition makes no progress. Empty if it has all records, or has a good reason to wait."""
         log = followed.partition.log
         # Report the last failure only while its retry is pending. `failures` alone is not enough: it stays above 0
@@ -251,7 +263,7 @@ class Fetcher:
             return "the object store does not answer"
         if self._problem:
             return self._problem
-        if self.unanswered_s > limit_s + self._limits().bounds.max_wait_ms / 1000:
+        if is_silent:
             return "the leader does not answer"
         # A lagging partition is not stalled while another one is catching up, whose records may fill the responses.
         if log.log_end_offset >= followed.progress.leader_high_watermark or is_catching_up:
@@ -274,7 +286,7 @@ class Fetcher:
             return
         self._hold_back()
         has_news = self._to_fetch or self._session.has_forgotten
-        if not (has_news or self._followed or self._moved) and self._unanswered_since_s is None:
+        if not (has_news or self._followed or self._moved or self.awaits_leader):
             return
         if self._requests and (not has_news or self._requests >= REQUESTS_MAX or not self._session.is_open):
             return
@@ -285,8 +297,8 @@ class Fetcher:
         request = self._session.request([followed.partition for followed in self._to_fetch], limits.bounds)
         self._to_fetch = {}
         self._requests += 1
-        if self._unanswered_since_s is None and self._followed:
-            self._unanswered_since_s = self._loop.time()
+        if self._followed:
+            self.awaits_leader = True
         exchange = self._loop.create_task(self._exchange(request, self._sent, self._session, limits))
         self._requests_in_flight[exchange] = None
         exchange.add_done_callback(self._requests_in_flight.pop)
@@ -329,8 +341,7 @@ class Fetcher:
         if session is not self._session:
             return
         self._requests -= 1
-        self.answered_s = self._loop.time()
-        self._unanswered_since_s = self.answered_s if self._requests and self._followed else None
+        self.awaits_leader = bool(self._requests and self._followed)
         if response.error_code:
             self._log_problem(f"leader {self.leader_id} refuses the fetch: {ErrorCode(response.error_code).name}")
             self._loop.call_later(BACKOFF_S_MIN, self._begin_session)
@@ -528,7 +539,7 @@ class Fetcher:
         followed.last_problem = problem
         if problem != followed.problem and followed.failures >= FAILURES_BEFORE_LOGGING:
             followed.problem = problem
-            logger.info("%s: %s", followed.partition, problem)
+            self._to_log.setdefault(problem, []).append(str(followed.partition))
         delay_s = growing_pause_s(followed.failures, BACKOFF_S_MIN, self._limits().backoff_s_max)
         followed.retry = self._loop.call_later(delay_s, self._retry, followed)
 

@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 
 from millstream.broker.partition import FollowerRole, Partition
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.messages.fetch import PartitionData
-
-# Use the fetcher's logger, so that operators set one level for all of its messages (config/logger_levels.py).
-logger = logging.getLogger("millstream.broker.replication.fetcher")
 
 # The value of `last_request` before a partition's first request. It is above every request number, so all responses
 # about the partition are ignored until then.
@@ -51,7 +47,7 @@ class Followed:
         # A fetch response whose first batch begins before the leader's log start offset. It is kept while this log
         # restarts at that batch, and is appended afterwards.
         self.first_response: PartitionData | None = None
-        self.progress = Progress(partition, role.leader_id)
+        self.progress = Progress(partition)
 
     @property
     def is_current(self) -> bool:
@@ -59,19 +55,17 @@ class Followed:
 
 
 class Progress:
-    """Detects a stalled follower: one that lacks records and whose log does not grow. Logs the stall and its end."""
+    """Detects a stalled follower: one that lacks records and whose log does not grow."""
 
-    __slots__ = ("_checked_end_offset", "_is_stalled", "_leader_id", "_moved_s", "_partition", "leader_high_watermark")
+    __slots__ = ("_checked_end_offset", "_moved_s", "_partition", "leader_high_watermark")
 
-    def __init__(self, partition: Partition, leader_id: int) -> None:
+    def __init__(self, partition: Partition) -> None:
         self._partition = partition
-        self._leader_id = leader_id
         # The leader's high watermark in its last response. -1 before the first response.
         self.leader_high_watermark = -1
         # The log end offset at the last check, and the last time at which the log grew or was not expected to grow.
         self._checked_end_offset = -1
         self._moved_s = 0.0
-        self._is_stalled = False
 
     @property
     def is_catching_up(self) -> bool:
@@ -85,14 +79,7 @@ class Progress:
         end_offset = self._partition.log.log_end_offset
         if not why_waiting or end_offset != self._checked_end_offset:
             self._checked_end_offset, self._moved_s = end_offset, now_s
-            if self._is_stalled:
-                self._is_stalled = False
-                logger.warning("%s: copying from leader %d again", self._partition, self._leader_id)
             return ""
         if now_s - self._moved_s < limit_s:
             return ""
-        stall = f"at offset {end_offset}: {why_waiting}"
-        if not self._is_stalled:
-            self._is_stalled = True
-            logger.warning("%s: no progress in copying from leader %d, %s", self._partition, self._leader_id, stall)
-        return stall
+        return f"at offset {end_offset}: {why_waiting}"

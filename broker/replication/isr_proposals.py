@@ -13,7 +13,7 @@ import logging
 from collections.abc import Callable
 from typing import Protocol
 
-from millstream.broker.metadata import PartitionImage
+from millstream.broker.metadata import PartitionImage, name_some
 from millstream.broker.partition import Partition, Proposal
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.controller import (
@@ -76,6 +76,14 @@ class IsrProposals:
         self._loop = loop
         self._partitions: dict[Partition, None] = {}
         self._sending: asyncio.Task[None] | None = None
+        # The names of partitions by the result that `log_changes` has yet to report.
+        self._to_log: dict[str, list[str]] = {}
+
+    def log_changes(self) -> None:
+        """Log one line for each result since the last call, however many partitions had it."""
+        results, self._to_log = self._to_log, {}
+        for result, names in results.items():
+            logger.info("%s: %s", name_some(names), result)
 
     def add(self, partition: Partition) -> None:
         """Queue the in-sync set that the leader of `partition` proposes, for the next AlterPartition request."""
@@ -155,7 +163,7 @@ class IsrProposals:
         role, error = partition.leading, ErrorCode(result.error_code)
         assert role is not None, "the caller checked this"
         if error is ErrorCode.NONE:
-            logger.info("%s: the in-sync replicas are now %s", partition, result.isr)
+            self._to_log.setdefault(f"the in-sync replicas are now {sorted(result.isr)}", []).append(str(partition))
             assigned = PartitionImage(
                 partition=partition.index,
                 replicas=role.replicas,
@@ -166,7 +174,8 @@ class IsrProposals:
             )
             partition.isr_change_answered(proposal, assigned)
         elif error in _REFUSED:
-            logger.info("%s: the controller refused %s as the isr: %s", partition, proposal.isr, error.name)
+            refusal = f"the controller refused {sorted(proposal.isr)} as the isr: {error.name}"
+            self._to_log.setdefault(refusal, []).append(str(partition))
             partition.isr_change_answered(proposal, None)
         elif error not in _OUTDATED:
             self._retry_later(partition)

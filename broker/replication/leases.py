@@ -10,81 +10,62 @@ docs/decisions/0006-replication.md has the whole argument.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Collection, Set
+from typing import Protocol
 
-from millstream.broker.config import BrokerConfig
+from millstream.broker.cluster import NodeStatus, Status
 from millstream.broker.metadata import PartitionImage
 from millstream.broker.partition import PartitionTable
 from millstream.protocol import TopicIdPartition
 
 logger = logging.getLogger(__name__)
 
-CHECKS_PER_SESSION = 10
 
-# A function (partition, leader epoch, seconds) that returns the brokers that have fetched the partition in this epoch
-# within that time. `ReplicaSessions.followers_of` implements it.
-FindFollowers = Callable[[TopicIdPartition, int, float], Set[int]]
+class Fetches(Protocol):
+    """What followers have fetched since a time of the event loop. `ReplicaSessions` implements it."""
+
+    def followers_of(self, key: TopicIdPartition, leader_epoch: int, since_s: float) -> Set[int]: ...
+
+    def versions(self, since_s: float) -> object:
+        """A value that changes whenever a result of `followers_of` does."""
 
 
 class LeaderLeases:
-    """Checks the leases of this broker's partitions from `begin` to `end`.
-
-    `voters` returns the ids of the controllers. `on_checked` gets True if all partitions have a lease and followers
-    fetch, which shows that this broker is not cut off."""
+    """Requires the leases that the state of the node asks for. `voters` returns the ids of the controllers."""
 
     def __init__(
-        self,
-        partitions: PartitionTable,
-        *,
-        followers_of: FindFollowers,
-        voters: Callable[[], Collection[int]],
-        on_checked: Callable[[bool], None],
-        config: BrokerConfig,
-        loop: asyncio.AbstractEventLoop,
+        self, partitions: PartitionTable, fetches: Fetches, status: NodeStatus, voters: Callable[[], Collection[int]]
     ) -> None:
         self._partitions = partitions
-        self._followers_of = followers_of
+        self._fetches = fetches
+        self._status = status
         self._voters = voters
-        self._on_checked = on_checked
-        self._loop = loop
-        session_s = config.broker_session_timeout_ms / 1000
-        self._interval_s = session_s / CHECKS_PER_SESSION
-        # A leader that is cut off stops within one session. But a lease must outlast the wait of an idle fetch.
-        self._lease_s = max(session_s - self._interval_s, 2 * config.replica_fetch_wait_max_ms / 1000)
-        self._next_check: asyncio.TimerHandle | None = None
+        # What the last pass over the partitions depended on. None while no leases are required.
+        self._inputs: object = None
         self._lacks_leases = False
         self._is_followed = False
 
-    def begin(self) -> None:
-        """No controller has answered for one session: lead only the partitions that have a lease."""
-        self._partitions.require_leases(self._has_lease)
-        self._check()
-
-    def end(self) -> None:
-        """A controller answers again, and the metadata is current: lead what it says."""
-        self.close()
-        self._lacks_leases = False
-        self._partitions.require_leases(None)
-
-    def close(self) -> None:
-        if self._next_check is not None:
-            self._next_check.cancel()
-
-    def _check(self) -> None:
-        self._next_check = self._loop.call_later(self._interval_s, self._check)
-        self._is_followed = False
-        count = self._partitions.check_leases()
-        self._on_checked(self._is_followed and not count)
+    def check(self, metadata_offset: int) -> None:
+        status, inputs = self._status, None
+        if status.is_isolated or status.state is Status.UNCONFIRMED:
+            inputs = (status.is_isolated, metadata_offset, self._fetches.versions(status.leases_since_s))
+        if inputs == self._inputs:
+            return
+        self._inputs, self._is_followed = inputs, False
+        count = self._partitions.require_leases(None if inputs is None else self._has_lease)
+        status.leases_checked(self._is_followed and not count)
         if count and not self._lacks_leases:
             logger.warning("stopped leading %d partitions: no controller answers, and followers do not fetch", count)
-        elif self._lacks_leases and not count:
+        elif self._lacks_leases and not count and status.is_isolated:
             logger.info("the followers of all partitions that this broker leads fetch again")
         self._lacks_leases = count > 0
 
     def _has_lease(self, topic_id: bytes, assigned: PartitionImage) -> bool:
-        fetching = self._followers_of((topic_id, assigned.partition), assigned.leader_epoch, self._lease_s)
+        if not self._status.is_isolated and len(assigned.isr) > 1:
+            return True
+        key = (topic_id, assigned.partition)
+        fetching = self._fetches.followers_of(key, assigned.leader_epoch, self._status.leases_since_s)
         self._is_followed |= bool(fetching)
         return has_lease(assigned, fetching, self._voters())
 

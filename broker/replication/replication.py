@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher
+from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher, name_some
 from millstream.broker.partition import (
     HighWatermarkCheckpoint,
     LogDirectorySync,
@@ -21,12 +21,13 @@ from millstream.broker.replication.fetch_session_handler import FetchSessionHand
 from millstream.broker.replication.fetcher import Fetcher, FindEarlierRecords, OnDamage, Peer
 from millstream.broker.replication.isr_proposals import Controller, IsrProposals
 from millstream.broker.replication.lanes import BulkAppends, Lane, Lanes
-from millstream.broker.replication.stalled_followers import StalledFollowers
 from millstream.broker.replication.throttle import ReplicationThrottle
 from millstream.protocol import TopicIdPartition
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
+# Operators set one level for all messages about fetches (config/logger_levels.py).
+fetcher_logger = logging.getLogger(Fetcher.__module__)
 
 # How often leaders end expired waits and check for lagging followers.
 CHECK_INTERVAL_S = 0.5
@@ -34,8 +35,6 @@ CHECK_INTERVAL_S = 0.5
 PROGRESS_CHECK_S = 5.0
 # A follower is stalled after this time without progress, or after replica.lag.time.max.ms if that is shorter.
 STALLED_S_MAX = 30.0
-# If all disks are slow, a follower may need this many syncs for an acknowledgement, each as long as the leader's.
-FOLLOWER_SYNCS_MAX = 5
 # How many partitions are checked in one event-loop iteration.
 PARTITIONS_PER_STEP = 500
 
@@ -59,11 +58,8 @@ class Replication:
         throttle: ReplicationThrottle | None = None,
         on_damage: OnDamage | None = None,
         directory_sync: LogDirectorySync | None = None,
-        own_sync_s: Callable[[], float] = float,
     ) -> None:
-        """`connect(leader_id, client_id)` opens a connection to the leader's inter-broker listener.
-
-        `own_sync_s` returns how long this node's disk has recently taken, if it is slow."""
+        """`connect(leader_id, client_id)` opens a connection to the leader's inter-broker listener."""
         self._config = config
         self._connect = connect
         self._partitions = partitions
@@ -86,26 +82,22 @@ class Replication:
         self._stopping: set[asyncio.Task[None]] = set()
         # Whether the last checkpoint of the high watermarks failed.
         self._checkpoint_failed = False
-        # Leaders that had not answered for too long at the last check. A leader that is silent in two checks in a row
-        # is reported to the controller, and is then in `_unreachable_leaders`.
-        self._silent_leaders: frozenset[int] = frozenset()
-        self._unreachable_leaders: frozenset[int] = frozenset()
-        self._on_unreachable_leaders: Callable[[frozenset[int]], None] = _no_controller
         self._earlier_records: FindEarlierRecords | None = None
         # Followers that make no progress, by their leader, with the reason.
         self.stalled: dict[int, dict[Partition, str]] = {}
-        self._progress_checked_s = loop.time()
-        self._stalled_followers = StalledFollowers(
-            lambda: (self._silence_s_max + FOLLOWER_SYNCS_MAX * own_sync_s()) / CHECK_INTERVAL_S,
-            partitions.when_durable,
-        )
+        # The time in ticks, and its value at the last search for stalled followers.
+        self._now_s = self._progress_checked_s = 0.0
         partitions.on_role(self._role_changed)
         partitions.on_isr_change(self._isr_proposals.add)
         publisher.subscribe(self._metadata_updated)
 
-    def on_unreachable_leaders(self, callback: Callable[[frozenset[int]], None]) -> None:
-        """`callback` gets the set of brokers that this one cannot fetch from, whenever it changes."""
-        self._on_unreachable_leaders = callback
+    def received_bytes(self) -> dict[int, int]:
+        """The bytes received so far from each leader that owes a response."""
+        by_leader = {each.leader_id: 0 for each in self._fetchers.values() if each.awaits_leader}
+        for fetcher in self._fetchers.values():
+            if fetcher.leader_id in by_leader:
+                by_leader[fetcher.leader_id] += fetcher.received_bytes
+        return by_leader
 
     def use_remote_logs(self, earlier_records: FindEarlierRecords) -> None:
         """Set how fetchers learn about records that are only in tiered storage. Call it before `start`."""
@@ -212,43 +204,28 @@ class Replication:
 
     async def _check_partitions(self) -> None:
         now_ms = self._partitions.clock.monotonic_ms()
-        for count, partition in enumerate(list(self._partitions), 1):
-            partition.run_periodic_checks(now_ms, self._stalled_followers.check(partition))
+        for count, partition in enumerate(list(self._partitions.unsettled), 1):
+            self._partitions.check_leader(partition, now_ms)
             if count % PARTITIONS_PER_STEP == 0:
                 await asyncio.sleep(0)
-        self._stalled_followers.end_round()
-        self._find_unreachable_leaders()
-        self._find_stalled()
 
-    def _find_stalled(self) -> None:
+    def tick(self, passed_ms: int, silent_ms: Mapping[int, int]) -> None:
+        """Tell the operator about replicas that do not copy. No failover depends on this. `silent_ms` is by leader."""
+        self._now_s += passed_ms / 1000
+        self._isr_proposals.log_changes()
+        for fetcher in self._fetchers.values():
+            fetcher.log_problems()
         limit_s = min(self._config().replica_lag_time_max_ms / 1000, STALLED_S_MAX)
-        if self._loop.time() - self._progress_checked_s < min(PROGRESS_CHECK_S, limit_s / 2):
+        if self._now_s - self._progress_checked_s < min(PROGRESS_CHECK_S, limit_s / 2):
             return
-        self._progress_checked_s = self._loop.time()
-        self.stalled = {}
+        self._progress_checked_s = self._now_s
+        former, self.stalled = self.stalled, {}
         for (leader_id, _), fetcher in self._fetchers.items():
-            if stalled := fetcher.find_stalled(limit_s):
+            is_silent = silent_ms.get(leader_id, 0) > 2 * self._config().replica_fetch_wait_max_ms
+            if stalled := fetcher.find_stalled(self._now_s, limit_s, is_silent=is_silent):
                 self.stalled.setdefault(leader_id, {}).update(stalled)
-
-    @property
-    def _silence_s_max(self) -> float:
-        """How long a leader and a follower wait for each other. The controller fences a broker that is down earlier."""
-        config = self._config()
-        return (config.replica_fetch_wait_max_ms + config.broker_session_timeout_ms) / 1000
-
-    def _find_unreachable_leaders(self) -> None:
-        """Report leaders that have not answered a fetch for longer than the controller waits for a silent broker.
-
-        A leader must be silent in two checks in a row, because this process itself may have been paused before one.
-        """
-        fetchers, limit_s = self._fetchers.values(), self._silence_s_max
-        # One lane that gets answers is enough. Another one may be receiving a large response over a narrow link.
-        answering = {each.leader_id for each in fetchers if self._loop.time() - each.answered_s <= limit_s}
-        silent = frozenset(each.leader_id for each in fetchers if each.unanswered_s > limit_s) - answering
-        unreachable, self._silent_leaders = silent & self._silent_leaders, silent
-        if unreachable != self._unreachable_leaders:
-            self._unreachable_leaders = unreachable
-            self._on_unreachable_leaders(unreachable)
+        for leader_id in sorted({*former, *self.stalled}):
+            _log_stalls(leader_id, former.get(leader_id, {}), self.stalled.get(leader_id, {}))
 
     async def _checkpoint(self) -> None:
         partitions = list(self._partitions)
@@ -271,5 +248,10 @@ class Replication:
             self._checkpoint_failed = False
 
 
-def _no_controller(node_ids: frozenset[int]) -> None:
-    """The callback until `on_unreachable_leaders` sets one. Does nothing."""
+def _log_stalls(leader_id: int, former: Mapping[Partition, str], stalled: Mapping[Partition, str]) -> None:
+    if begun := [each for each in stalled if each not in former]:
+        names = name_some(list(map(str, begun)))
+        fetcher_logger.warning("%s: no progress in copying from leader %d, %s", names, leader_id, stalled[begun[0]])
+    followed = (each for each in former if each.following is not None and each.following.leader_id == leader_id)
+    if ended := [str(each) for each in followed if each not in stalled]:
+        fetcher_logger.warning("%s: copying from leader %d again", name_some(ended), leader_id)

@@ -8,11 +8,12 @@ from dataclasses import dataclass
 
 import pytest
 
-from millstream.broker.cluster import DiskWatch
+from millstream.broker.cluster import NodeStatus
+from millstream.broker.cluster.disk_watch import DiskWatch
+from millstream.broker.controller import remedies
 from millstream.broker.metadata_log import RaftQuorum
 from millstream.broker.network.peer_watch import PeerWatch
 from millstream.broker.replication import leases
-from millstream.broker.replication.stalled_followers import StalledFollowers
 from simulation.invariants_of_availability import (
     Availability,
     a_leader_that_is_cut_off_stops_within_a_session,
@@ -32,11 +33,11 @@ class Mutant:
 
 
 def disks_are_not_watched(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(DiskWatch, "check", lambda *arguments: None)
+    patch.setattr(DiskWatch, "tick", lambda *arguments, **options: None)
 
 
 def silent_followers_stay_in_sync(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(StalledFollowers, "check", lambda *arguments: frozenset())
+    patch.setattr(remedies, "decide_cut_off_followers", lambda *arguments: [])
 
 
 def connections_have_no_deadline(patch: pytest.MonkeyPatch) -> None:
@@ -48,7 +49,7 @@ def leaders_resign_without_a_controller(patch: pytest.MonkeyPatch) -> None:
 
 
 def leaders_need_no_lease(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(leases.LeaderLeases, "begin", lambda *arguments: None)
+    patch.setattr(NodeStatus, "_has_expired", False)
 
 
 def controllers_renew_their_own_session(patch: pytest.MonkeyPatch) -> None:

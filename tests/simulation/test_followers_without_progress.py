@@ -51,7 +51,7 @@ def test_follower_without_progress_leaves_the_isr_once_and_returns(start, fault)
 
     fault(cluster, leader, follower)
 
-    assert produce(cluster, leader, topic=TOPIC, timeout_ms=4000) is ErrorCode.NONE
+    assert produce(cluster, leader, topic=TOPIC, timeout_ms=7000) is ErrorCode.NONE
     for _ in range(10):
         assert produce(cluster, leader, topic=TOPIC, timeout_ms=50) is ErrorCode.NONE
         cluster.world.run_for(0.4)
@@ -65,9 +65,8 @@ def test_follower_without_progress_leaves_the_isr_once_and_returns(start, fault)
 def test_first_record_does_not_wait_for_a_follower_that_has_long_been_silent(start):
     cluster, leader, follower = start()
     cut_link(cluster, leader, follower)
-    cluster.world.run_for(5)
+    cluster.world.run_for(7)
 
-    assert follower.node_id in assigned(leader).isr, "it has all records"
     assert produce(cluster, leader, topic=TOPIC, timeout_ms=600) is ErrorCode.NONE
 
 
@@ -105,7 +104,7 @@ def test_partition_has_a_connection_of_its_own_while_it_catches_up(start):
 
     def fetcher_of(topic):
         key = (leader.image.topics_by_name[topic].topic_id, 0)
-        return follower.node._partition_services._replication._fetcher_of[key]
+        return follower.node._partition_services.replication._fetcher_of[key]
 
     follower.start()
 

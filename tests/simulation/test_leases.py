@@ -17,7 +17,7 @@ from simulation.cluster import CLIENT_PORT, CONTROLLER_PORT
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
 from simulation.test_transaction_scenarios import address_of, commit, create_topic, run, start_cluster
 
-SESSION_S = 2
+SESSION_S = 4
 
 
 async def call(cluster, broker, request):

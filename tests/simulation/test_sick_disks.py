@@ -31,6 +31,9 @@ from simulation.world import World
 
 pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 
+# Clients wait at most this long for a disk that hangs.
+FAILOVER_S = 8
+
 
 class Scene:
     """Three nodes that each lead one partition. `follower` is not the controller."""
@@ -67,7 +70,7 @@ class Scene:
     def call(self, broker, request, version):
         async def call():
             connection = await Connection.open(self.cluster.bootstrap[broker.node_id - 1], "test", 0)
-            return await connection.call(request, version=version, within_s=5)
+            return await connection.call(request, version=version, within_s=FAILOVER_S)
 
         return self.run(call())
 
@@ -96,11 +99,11 @@ class Scene:
 
     def hang_until_out(self, broker):
         broker.machine.disk_delays.hang(SYNCS)
-        self.until(lambda: self.is_out(broker), 5)
+        self.until(lambda: self.is_out(broker), FAILOVER_S)
 
     def pause_until_out(self, broker):
         broker.pause()
-        self.until(lambda: self.is_out(broker), 5)
+        self.until(lambda: self.is_out(broker), FAILOVER_S)
         broker.resume()
 
 
@@ -158,7 +161,7 @@ def test_node_stays_out_until_its_disk_has_recovered(scene, role, fault):
     scene.world.run_for(0.5)
 
     FAULTS[fault](sick.machine.disk_delays)
-    scene.until(lambda: scene.is_out(sick), 5)
+    scene.until(lambda: scene.is_out(sick), FAILOVER_S)
     scene.assert_writable()
     without = scene.partitions()
     scene.world.run_for(12)
@@ -262,7 +265,7 @@ def test_only_coordinator_serves_as_soon_as_its_disk_answers_again(scene):
 def test_slow_node_returns_when_another_one_fails(scene):
     scene.keep_producing()
     scene.follower.machine.disk_delays.slow_down(SYNCS, 0.6)
-    scene.until(lambda: scene.is_out(scene.follower), 6)
+    scene.until(lambda: scene.is_out(scene.follower), FAILOVER_S)
     scene.world.run_for(1)
     assert scene.findings(scene.follower) == {Kind.DISK_SLOW, Kind.NODE_DEMOTED}
 
@@ -277,7 +280,7 @@ def test_slow_node_stays_in_sync_as_a_follower_when_a_topic_needs_all_its_replic
     scene.keep_producing()
     scene.follower.machine.disk_delays.slow_down(SYNCS, 0.6)
 
-    scene.until(lambda: not scene.led_by(scene.follower), 5)
+    scene.until(lambda: not scene.led_by(scene.follower), FAILOVER_S)
     moved = scene.partitions()
     scene.world.run_for(5)
 
@@ -293,7 +296,7 @@ def test_controller_hands_over_when_it_cannot_store_an_entry(scene):
 
     scene.create("later", replicas=3)
 
-    scene.until(lambda: scene.follower.quorum.leader_id not in (None, scene.controller.node_id), 1)
+    scene.until(lambda: scene.follower.quorum.leader_id not in (None, scene.controller.node_id), FAILOVER_S)
 
 
 def test_node_starts_after_a_power_loss_with_metadata_that_it_never_stored(scene):

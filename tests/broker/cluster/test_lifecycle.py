@@ -10,7 +10,14 @@ from simulation import SimulatedFilesystem
 from support.groups.loop import VirtualTimeLoop
 from support.processes.images import after, cluster_of
 
-from millstream.broker.cluster import BrokerLifecycle, ControllerChannel, read_replica_reports
+from millstream.broker.cluster import (
+    BrokerLifecycle,
+    ControllerChannel,
+    NodeStatus,
+    Observation,
+    Status,
+    read_replica_reports,
+)
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.broker_registry import Heartbeat, Registration, decide_heartbeat, decide_registration
 from millstream.broker.event_loop.slices import Steps, finish
@@ -82,7 +89,7 @@ async def never() -> None:
 def lifecycle_of(
     controller: ControllerOnThisNode,
     publisher: MetadataPublisher,
-    isolated: list[bool],
+    status: NodeStatus,
     *,
     barrier: Callable[[], Awaitable[None]] = never,
     lost: Callable[[], Collection[int]] = frozenset,
@@ -105,7 +112,7 @@ def lifecycle_of(
         incarnation_id=INCARNATION,
         directory_id=bytes(16),
         on_joined=no_steps,
-        on_isolated=isolated.append,
+        status=status,
         barrier=barrier,
         lost=lost,
     )
@@ -114,17 +121,18 @@ def lifecycle_of(
 def test_broker_is_not_isolated_when_its_image_shows_it_unfenced_before_the_heartbeat_response() -> None:
     """Otherwise a broker with many partitions gave up its leadership for a moment after joining."""
 
-    async def life() -> list[bool]:
+    async def life() -> Status:
         publisher = MetadataPublisher()
         controller = ControllerOnThisNode(publisher)
-        isolated: list[bool] = []
-        lifecycle = lifecycle_of(controller, publisher, isolated)
+        status = NodeStatus()
+        lifecycle = lifecycle_of(controller, publisher, status)
         await lifecycle.start({})
+        status.tick(Observation(asyncio.get_running_loop().time()))
         controller.may_answer.set()
         await lifecycle.stop()
-        return isolated
+        return status.state
 
-    assert asyncio.run(life()) == []
+    assert VirtualTimeLoop().run(life()) is Status.SERVING
 
 
 def test_broker_stays_fenced_when_its_image_has_reached_its_epoch_but_not_its_registration():
@@ -146,7 +154,7 @@ def test_broker_stays_fenced_when_its_image_has_reached_its_epoch_but_not_its_re
     async def life():
         logs = LogManager(SimulatedFilesystem(seed=1), "data")
         logs.load_all()
-        lifecycle = lifecycle_of(Controller(), publisher, [])
+        lifecycle = lifecycle_of(Controller(), publisher, NodeStatus())
         lifecycle.set_directory_state(before.metadata_offset, ReplicaFiles(logs, NODE_ID, {}))
         starting = asyncio.create_task(lifecycle.start({}))
         early = await decisions.get()
@@ -166,7 +174,7 @@ def test_heartbeats_have_the_machine_while_the_metadata_do_not() -> None:
     async def life() -> str | None:
         publisher = MetadataPublisher()
         controller = ControllerOnThisNode(publisher)
-        lifecycle = lifecycle_of(controller, publisher, [])
+        lifecycle = lifecycle_of(controller, publisher, NodeStatus())
         await lifecycle.start({})
         controller.may_answer.set()
         await lifecycle.stop()
@@ -182,7 +190,7 @@ def test_broker_stops_when_a_new_controller_is_elected_at_the_same_time() -> Non
         publisher = MetadataPublisher()
         controller = ControllerOnThisNode(publisher)
         controller.may_answer.set()
-        lifecycle = lifecycle_of(controller, publisher, [])
+        lifecycle = lifecycle_of(controller, publisher, NodeStatus())
         await lifecycle.start({})
         for _ in range(20):
             await asyncio.sleep(0)  # until the heartbeat response has arrived and the broker pauses
@@ -209,7 +217,7 @@ def test_shut_down_lasts_until_the_image_shows_the_new_leaders(successor_ends: b
         publisher = MetadataPublisher()
         controller = ControllerOnThisNode(publisher)
         controller.may_answer.set()
-        lifecycle = lifecycle_of(controller, publisher, [], barrier=barrier, lost=lambda: lost)
+        lifecycle = lifecycle_of(controller, publisher, NodeStatus(), barrier=barrier, lost=lambda: lost)
         await lifecycle.start({})
         await lifecycle.shut_down()
         await lifecycle.stop()

@@ -13,7 +13,6 @@ from millstream.broker.controller.broker_registry import (
     decide_registration,
     decide_unregistration,
 )
-from millstream.broker.controller.broker_sessions import BrokerSessions
 from millstream.broker.metadata import (
     METADATA_VERSION,
     NO_LEADER,
@@ -154,18 +153,3 @@ def test_unregistered_broker_is_removed_from_the_image() -> None:
     with pytest.raises(KafkaError) as refused:
         decide_unregistration(image, 7)
     assert refused.value.code is ErrorCode.BROKER_ID_NOT_REGISTERED
-
-
-def test_session_expires_after_its_timeout_without_the_time_in_which_the_controller_was_paused() -> None:
-    sessions = BrokerSessions()
-    sessions.begin([1, 2], now_ms=1000)
-    sessions.renew(2, now_ms=2500)
-    assert sessions.expired(2999, 2000) == []
-    assert sessions.expired(3000, 2000) == [1]
-    assert (sessions.is_valid(1, 3000, 2000), sessions.is_valid(2, 3000, 2000)) == (False, True)
-    sessions.extend_all(500)
-    assert sessions.expired(3000, 2000) == []
-    sessions.shorten(2, 1000)
-    assert sessions.expired(4000, 2000) == [1, 2]
-    sessions.forget(1)
-    assert sessions.expired(9000, 2000) == [2]

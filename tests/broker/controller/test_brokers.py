@@ -13,6 +13,7 @@ from millstream.broker.controller import BrokerManager, Heartbeat, NewTopic, Reg
 from millstream.broker.controller.broker_failures import FENCED_PER_STEP
 from millstream.broker.controller.reassignment import Reassignment
 from millstream.broker.event_loop.slices import SLICE_MS
+from millstream.broker.event_loop.ticker import Ticker
 from millstream.broker.metadata import (
     METADATA_VERSION,
     NEWEST_LEVEL,
@@ -63,6 +64,7 @@ class Controlled:
             clock=SystemClock(),
             loop=node.loop,
             slices=node.slices,
+            ticker=Ticker(node.loop),
             node_id=NODE_ID,
             incarnation_id=node.image.brokers[NODE_ID].incarnation_id,
             probe=self.probe,

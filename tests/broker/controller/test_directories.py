@@ -17,7 +17,7 @@ from millstream.broker.controller.broker_registry import (
     decide_unregistration,
 )
 from millstream.broker.controller.elect_leaders import decide_elections
-from millstream.broker.controller.leadership import decide_preferred_leaders
+from millstream.broker.controller.leadership import Successors, decide_preferred_leaders
 from millstream.broker.controller.lost_replicas import decide_found_replicas
 from millstream.broker.controller.reassignment import Reassignment, decide_reassignments
 from millstream.broker.metadata import (
@@ -126,7 +126,7 @@ def test_replica_that_lost_records_does_not_lead_when_the_in_sync_set_has_others
     """Otherwise the others would truncate their logs to the one of this replica."""
     image = cluster(((1, 2), (1, 2), 1))
     for node_id in (1, 2):
-        image = after(image, decide_fence(image, node_id, silent={1, 2}))
+        image = after(image, decide_fence(image, node_id, successors=Successors({1, 2})))
     image = start(image, 1, OLD, **found)
     assert (partition_of(image).leader, partition_of(image).isr) == (NO_LEADER, (2,))
     assert partition_of(start(image, 2, OLD)).leader == 2

@@ -11,11 +11,12 @@ from support.processes.images import TOPIC, TOPIC_ID, after, change_of, cluster_
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.broker_registry import decide_fence
 from millstream.broker.controller.leadership import (
+    Successors,
     decide_broker_alive,
     decide_broker_back,
     decide_broker_gone,
     decide_preferred_leaders,
-    decide_unreachable_leaders,
+    decide_unreachable_leader,
     unclean_elections,
     unclean_elections_allowed,
 )
@@ -62,7 +63,7 @@ def test_in_sync_set_stays_complete_when_all_its_members_stop() -> None:
     """If it shrank to the broker that registered last, records that this one had lost would be gone."""
     image = cluster_of(3, partitions=[((1, 2, 3), (1, 2, 3), 1)])
     for node_id in (1, 2, 3):
-        image = after(image, decide_fence(image, node_id, silent={1, 2, 3}))
+        image = after(image, decide_fence(image, node_id, successors=Successors({1, 2, 3})))
     now = image.topics_by_name[TOPIC].partitions[0]
     assert (now.leader, now.isr) == (NO_LEADER, (1, 2, 3))
     back = change_of(image, decide_broker_back(image, 2, may_be_unclean=never))
@@ -72,9 +73,9 @@ def test_in_sync_set_stays_complete_when_all_its_members_stop() -> None:
 def test_restarting_broker_is_not_replaced_by_brokers_that_may_have_failed_with_it() -> None:
     image = cluster_of(3, partitions=[((1, 2, 3), (1, 2, 3), 1)])
     gone = partial(decide_broker_gone, image, comes_back=True)
-    assert gone(1, silent={2, 3}) == []
-    assert gone(2, silent={1, 3}) == []
-    now = change_of(image, gone(1, silent={2}))
+    assert gone(1, successors=Successors({2, 3})) == []
+    assert gone(2, successors=Successors({1, 3})) == []
+    now = change_of(image, gone(1, successors=Successors({2})))
     assert (now.leader, now.isr) == (3, (2, 3))
 
 
@@ -129,19 +130,19 @@ def test_leader_is_replaced_when_no_follower_can_fetch_from_it(
     isr: tuple[int, ...], unreachable: dict[int, set[int]], expected: tuple[int, list[int]] | None
 ) -> None:
     image = cluster_of(4, partitions=[((1, 2, 3), isr, 1)])
-    records = decide_unreachable_leaders(image, unreachable)
+    records = decide_unreachable_leader(image, 1, unreachable)
     assert [(record.leader, record.isr) for record in records] == ([] if expected is None else [expected])
 
 
 def test_leaders_stay_when_two_brokers_cannot_reach_each_other() -> None:
     """Either of them may be the isolated one, which must not lead."""
     image = cluster_of(3, fenced={3}, partitions=[((1, 2, 3), (1, 2), 1), ((2, 1, 3), (1, 2), 2)])
-    assert not decide_unreachable_leaders(image, {2: {1}, 3: {1}})
+    assert not decide_unreachable_leader(image, 1, {2: {1}, 3: {1}})
 
 
 def test_preferred_leader_gets_no_partition_when_a_follower_cannot_fetch_from_it() -> None:
     image = cluster_of(3, partitions=[((1, 2), (1, 2), 2)])
-    assert not decide_preferred_leaders(image, {1})
+    assert not decide_preferred_leaders(image, Successors({1}))
 
 
 @pytest.mark.parametrize("text", ["true", "TRUE", "True"])

@@ -6,6 +6,7 @@ from support.processes.images import TOPIC_ID, after, change_of, cluster_of, epo
 
 from millstream.broker.controller.broker_registry import Heartbeat, decide_heartbeat
 from millstream.broker.controller.elect_leaders import decide_elections
+from millstream.broker.controller.leadership import Successors
 from millstream.broker.controller.lost_replicas import decide_found_replicas
 from millstream.broker.metadata import (
     NO_LEADER,
@@ -61,7 +62,7 @@ def test_replica_that_may_be_down_does_not_take_the_place_of_a_complete_one() ->
     """Broker 3 has sent nothing to this controller. Its disk may be gone, and broker 1 has all records."""
     image = cluster_of(3, partitions=[((1, 2, 3), (1, 2, 3), 2)], fenced=(1, 2))
     heartbeat = Heartbeat(2, epoch_of(2), image.metadata_offset, replica_reports=LOST)
-    decision = decide_heartbeat(image, heartbeat, may_be_unclean=never, silent={3})
+    decision = decide_heartbeat(image, heartbeat, may_be_unclean=never, successors=Successors({3}))
     now = partition_of(after(image, decision.records))
     assert (now.leader, now.isr) == (NO_LEADER, (1, 3))
 

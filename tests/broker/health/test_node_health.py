@@ -8,7 +8,8 @@ from datetime import UTC, datetime
 import pytest
 from simulation.simulated_filesystem import SimulatedFilesystem
 
-from millstream.broker.health.disk import COMMIT_MS_MAX, FULL_BYTES, Disk
+from millstream.broker.cluster import Observation
+from millstream.broker.health.disk import FULL_BYTES, Disk
 from millstream.broker.health.findings import Kind
 from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.security.tls import UsedCertificate
@@ -36,6 +37,11 @@ class Node:
             certificates=lambda: self.certificates,
             now_ms=lambda: NOW_MS,
         )
+
+    def tick(self, count, apart_ms=250):
+        for _ in range(count):
+            self.monotonic_ms += apart_ms
+            self.state.status.tick(Observation(self.monotonic_ms / 1000, self.disk.activity(0), has_peers=False))
 
     def kinds(self):
         return [finding.kind for finding in asyncio.run(self.health.findings())]
@@ -105,10 +111,13 @@ def test_disk_that_hangs_is_found_and_occupies_one_thread():
     async def run():
         found = [await node.health.findings() for _ in range(3)]
         has_begun.wait(60)  # the end of the event loop would cancel a check that has not begun
+        for count, apart_ms in ((1, 60_000), (30, 250)):  # a pause of the process, then a wait for the disk
+            node.tick(count, apart_ms)
+            found.append(await node.health.findings())
         answers.set()
         return found
 
-    assert [[finding.kind for finding in each] for each in asyncio.run(run())] == [[Kind.DISK_HANGS]] * 3
+    assert [[finding.kind for finding in each] for each in asyncio.run(run())] == [[]] * 4 + [[Kind.DISK_HANGS]]
     assert len(measured) == 1
 
 
@@ -117,12 +126,13 @@ def test_commit_that_does_not_end_is_found():
     found = []
 
     def commit():
-        for waited_ms in (COMMIT_MS_MAX, 100):
-            node.monotonic_ms += waited_ms
+        for count in (23, 1):
+            node.tick(count)
             found.append(node.kinds())
         return 7
 
     assert node.disk.watched(commit)() == 7
+    node.tick(1)
     assert [*found, node.kinds()] == [[], [Kind.DISK_HANGS], []]
 
 

@@ -26,6 +26,7 @@ class StandaloneHost:
     may_lose_records: bool = False
     # By node. The others have a machine of their own.
     machines: Mapping[int, str] = field(default_factory=dict)
+    unsettled: dict[Partition, None] = field(default_factory=dict)
 
     def is_eligible(self, node_id: int, broker_epoch: int) -> bool:
         return True

@@ -1,0 +1,223 @@
+"""A node's view of itself: a state machine without a clock or an event loop. `node/failover.py` drives it.
+
+Ticks and the controller's answers go in. One state comes out, with what to report and what to do.
+
+| state | entered when | leads | acks=1 waits for |
+|---|---|---|---|
+| STARTING | | what its metadata says | its disk |
+| SERVING | it has joined, or has applied all committed metadata again | what its metadata says | its disk |
+| DEMOTED | as SERVING, after others took over because of its disk | what its metadata says | its disk |
+| HANDING_OVER | the controller wants to move a leadership | what its metadata says | the ISR |
+| UNCONFIRMED | it is fenced, or had no answer for a session by the clock | with a lease if alone in the ISR | the ISR |
+| ISOLATED | it had no answer for a session of ticks | with a lease | the ISR |
+| CUT_OFF | as ISOLATED, and a lease has ended or no follower fetches | with a lease | the ISR |
+| FAILED | its storage has failed. This is final | until it stops | an error |
+
+Safety goes by the clock, because the controller does not wait for a paused node. Blame goes by ticks: after a pause,
+the node gives nothing up, and accuses neither its disk nor other nodes.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from millstream.broker.cluster.disk_watch import SLOW_MS, DiskActivity, DiskReport, DiskWatch
+from millstream.broker.event_loop.ticker import tick_ms_of
+
+# With a disk that hangs, the active controller hands over when the others have been ahead of it for this long.
+OVERTAKEN_MS = 1000
+
+
+class Status(Enum):
+    STARTING = auto()
+    SERVING = auto()
+    DEMOTED = auto()
+    HANDING_OVER = auto()
+    UNCONFIRMED = auto()
+    ISOLATED = auto()
+    CUT_OFF = auto()
+    FAILED = auto()
+
+
+_CONFIRMED = (Status.SERVING, Status.DEMOTED)
+_ISOLATED = (Status.ISOLATED, Status.CUT_OFF)
+_IN_DOUBT = (Status.HANDING_OVER, Status.UNCONFIRMED, *_ISOLATED)
+
+
+@dataclass(frozen=True, slots=True)
+class Observation:
+    """What a node sees at a tick. `now_s` is the time of the event loop."""
+
+    now_s: float
+    disk: DiskActivity = field(default_factory=DiskActivity)
+    metadata_offset: int = 0
+    # Whether the cluster has other nodes, and other active brokers.
+    has_peers: bool = True
+    has_successors: bool = True
+    # Whether this node leads the metadata log, and the others have committed entries that it has not stored.
+    is_overtaken: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """The controller's response to a heartbeat. The session counts from `sent_s`."""
+
+    sent_s: float
+    is_fenced: bool = False
+    wants_handover: bool = False
+    # The controller's metadata offset while it asks for probes of the disk.
+    probes_at_offset: int | None = None
+
+
+class NodeStatus:
+    def __init__(self, *, session_timeout_ms: int = 4000, fetch_wait_ms: int = 500) -> None:
+        self._tick_ms = tick_ms = tick_ms_of(session_timeout_ms)
+        # The node notices the end of its session at a tick, and must do so before the controller does.
+        session_ticks = session_timeout_ms // tick_ms - 1
+        self._session_s = session_ticks * tick_ms / 1000
+        self._session_ticks = session_ticks
+        # The times of the last ticks, for as long as a lease lasts. It must outlast the wait of an idle fetch.
+        lease_ticks = max(session_ticks, 2 * fetch_wait_ms // tick_ms)
+        self._ticks_s = deque([-math.inf] * (lease_ticks + 1), maxlen=lease_ticks + 1)
+        # The controller fences a leader that is down before its followers report it.
+        self._silence_ms_max = session_timeout_ms + fetch_wait_ms
+        # By leader whose response is due: the bytes received from it, and for how long that number has not changed.
+        self._leaders: dict[int, tuple[int, int]] = {}
+        self._disk = DiskWatch(session_timeout_ms=session_timeout_ms, tick_ms=tick_ms)
+        self._seen = Observation(math.inf)
+        self._answer = Answer(-math.inf)
+        self._answered_s = -math.inf
+        self._due_offset = self._overtaken_ms = 0
+        self.state = Status.STARTING
+        # Grows with every reason to believe that leadership may move.
+        self.doubts = 0
+        self.is_demoted = False
+        # The disk hangs, and this node receives no more changes of the metadata.
+        self.has_old_metadata = False
+
+    # --- observations ----------------------------------------------------------------------------------------------
+
+    def joined(self, sent_s: float) -> None:
+        """The broker is unfenced, so the heartbeat of `sent_s` counts even if its response is still on its way."""
+        self._answered_s = max(self._answered_s, sent_s)
+        self._enter(self._confirmed, Status.STARTING)
+
+    def tick(self, seen: Observation) -> None:
+        # Slow writes of the event loop show only in that it comes late.
+        is_late = 1000 * (seen.now_s - self._seen.now_s) >= self._tick_ms + SLOW_MS
+        self._seen = seen
+        self._ticks_s.append(seen.now_s)
+        asked_at = self._answer.probes_at_offset
+        self._disk.tick(seen.disk, is_suspect=is_late or asked_at is not None, may_probe=seen.has_peers)
+        self.has_old_metadata = self.disk.hangs and seen.metadata_offset < self._due_offset
+        self._due_offset = asked_at or 0
+        self._overtaken_ms = self._overtaken_ms + self._tick_ms if seen.is_overtaken and self.disk.hangs else 0
+        self._leaders = {node_id: (count, ms + self._tick_ms) for node_id, (count, ms) in self._leaders.items()}
+        if seen.has_successors and self._has_expired:
+            self.doubts += 1
+            self._enter(Status.UNCONFIRMED, *_CONFIRMED, Status.HANDING_OVER)
+            if self._answered_s <= self._ticks_s[-1 - self._session_ticks]:
+                self._enter(Status.ISOLATED, Status.UNCONFIRMED)
+
+    def controller_answered(self, answer: Answer) -> None:
+        self._answer, self._answered_s = answer, max(self._answered_s, answer.sent_s)
+        self.doubts += answer.is_fenced or answer.wants_handover
+        if answer.is_fenced:
+            self._enter(Status.UNCONFIRMED, *_CONFIRMED, Status.HANDING_OVER)
+        elif answer.wants_handover:
+            self._enter(Status.HANDING_OVER, *_CONFIRMED)
+
+    def caught_up(self, doubts: int) -> None:
+        """The node has applied all metadata that was committed when `self.doubts` had this value."""
+        if doubts == self.doubts and self.must_catch_up:
+            self._enter(Status.HANDING_OVER if self._answer.wants_handover else self._confirmed, *_IN_DOUBT)
+
+    def leases_checked(self, are_held: bool) -> None:
+        self._enter(Status.ISOLATED if are_held else Status.CUT_OFF, *_ISOLATED)
+
+    def demotion_changed(self, is_demoted: bool) -> None:
+        self.is_demoted = is_demoted
+        self._enter(self._confirmed, *_CONFIRMED)
+
+    def received(self, by_leader: Mapping[int, int]) -> None:
+        """The bytes so far from each leader whose response is due. Any byte is progress, however long the response."""
+        self._leaders = {
+            node_id: former if (former := self._leaders.get(node_id)) and former[0] == count else (count, 0)
+            for node_id, count in by_leader.items()
+        }
+
+    def storage_failed(self) -> None:
+        self.state = Status.FAILED
+
+    # --- what to report, and what to do ----------------------------------------------------------------------------
+
+    @property
+    def disk(self) -> DiskReport:
+        return self._disk.report
+
+    @property
+    def silent_ms(self) -> dict[int, int]:
+        """For how long each leader that owes a response has sent nothing."""
+        return {node_id: ms for node_id, (_, ms) in self._leaders.items()}
+
+    @property
+    def unreachable_leaders(self) -> frozenset[int]:
+        return frozenset(node_id for node_id, ms in self.silent_ms.items() if ms > self._silence_ms_max)
+
+    @property
+    def must_probe(self) -> bool:
+        return self._disk.is_probing
+
+    @property
+    def is_provisional(self) -> bool:
+        """Whether other brokers may lead in this one's place at any moment."""
+        return self.state in _IN_DOUBT
+
+    @property
+    def is_isolated(self) -> bool:
+        return self.state in _ISOLATED
+
+    @property
+    def must_hand_over(self) -> bool:
+        return self._answer.wants_handover and self.is_provisional
+
+    @property
+    def must_catch_up(self) -> bool:
+        """Whether only the metadata that was committed meanwhile keeps this node in its state."""
+        if self.state is Status.HANDING_OVER:
+            return not self._answer.wants_handover
+        return self.is_provisional and not self._answer.is_fenced and not self._has_expired
+
+    @property
+    def leases_since_s(self) -> float:
+        """A fetch after this time is a lease. In UNCONFIRMED, only leases protect acks=1, so they go by the clock."""
+        by_clock_s = self._seen.now_s - (len(self._ticks_s) - 1) * self._tick_ms / 1000
+        return self._ticks_s[0] if self.is_isolated else by_clock_s
+
+    @property
+    def must_refuse_writes(self) -> bool:
+        """Whether others have taken over while a commit hangs. A write that waits for it would hold up the later
+        responses of its connection, which name the new leaders."""
+        return self.disk.hangs and (self.is_demoted or self.has_old_metadata) and self._seen.disk.commit_ms >= SLOW_MS
+
+    @property
+    def must_leave_controller_role(self) -> bool:
+        """True once in a session, because each attempt refuses proposals for up to an election timeout."""
+        ticks = (self._overtaken_ms - OVERTAKEN_MS) // self._tick_ms
+        return ticks >= 0 and ticks % self._session_ticks == 0
+
+    @property
+    def _has_expired(self) -> bool:
+        return self._ticks_s[-1] - self._answered_s >= self._session_s
+
+    @property
+    def _confirmed(self) -> Status:
+        return Status.DEMOTED if self.is_demoted else Status.SERVING
+
+    def _enter(self, state: Status, *sources: Status) -> None:
+        if self.state in sources:
+            self.state = state

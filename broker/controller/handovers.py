@@ -1,0 +1,54 @@
+"""Moves leadership from live brokers without losing records that they acknowledged with acks=1.
+
+1. The responses to its heartbeats ask the leader to hand over. From then on, acks=1 waits for the ISR there.
+2. The leader confirms when its in-sync followers have all that it acknowledged before.
+3. The controller commits the change, and stops asking.
+4. The leader applies all committed metadata, and acknowledges by itself again where it still leads.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Collection, Iterable
+from contextlib import asynccontextmanager, suppress
+
+from millstream.broker.controller.broker_health import BrokerHealth
+from millstream.broker.metadata import NO_LEADER, MetadataImage, MetadataRecord, PartitionChangeRecord
+
+
+class Handovers:
+    """`wait_ms_max` is `replica.lag.time.max.ms`: a follower that takes longer leaves the ISR anyway."""
+
+    def __init__(self, health: BrokerHealth, wait_ms_max: int) -> None:
+        self._health = health
+        self._wait_ms_max = wait_ms_max
+        self._changed = asyncio.Event()
+
+    def health_changed(self) -> None:
+        self._changed.set()
+
+    @asynccontextmanager
+    async def of(self, leaders: Collection[int]) -> AsyncIterator[None]:
+        """Enter when these leaders have handed over. Decide inside the block, and leave it after the commit."""
+        for node_id in leaders:
+            self._health.begin_handover(node_id)
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._wait_ms_max / 1000):
+                    while not all(map(self._health.may_move_leadership, leaders)):
+                        self._changed.clear()
+                        await self._changed.wait()
+            yield
+        finally:
+            for node_id in leaders:
+                self._health.end_handover(node_id)
+
+
+def replaced_leaders(image: MetadataImage, records: Iterable[MetadataRecord]) -> set[int]:
+    """The brokers that lose a leadership through `records`."""
+    return {
+        former
+        for each in records
+        if isinstance(each, PartitionChangeRecord) and each.leader is not None
+        if (former := image.topics_by_id[each.topic_id].partitions[each.partition].leader) != each.leader
+    } - {NO_LEADER}

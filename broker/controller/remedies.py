@@ -1,0 +1,162 @@
+"""What the controller does about brokers that are alive, but hold up their partitions. `broker_health.py` finds them.
+
+| finding | remedy |
+|---|---|
+| no follower reaches a leader | another replica leads |
+| one follower does not reach it | that follower leaves the ISR, if `min.insync.replicas` others remain |
+| a disk falls behind | its broker is demoted. If it is only slow, and a partition needs it, only leadership moves |
+| a demoted broker has recovered, or is slow and needed | it is reinstated |
+| a preferred leader is healthy | it leads again |
+
+In the metadata, a demoted broker is in controlled shutdown. So it hands over what others can lead, leaves the ISRs and
+joins none. It keeps the partitions of which it has the last complete replica.
+
+Each remedy needs a pass over all partitions. One that found nothing to change is repeated only with other inputs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from millstream.broker.config import BrokerConfig
+from millstream.broker.controller.broker_changes import BrokerChanges
+from millstream.broker.controller.broker_health import REPORTS_APART_MS, BrokerHealth, DiskVerdict, Occasion
+from millstream.broker.controller.handovers import Handovers, replaced_leaders
+from millstream.broker.controller.leadership import (
+    decide_broker_back,
+    decide_cut_off_followers,
+    decide_other_leaders,
+    decide_preferred_leaders,
+    decide_shutdown,
+    decide_unreachable_leader,
+    is_needed,
+    unclean_elections_allowed,
+)
+from millstream.broker.metadata import BrokerChangeRecord, MetadataRecord
+from millstream.protocol.errors import KafkaError
+
+logger = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class _Remedy:
+    records: Sequence[MetadataRecord] = ()
+    message: str = ""
+    level: int = logging.WARNING
+    # A broker for which this counts as a failure, although it stays active.
+    blamed: int | None = None
+
+
+class Remedies:
+    """Decides on remedies and commits them, one at a time for each subject."""
+
+    def __init__(
+        self, changes: BrokerChanges, health: BrokerHealth, handovers: Handovers, config: Callable[[], BrokerConfig]
+    ) -> None:
+        self._changes = changes
+        self._health = health
+        self._handovers = handovers
+        self._config = config
+        self._running: dict[str, asyncio.Task[None]] = {}
+        # By subject: the inputs with which there was nothing to change.
+        self._fruitless: dict[str, object] = {}
+
+    def cancel(self) -> None:
+        for task in self._running.values():
+            task.cancel()
+        self._fruitless.clear()
+
+    def heartbeat_received(self, node_id: int) -> None:
+        health, image = self._health, self._changes.image
+        links = health.broken_links()
+        for leader in sorted(links.get(node_id, ())):
+            lasting = health.broken_links(REPORTS_APART_MS)
+            self._consider(f"links to broker {leader}", partial(self._for_links, leader), links, lasting)
+        if (verdict := health.disk_verdict(node_id, image)) is not DiskVerdict.KEEPS_UP:
+            disk, decide = health.disk_of(node_id), partial(self._for_disk, node_id)
+            self._consider(f"disk of broker {node_id}", decide, verdict, disk.hangs, disk.is_measured)
+
+    def balance(self) -> None:
+        self._consider("preferred leaders", self._for_balance)
+
+    def _consider(self, subject: str, decide: Callable[[], _Remedy], *findings: object) -> None:
+        image = self._changes.image
+        inputs = (image.metadata_offset, [self._health.state(each) for each in image.brokers], findings)
+        if subject in self._running or self._fruitless.get(subject) == inputs or not self._changes.has_majority:
+            return
+        if records := decide().records:
+            task = asyncio.create_task(self._apply(subject, decide, replaced_leaders(image, records)), name=subject)
+            self._running[subject] = task
+            task.add_done_callback(lambda _: self._running.pop(subject))
+        else:
+            self._fruitless[subject] = inputs
+
+    async def _apply(self, subject: str, decide: Callable[[], _Remedy], leaders: set[int]) -> None:
+        async with self._handovers.of(leaders):
+            remedy = decide()
+            if not remedy.records or not replaced_leaders(self._changes.image, remedy.records) <= leaders:
+                return
+            logger.log(remedy.level, "%s", remedy.message)
+            if remedy.blamed is not None:
+                self._health.relapsed(remedy.blamed)
+            try:
+                await self._changes.commit(remedy.records)
+            except KafkaError as error:
+                logger.info("the change for the %s was not committed: %s", subject, error.message)
+
+    def _for_links(self, leader: int) -> _Remedy:
+        health, image = self._health, self._changes.image
+        links = health.broken_links()
+        successors = health.successors(Occasion.UNREACHABLE, image, leader)
+        if moves := decide_unreachable_leader(image, leader, links, successors):
+            message = f"moving the leadership of {len(moves)} partitions: no follower can fetch from broker {leader}"
+            return _Remedy(moves, message, blamed=leader)
+        if not any(leader in named for named in health.broken_links(REPORTS_APART_MS).values()):
+            return _Remedy()
+        followers = sorted(node_id for node_id, named in links.items() if leader in named)
+        records = decide_cut_off_followers(image, leader, followers, self._config())
+        return _Remedy(
+            records, f"brokers {followers} receive nothing from broker {leader}: they leave {len(records)} in-sync sets"
+        )
+
+    def _for_disk(self, node_id: int) -> _Remedy:
+        health, image = self._health, self._changes.image
+        verdict, disk = health.disk_verdict(node_id, image), health.disk_of(node_id)
+        if verdict is DiskVerdict.KEEPS_UP:
+            return _Remedy()
+        if verdict is DiskVerdict.RECOVERED:
+            return self._reinstate(node_id, "its disk keeps up with the others")
+        if disk.is_measured and not disk.hangs and is_needed(image, node_id, self._config()):
+            if verdict is DiskVerdict.STILL_SICK:
+                return self._reinstate(node_id, "its disk answers, and min.insync.replicas of some partitions needs it")
+            moves = decide_other_leaders(image, node_id, health.successors(Occasion.SLOW, image, node_id))
+            message = (
+                f"moving the leadership of {len(moves)} partitions from broker {node_id}: its disk {disk.symptom}. "
+                "It stays in sync, because min.insync.replicas of some partitions needs it"
+            )
+            return _Remedy(moves, message, blamed=node_id)
+        moves = decide_shutdown(image, node_id, health.successors(Occasion.GONE, image, node_id))
+        if verdict is DiskVerdict.STILL_SICK:
+            return _Remedy(moves, f"demoted broker {node_id} leaves {len(moves)} more in-sync sets", logging.INFO)
+        demotion = BrokerChangeRecord(node_id, image.brokers[node_id].broker_epoch, in_controlled_shutdown=True)
+        message = (
+            f"demoting broker {node_id}: its disk {disk.symptom}, and those of most others are far faster. "
+            f"It leaves {len(moves)} in-sync sets until its disk has recovered"
+        )
+        return _Remedy([demotion, *moves], message) if moves else _Remedy()
+
+    def _reinstate(self, node_id: int, reason: str) -> _Remedy:
+        image = self._changes.image
+        back = decide_broker_back(image, node_id, may_be_unclean=unclean_elections_allowed(self._config(), image))
+        active = BrokerChangeRecord(node_id, image.brokers[node_id].broker_epoch, in_controlled_shutdown=False)
+        return _Remedy([active, *back], f"broker {node_id} is no longer demoted: {reason}")
+
+    def _for_balance(self) -> _Remedy:
+        image = self._changes.image
+        moves = decide_preferred_leaders(image, self._health.successors(Occasion.NOT_PREFERRED, image))
+        message = f"moving the leadership of {len(moves)} partitions back to their preferred leaders"
+        return _Remedy(moves, message, logging.INFO)

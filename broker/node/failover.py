@@ -1,0 +1,146 @@
+"""Drives the state machine of a node (`cluster/node_status.py`): collects its observations, and acts on its state."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+
+from millstream.broker.cluster import Observation, Status
+from millstream.broker.event_loop.background import Drainer
+from millstream.broker.event_loop.slices import Steps
+from millstream.broker.fetching import ReplicaSessions
+from millstream.broker.health.disk import Disk
+from millstream.broker.metadata import MetadataDelta, MetadataImage
+from millstream.broker.node.blocked_loop import BlockedLoopWatch
+from millstream.broker.node.core import NodeCore
+from millstream.broker.node.metadata_services import MetadataServices
+from millstream.broker.node.partition_services import PartitionServices
+from millstream.broker.replication import LeaderLeases
+from millstream.protocol.errors import KafkaError
+
+logger = logging.getLogger(__name__)
+
+REFUSAL = "the disk of this broker does not answer"
+
+
+class Failover:
+    def __init__(
+        self,
+        core: NodeCore,
+        metadata: MetadataServices,
+        partitions: PartitionServices,
+        sessions: ReplicaSessions,
+        disk: Disk,
+    ) -> None:
+        self._core = core
+        self._status = core.status
+        self._session_s = core.dynamic_config.static.broker_session_timeout_ms / 1000
+        self._quorum = metadata.quorum
+        self._lifecycle = metadata.lifecycle
+        self._partitions = partitions.table
+        self._replication = partitions.replication
+        self._disk = disk
+        self._leases = LeaderLeases(partitions.table, sessions, core.status, lambda: self._quorum.configuration.voters)
+        self._catching_up = Drainer("catch-up", self._catch_up, loop=core.loop)
+
+    def start(self) -> None:
+        """Call it when the node has joined its cluster. The next start relies on its stored registration."""
+        self._quorum.bypass_stalled_disk()
+        self._lifecycle.report_for(self)
+        self._core.publisher.subscribe(self._on_metadata_update)
+        self._core.ticker.subscribe(self._tick)
+
+    async def stop(self) -> None:
+        self._core.ticker.unsubscribe(self._tick)
+        self._lifecycle.report_for(None)
+        await self._catching_up.cancel()
+        await self._disk.stop_probing()
+
+    def watch_event_loop(self, ports: set[int]) -> BlockedLoopWatch:
+        return BlockedLoopWatch(
+            ports, limit_s=self._session_s, has_successors=lambda: bool(ports and self._lifecycle.other_active_brokers)
+        )
+
+    # --- heartbeats ------------------------------------------------------------------------------------------------
+
+    def unreachable_leaders(self) -> frozenset[int]:
+        self._status.received(self._replication.received_bytes())
+        return self._status.unreachable_leaders
+
+    def has_handed_over(self) -> bool:
+        return self._status.must_hand_over and self._partitions.has_handed_over()
+
+    def controller_answered(self) -> None:
+        self._act()
+        if self._status.must_catch_up:
+            self._catching_up.begin()
+
+    async def _catch_up(self) -> None:
+        """Apply all metadata that was committed meanwhile. If that fails, the next answer begins it again."""
+        doubts = self._status.doubts
+        with suppress(KafkaError, TimeoutError):
+            async with asyncio.timeout(self._session_s):
+                await self._quorum.barrier()
+            was_isolated = self._status.is_isolated
+            self._status.caught_up(doubts)
+            if was_isolated and not self._status.is_isolated:
+                logger.info("the controller answers again")
+            self._act()
+
+    # --- ticks and metadata ----------------------------------------------------------------------------------------
+
+    def _tick(self) -> None:
+        status = self._status
+        former_disk, was_isolated = status.disk, status.is_isolated
+        status.received(self._replication.received_bytes())
+        self._replication.tick(self._core.ticker.period_ms, status.silent_ms)
+        status.tick(self._observe())
+        if status.must_probe:
+            self._disk.probe()
+        if status.disk.delay_ms and (status.disk.hangs > former_disk.hangs or not former_disk.delay_ms):
+            level = logging.INFO if status.disk.is_loaded else logging.WARNING
+            logger.log(level, "the disk %s: other brokers take over if theirs are far faster", status.disk.symptom)
+            self._lifecycle.report_now()
+        if status.is_isolated and not was_isolated:
+            logger.warning(
+                "no controller has answered for %.1f s: leading only where followers still fetch", self._session_s
+            )
+        if status.must_leave_controller_role and self._quorum.begin_transfer() is not None:
+            logger.warning("handing over the metadata log: the other controllers store it, and this disk hangs")
+        self._act()
+
+    def _observe(self) -> Observation:
+        return Observation(
+            self._core.loop.time(),
+            self._disk.activity(self._quorum.write_waits_ms),
+            self._core.publisher.image.metadata_offset,
+            has_peers=self._lifecycle.has_other_brokers,
+            has_successors=bool(self._lifecycle.other_active_brokers),
+            is_overtaken=self._quorum.is_overtaken,
+        )
+
+    def _on_metadata_update(self, delta: MetadataDelta, image: MetadataImage) -> Steps[None]:
+        own = image.brokers.get(self._partitions.node_id)
+        is_demoted = own is not None and own.in_controlled_shutdown and not self._lifecycle.is_stopping
+        if is_demoted == self._status.is_demoted:
+            return
+        yield  # the partitions resign first, so that their waiting requests get the new leaders
+        self._status.demotion_changed(is_demoted)
+        if is_demoted:
+            logger.warning("this broker is demoted because of its disk: it leads only what no other replica can")
+            self._quorum.begin_transfer()
+        elif own is not None and own.is_active:
+            logger.warning("this broker is no longer demoted: its replicas join the in-sync sets again")
+        self._act()
+
+    def _act(self) -> None:
+        """Make the partitions follow the state. While nothing changes, this does not depend on their number."""
+        if self._status.state is Status.FAILED:
+            return
+        self._partitions.set_provisional(self._status.is_provisional)
+        self._leases.check(self._core.publisher.image.metadata_offset)
+        if self._status.must_refuse_writes:
+            self._partitions.fail_all(REFUSAL)
+        else:
+            self._partitions.recover_all(REFUSAL)
