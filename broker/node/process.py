@@ -24,6 +24,7 @@ from millstream.broker.platform.core_sharing import run_on_any_core
 from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.platform.descriptors import ignore_failed_accepts
 from millstream.broker.platform.memory import MemoryShares
+from millstream.broker.platform.page_cache import allows_mincore
 from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.service_manager import READY, STOPPING, Reports, ServiceManager
 from millstream.broker.platform.standard_streams import drain_standard_streams
@@ -76,6 +77,7 @@ def run_node(
     memory = MemoryShares.of_process(process_count)
     _keep_freed_memory(memory.share(FREED_BYTES_KEPT))
     _tune_garbage_collector()
+    allows_mincore()  # now, so that the event loop does not wait for the answer
     with asyncio.Runner(loop_factory=_new_loop) as runner:
         node = partial(Node, config, Platform(memory=memory), other_processes=other_processes, on_checked=on_checked)
         return runner.run(_serve(node, on_ready, on_stopping, on_joined, reports or ServiceManager(os.environ)))

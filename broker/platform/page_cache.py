@@ -1,18 +1,25 @@
 """Asks the operating system whether a part of a file is in the page cache, without reading it.
 
 Linux and macOS both answer this with `mincore` for a mapping of the file. The mapped pages are never touched.
+
+systemd's `SystemCallFilter=@system-service` forbids that call, and by default kills the process that makes it. A
+process cannot read its own seccomp filter. So if it has one, a child process makes the first call.
 """
 
 from __future__ import annotations
 
 import ctypes
+import logging
 import mmap
 import os
+import subprocess
 import sys
 import time
 from collections.abc import Hashable
 from contextlib import suppress
 from functools import cache
+
+logger = logging.getLogger(__name__)
 
 _MAP_FAILED = ctypes.c_void_p(-1).value
 # `mincore` returns a byte for each page. Only its lowest bit says that the page is present.
@@ -21,6 +28,10 @@ _LOWEST_BIT = bytes([0, 1] * 128)
 # A question costs about as much for a whole region as for one page. So the answers for regions are kept for a moment.
 REGION_BYTES = 4 * 1024 * 1024
 REGIONS_KEPT_S = 0.1
+
+PROBE_TIMEOUT_S = 30.0
+# 4 is PR_SET_DUMPABLE: a killed probe leaves no core dump.
+_PROBE = "import ctypes, sys; libc = ctypes.CDLL(None); libc.prctl(4, 0, 0, 0, 0); sys.exit(libc.mincore(0, 0, 0))"
 
 
 class CachedRegions:
@@ -46,6 +57,8 @@ class CachedRegions:
 
 def is_cached(descriptor: int, position: int, length: int) -> bool:
     """Whether all `length` bytes from `position` on are in memory. False if the system cannot tell."""
+    if not allows_mincore():
+        return False
     libc, skipped = _libc(), position % mmap.PAGESIZE
     length += skipped
     address = libc.mmap(None, length, mmap.PROT_READ, mmap.MAP_SHARED, descriptor, position - skipped)
@@ -63,6 +76,29 @@ def load_without_copy(descriptor: int, position: int, length: int) -> int:
         with suppress(OSError), open(os.devnull, "wb", buffering=0) as nowhere:
             return os.sendfile(nowhere.fileno(), descriptor, position, length)
     return 0
+
+
+@cache
+def allows_mincore() -> bool:
+    """Whether this process may call `mincore`. Under a seccomp filter, the first call waits for a child process."""
+    if not _may_have_seccomp_filter():
+        return True
+    with suppress(OSError, subprocess.SubprocessError):
+        subprocess.run([sys.executable, "-ISc", _PROBE], capture_output=True, timeout=PROBE_TIMEOUT_S, check=True)
+        return True
+    logger.warning(
+        "cannot use the system call mincore, so reads of stored records are slower: allow it in the seccomp filter, "
+        "for systemd with SystemCallFilter=mincore"
+    )
+    return False
+
+
+def _may_have_seccomp_filter() -> bool:
+    try:
+        with open("/proc/self/status", "rb") as status:
+            return b"Seccomp:\t2\n" in status
+    except OSError:
+        return sys.platform == "linux"
 
 
 @cache
