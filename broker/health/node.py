@@ -29,6 +29,8 @@ class NodeState:
 
     # The metadata log is open.
     has_started: bool = False
+    # When this run began, if the previous one did not shut down cleanly. Otherwise 0.
+    unclean_start_ms: int = 0
     # This broker has not registered with a controller yet.
     waits_for_controller: bool = False
     serves_clients: bool = False
@@ -102,6 +104,11 @@ class NodeHealth:
         """Why this node refuses the writes of clients. Empty if it accepts them."""
         found = self._of_disk(await self._disk_state())
         return " ".join(finding.text for finding in found if finding.kind in REFUSES_WRITES)
+
+    async def why_no_reads(self) -> str:
+        """Why this node cannot read stored records. Empty if it can, also from a full disk."""
+        found = self._of_disk(await self._disk_state())
+        return " ".join(finding.text for finding in found if finding.kind is Kind.DISK_HANGS)
 
     async def log_changes(self) -> None:
         """Log the findings that have appeared or disappeared since the last call."""

@@ -216,6 +216,8 @@ class Node:
             reserve=self._reserve,
         )
         self._reserve.restore()
+        if self._storage.is_unclean:
+            self._state.unclean_start_ms = self._core.clock.machine_ms()
 
     async def _bind_listeners(self) -> None:
         await self._listeners.bind(self._dispatcher, self._metadata_dispatcher)

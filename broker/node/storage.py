@@ -47,13 +47,15 @@ UNCERTAIN = 10**20 - 1
 class Storage:
     """The opened logs and journal of a node.
 
-    `flush` is the effective setting of this run. It may be stricter than the configured one, see `open_storage`."""
+    `flush` is the effective setting of this run. It may be stricter than the configured one, see `open_storage`.
+    `is_unclean`: there was an earlier run, and it did not close the logs."""
 
     logs: LogManager
     journal: Journal
     high_watermarks: HighWatermarkCheckpoint
     flush: str
     may_lack_records: bool
+    is_unclean: bool
 
 
 def open_storage(
@@ -90,6 +92,12 @@ def open_storage(
         logs.find_synced(journal)
     logs.load_all(now_ms=now_ms)
     _name_foreign_files(logs.disk, data)
+    is_unclean = (journal is not None or logs.has_partitions) and not logs.was_clean
+    if is_unclean:
+        logger.warning(
+            "the previous run did not shut down cleanly, so this node recovers as after a crash. If its log has no "
+            "reason, look for a memory limit, a kill or a power failure in the log of the system"
+        )
     has_crashed = logs.has_partitions and not logs.was_clean
     lacks_records = may_lack_records(filesystem, data, boot_id, has_crashed=has_crashed)
     journal = journal or Journal.open(filesystem, journal_path, limits)
@@ -117,7 +125,7 @@ def open_storage(
         # With `flush=commit` this removes the boot id file. That must wait while partitions are offline: they may have
         # records that are not in the journal, and the next start must still detect a power failure.
         store_boot_id(filesystem, data, boot_id, flush=flush)
-    return Storage(logs, journal, HighWatermarkCheckpoint(filesystem, data), flush, lacks_records)
+    return Storage(logs, journal, HighWatermarkCheckpoint(filesystem, data), flush, lacks_records, is_unclean)
 
 
 def _name_foreign_files(disk: Disk, data_directory: str) -> None:

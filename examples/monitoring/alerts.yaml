@@ -5,15 +5,38 @@ groups:
   - name: kafka
     rules:
       - alert: KafkaNodeDown
-        # Only targets that were nodes of a cluster within the last day.
+        # A new pod has a new `instance`, so the job shows that a target is a node: it had nodes within the last day, or
+        # the alert fires already. Pods of the Helm chart count even if none has ever started.
         expr: |
-          up == 0
-            and on (namespace, job, instance) last_over_time(kafka_server_replicamanager_partitioncount[1d])
+          up == 0 and on (namespace, job) (
+            last_over_time(kafka_server_replicamanager_partitioncount[1d])
+              or ALERTS{alertname="KafkaNodeDown"}
+              or up{container="millstream"}
+          )
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: Start the node again. Its log has the reason if it stopped by itself.
+      - alert: KafkaClusterDown
+        # Does not use `up`, because a pod that waits for a machine or a volume is no target.
+        expr: |
+          count by (namespace, job) (last_over_time(kafka_server_replicamanager_partitioncount[1d]))
+            unless on (namespace, job) kafka_server_replicamanager_partitioncount
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} answers"
+          description: Read the logs of the nodes, or the events of their pods. If you removed the cluster, silence this for a day.
+      - alert: KafkaNodeCrashes
+        # A node is back within seconds, so KafkaNodeDown does not notice it.
+        expr: |
+          changes((max by (namespace, job, node) (millstream_unclean_start_timestamp_seconds > 0))[6h:1m]) >= 2
+            and changes((max by (namespace, job, node) (millstream_unclean_start_timestamp_seconds > 0))[1h:1m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.job }} crashes repeatedly"
+          description: If its log has no reason, look for a memory limit or a failed liveness probe.
       - alert: KafkaNoActiveController
         expr: sum by (namespace, job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
         for: 1m

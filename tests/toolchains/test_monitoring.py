@@ -19,9 +19,6 @@ from support.toolchains.installs import need
 from support.toolchains.prometheus import EXAMPLES, Prometheus
 
 import millstream
-from millstream.broker.extensions.admin.node_metrics import health_families
-from millstream.broker.health.node import certificate_findings
-from millstream.broker.security.tls import UsedCertificate
 
 pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
 
@@ -144,6 +141,8 @@ def test_every_alert_fires_when_its_fault_happens(
     expect("cluster", "KafkaNoSpareController", "KafkaOtherProblem")
     cluster.kill(2)
     expect("cluster", "KafkaNoActiveController")
+    cluster.kill(1)
+    expect("cluster", "KafkaClusterDown")
 
     slow = Producer({"bootstrap.servers": slow_node.bootstrap})
     for _ in range(5):
@@ -156,55 +155,5 @@ def test_every_alert_fires_when_its_fault_happens(
     slow.produce("orders", b"x")
     expect("slow", "KafkaDiskFailed")
     slow.purge()
-    # `test_alert_has_the_words_of_the_finding` fires the last one.
-    assert rules - fired == {"KafkaCertificateExpires"}
-
-
-def check_alerts(directory: Path, series: dict[str, str], alert: str, expected: list[dict[str, Any]]) -> None:
-    """Let promtool evaluate an alert after an hour of these samples."""
-    need("promtool")
-    test = {
-        "interval": "1m",
-        "input_series": [{"series": name, "values": values} for name, values in series.items()],
-        "alert_rule_test": [{"eval_time": "1h", "alertname": alert, "exp_alerts": expected}],
-    }
-    file = directory / "test.yaml"
-    file.write_text(json.dumps({"rule_files": [str(EXAMPLES / "alerts.yaml")], "tests": [test]}))
-    outcome = subprocess.run(["promtool", "test", "rules", str(file)], capture_output=True, text=True)
-    assert outcome.returncode == 0, outcome.stdout + outcome.stderr
-
-
-def test_clusters_of_the_same_name_in_two_namespaces_have_one_controller_each(tmp_path: Path) -> None:
-    name = "kafka_controller_kafkacontroller_activecontrollercount"
-    series = {
-        f'{name}{{job="kafka",namespace="{namespace}",instance="{node}"}}': f"{int(node == 1)}x60"
-        for namespace in ("test", "production")
-        for node in (1, 2, 3)
-    }
-    check_alerts(tmp_path, series, "KafkaNoActiveController", [])
-
-
-def test_alert_has_the_words_of_the_finding(tmp_path: Path) -> None:
-    certificate = UsedCertificate("CN=kafka", "the key store /kafka.pem", True, 0, 1)
-    (finding,) = certificate_findings(1, [certificate], now_ms=HOUR_MS)
-    [sample] = [line for line in health_families([finding], []) if line.startswith("millstream_problems{")]
-    name, _, _ = sample.rpartition(" ")
-
-    fired = {
-        "exp_labels": {
-            "severity": "warning",
-            "job": "kafka",
-            "node": "1",
-            "problem": finding.problem,
-            "advice": finding.advice,
-        },
-        "exp_annotations": {"summary": f"kafka: {finding.problem}", "description": finding.advice},
-    }
-    check_alerts(tmp_path, {name.replace("{", '{job="kafka",', 1): "1x60"}, "KafkaCertificateExpires", [fired])
-
-
-def test_examples_pass_the_checks_of_prometheus() -> None:
-    need("promtool")
-    for command, name in (("rules", "alerts.yaml"), ("config", "prometheus.yaml")):
-        outcome = subprocess.run(["promtool", "check", command, str(EXAMPLES / name)], capture_output=True, text=True)
-        assert outcome.returncode == 0, outcome.stderr
+    # test_alerts.py fires the others.
+    assert rules - fired == {"KafkaCertificateExpires", "KafkaMirrorBehind", "KafkaNodeCrashes"}

@@ -3,7 +3,8 @@
 | path | response |
 |---|---|
 | /health/live | 200, or 503 if only a restart can help |
-| /health/ready | 200 while this node serves clients, otherwise 503 |
+| /health/ready | 200 while this node serves clients and accepts writes, otherwise 503 |
+| /health/ready?writes=false | the same, but also 200 if the node only serves reads and deletions, as on a full disk |
 | /health/safe-to-stop | 200 if the cluster accepts all writes while this node is stopped, otherwise 503 |
 | /metrics | metrics in Prometheus' text format, see metrics.py |
 | all others | the console, see console/console.py |
@@ -126,7 +127,7 @@ class AdminPort:
             case "/health/live":
                 return _health(await self._services.health.why_not_live())
             case "/health/ready":
-                return _health(await self._why_not_ready())
+                return _health(await self._why_not_ready(request))
             case "/health/safe-to-stop":
                 # Imported late, because only operators of clusters use this check.
                 from millstream.broker.extensions.admin.safe_to_stop import why_not_safe_to_stop
@@ -141,10 +142,11 @@ class AdminPort:
             "the paths are /health/live, /health/ready, /health/safe-to-stop and /metrics, and / for the console",
         )
 
-    async def _why_not_ready(self) -> str:
+    async def _why_not_ready(self, request: HttpRequest) -> str:
         health = self._services.health
-        own = await health.why_not_live() or self._services.state.why_not_serving() or await health.why_no_writes()
-        return own or ("" if self._others is None else await self._others.why_not_ready())
+        of_disk = health.why_no_reads if request.query.get("writes") == "false" else health.why_no_writes
+        own = await health.why_not_live() or self._services.state.why_not_serving() or await of_disk()
+        return own or ("" if self._others is None else await self._others.why_not_ready(request.query_text))
 
     async def _console_response(self, request: HttpRequest) -> HttpResponse:
         if reason := why_no_console(self._services.config):

@@ -41,6 +41,11 @@ def node_families(sources: MetricsSources, replicas: Replicas, idle: float) -> I
         "1 if compiled code reads the records, 0 if its Python sources do, which is slower.",
         int(IS_COMPILED),
     )
+    yield from family(
+        "millstream_unclean_start_timestamp_seconds",
+        "When this node started, in seconds since 1970, if its previous run did not shut down cleanly. Otherwise 0.",
+        [(labels(node=sources.services.node_id), sources.services.state.unclean_start_ms / 1000)],
+    )
     yield from summary(
         "kafka_log_logflushstats_logflushrateandtimems",
         "Duration of recent group commits to disk in milliseconds. Producers wait for them.",

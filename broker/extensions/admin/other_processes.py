@@ -7,8 +7,9 @@ processes share one disk, so the page has the metrics of that disk only from pro
 from __future__ import annotations
 
 import asyncio
+import io
 import json
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping
 from http import HTTPStatus
 
 from millstream.broker.event_loop.slices import Steps
@@ -32,10 +33,10 @@ class OtherProcesses:
     def __init__(self, admin_ports: Mapping[int, int]) -> None:
         self._admin_ports = admin_ports
 
-    async def why_not_ready(self) -> str:
+    async def why_not_ready(self, query: str) -> str:
         """Why one of the other processes is not ready. Empty if all of them serve clients."""
         ports = dict(self._admin_ports)
-        answers = await asyncio.gather(*[_get(port, "/health/ready") for port in ports.values()])
+        answers = await asyncio.gather(*[_get(port, f"/health/ready?{query}") for port in ports.values()])
         for index, (is_ok, content) in zip(ports, answers, strict=True):
             if not is_ok:
                 return f"process {index}: {_reason(content)}"
@@ -58,18 +59,19 @@ class OtherProcesses:
         slices = PageSlices()
         families: dict[str, list[str]] = {}
         for index in list(pages):
-            await slices.run(add_page(families, index, pages.pop(index).decode().splitlines(keepends=True)))
+            await slices.run(add_page(families, index, pages.pop(index)))
         for lines in families.values():
             for first in range(0, len(lines), PART_LINES):
                 yield "".join(lines[first : first + PART_LINES]).encode()
 
 
-def add_page(families: dict[str, list[str]], index: int, lines: Sequence[str]) -> Steps[None]:
+def add_page(families: dict[str, list[str]], index: int, page: bytes) -> Steps[None]:
     """Add the samples of a process to those of the others. All samples of a metric must be together."""
     label = f'process="{index}"'
     samples: list[str] = []
     is_new = False
-    for number, line in enumerate(lines):
+    # Only a line feed ends a line. A label may contain all other characters at which `splitlines` would split.
+    for number, line in enumerate(map(bytes.decode, io.BytesIO(page))):
         if line.startswith(_HEAD):
             name = line.split(" ", 3)[2]
             is_new = name not in families

@@ -76,6 +76,7 @@ def test_full_disk_is_reported_until_there_is_space_again(tmp_path, capfd):
             surfaces["ready"] = json.loads(get(node, "/health/ready")[1])["reason"]
             found = {name: bool(expected.search(text)) for name, text in surfaces.items()}
             assert found == dict.fromkeys(surfaces, True)
+            assert get(node, "/health/ready?writes=false")[0] == 200, "clients must reach the node to free space"
             assert get(node, "/health/live")[0] == 200, "a restart would not help"
             assert get(node, "/health/safe-to-stop")[0] == 200
 
@@ -85,3 +86,20 @@ def test_full_disk_is_reported_until_there_is_space_again(tmp_path, capfd):
             producer.produce("orders", b"x")
             assert producer.flush(TIMEOUT_S) == 0
             assert not any(map(expected.search, said_by(node, capfd).values()))
+
+
+def test_only_a_start_after_a_crash_reports_one(start_broker):
+    def reports():
+        [started_s] = re.findall(r"millstream_unclean_start_timestamp_seconds\{.*\} (\S+)", get(node, "/metrics")[1])
+        return node.log_text().count("did not shut down cleanly"), float(started_s) > 0
+
+    node = start_broker({"admin.port": "0"})
+    assert reports() == (0, False)
+
+    node.kill()
+    node.start()
+    assert reports() == (1, True)
+
+    node.stop()
+    node.start()
+    assert reports() == (1, False)

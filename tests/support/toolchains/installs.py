@@ -60,6 +60,18 @@ def installed(name: str, sources: list[Path], *, fetch: Step | None = None, buil
     return directory
 
 
+def program(name: str, *, package: str) -> str:
+    """The path of a program. If the system lacks it, it is installed from this package of conda-forge."""
+    if found := shutil.which(name):
+        return found
+    need("micromamba")
+
+    def fetch(directory: Path) -> None:
+        run("micromamba", "create", "-yq", "-p", f"{directory}/packages", "-c", "conda-forge", package, directory=ROOT)
+
+    return str(installed(package, [], fetch=fetch) / "packages" / "bin" / name)
+
+
 @contextlib.contextmanager
 def skipping_what_fails(name: str) -> Iterator[None]:
     """Skip the test with the reason if the installation fails."""

@@ -58,6 +58,7 @@ def test_node_is_neither_live_nor_ready_when_its_disk_failed() -> None:
         async with admin_port(NodeState(storage_failure="the disk failed")) as port:
             assert (await get(port, "/health/live"))[0] == 503
             assert (await get(port, "/health/ready"))[0] == 503
+            assert (await get(port, "/health/ready?writes=false"))[0] == 503
 
     asyncio.run(run())
 

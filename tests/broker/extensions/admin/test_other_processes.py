@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.extensions.admin.other_processes import add_page
+from millstream.broker.extensions.admin.text_format import family, labels
 
 OWN = """\
 # HELP requests_total Requests.
@@ -33,7 +34,7 @@ millstream_problems{kind="replicas_offline",node="1001"} 1
 def test_samples_of_a_metric_are_together_and_tell_the_processes_apart() -> None:
     families: dict[str, list[str]] = {}
     for index, page in enumerate((OWN, OTHER)):
-        finish(add_page(families, index, page.splitlines(keepends=True)))
+        finish(add_page(families, index, page.encode()))
     assert "".join(line for lines in families.values() for line in lines) == (
         "# HELP requests_total Requests.\n"
         "# TYPE requests_total counter\n"
@@ -49,3 +50,14 @@ def test_samples_of_a_metric_are_together_and_tell_the_processes_apart() -> None
         "# TYPE millstream_problems gauge\n"
         'millstream_problems{process="1",kind="replicas_offline",node="1001"} 1\n'
     )
+
+
+def test_label_with_any_line_break_stays_in_its_sample() -> None:
+    names = [f"a{each}# HELP b{each}" for each in '\r\n\v\f\x1c\x1d\x1e\x85\u2028\u2029\0"\\{']
+
+    def page(**more: int) -> str:
+        return "".join(family("lag", "Lag.", [(labels(**more, group=name), 1) for name in names]))
+
+    families: dict[str, list[str]] = {}
+    finish(add_page(families, 1, page().encode()))
+    assert "".join(families["lag"]) == page(process=1)
