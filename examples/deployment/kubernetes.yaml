@@ -160,7 +160,8 @@ spec:
             # A node that hangs cannot stop by itself, so it is killed soon.
             terminationGracePeriodSeconds: 30
           readinessProbe:
-            httpGet: {path: /health/ready, port: admin}
+            # A node with a full disk stays in the service, so that clients can read, and delete topics.
+            httpGet: {path: "/health/ready?writes=false", port: admin}
             periodSeconds: 5
             timeoutSeconds: 5
           lifecycle:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -41,3 +43,43 @@ def test_upgrade_adds_nodes_but_no_controllers(cluster: KubernetesControlPlane) 
     assert "set controllers=1" in upgrade("replicaCount=3")
     assert not upgrade("replicaCount=3", "controllers=1")
     cluster.wait_for("get", "pod", "one-2")
+
+    assert cluster.helm("uninstall", "one", "--wait").returncode == 0
+    assert "set controllers=1" in upgrade("replicaCount=3")
+
+
+def create(cluster: KubernetesControlPlane, kind: str, name: str, version: str = "v1", **fields: object) -> None:
+    resource = {"apiVersion": version, "kind": kind, "metadata": {"name": name}, **fields}
+    created = cluster.shell(f"echo '{json.dumps(resource)}' | kubectl create --filename=-")
+    assert created.returncode == 0, created.stderr
+
+
+def test_claim_without_annotation_allows_upgrades_but_no_more_controllers(cluster: KubernetesControlPlane) -> None:
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}
+    create(cluster, "PersistentVolumeClaim", "data-restored-0", spec=claim)
+
+    assert not cluster.helm("install", "restored", CHART, "--set=replicaCount=1").stderr
+    assert "set controllers=1" in cluster.helm("upgrade", "restored", CHART, "--set=replicaCount=3").stderr
+    assert not cluster.helm("upgrade", "restored", CHART, "--set=replicaCount=3,controllers=1").stderr
+
+
+def test_commands_of_the_manual_enlarge_the_claims_and_keep_the_pods(cluster: KubernetesControlPlane) -> None:
+    manual = (ROOT / "docs" / "operations" / "deployment.md").read_text()
+    [commands] = re.findall(r"### Larger volumes.*?```(.*?)```", manual, re.DOTALL)
+    create(cluster, "StorageClass", "grows", "storage.k8s.io/v1", provisioner="test", allowVolumeExpansion=True)
+    volume = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "10Gi"}, "storageClassName": "grows"}
+    for name in "abc":
+        create(cluster, "PersistentVolume", name, spec=volume | {"csi": {"driver": "test", "volumeHandle": name}})
+    assert not cluster.helm("install", "millstream", CHART, "--set=persistence.storageClass=grows").stderr
+    for node in range(3):
+        cluster.wait_for("wait", f"pvc/data-millstream-{node}", "--for=jsonpath={.status.phase}=Bound")
+        cluster.wait_for("get", "pod", f"millstream-{node}")
+    own = "--selector=app.kubernetes.io/instance=millstream"
+    pods = [each["metadata"]["uid"] for each in cluster.resources("pods", own)]
+
+    enlarged = cluster.shell(f"cd '{ROOT}'{commands}")
+
+    assert enlarged.returncode == 0, enlarged.stderr
+    cluster.wait_for("wait", "statefulset/millstream", "--for=jsonpath={.status.updatedReplicas}=3")
+    assert [each["spec"]["resources"]["requests"]["storage"] for each in cluster.resources("pvc", own)] == ["50Gi"] * 3
+    assert [each["metadata"]["uid"] for each in cluster.resources("pods", own)] == pods

@@ -28,6 +28,7 @@ filesSecret: ""
 settingsSecret: ""
 
 persistence:
+  # `helm upgrade` alone cannot change it: see "Larger volumes" in docs/operations/deployment.md.
   size: 10Gi
   # Empty for the default class of the cluster.
   storageClass: ""

@@ -98,6 +98,9 @@ class KubernetesControlPlane:
     def kubectl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         return self._run("kubectl", *arguments)
 
+    def shell(self, script: str) -> subprocess.CompletedProcess[str]:
+        return self._run("sh", "-ec", script)
+
     def resources(self, *arguments: str) -> list[dict[str, Any]]:
         """What `kubectl get` finds."""
         found = self.kubectl("get", *arguments, "--output=json")

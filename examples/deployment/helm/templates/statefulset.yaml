@@ -1,11 +1,13 @@
-{{- /* New controllers would form a cluster of their own, so their number must not change. The volume of the first node has it. */}}
+{{- /*
+New controllers would form a cluster of their own, so their number must not change. The installed StatefulSet has it.
+After an uninstallation, the claim of the first node has it, unless that was made by hand or restored from a snapshot.
+*/}}
 {{- $controllers := include "millstream.controllers" . }}
-{{- $volume := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" .Release.Name) }}
-{{- if $volume }}
-{{- $before := get ($volume.metadata.annotations | default dict) "millstream/controllers" }}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" .Release.Name) }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- $before := dig "spec" "volumeClaimTemplates" (list $claim) $installed | first | dig "metadata" "annotations" "millstream/controllers" $controllers }}
 {{- if ne $before $controllers }}
 {{- fail (printf "the number of controllers cannot change: set controllers=%s, and at least as many replicas" $before) }}
-{{- end }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -92,7 +94,8 @@ spec:
             # A node that hangs cannot stop by itself, so it is killed soon.
             terminationGracePeriodSeconds: 30
           readinessProbe:
-            httpGet: {path: /health/ready, port: admin}
+            # A node with a full disk stays in the service, so that clients can read, and delete topics.
+            httpGet: {path: "/health/ready?writes=false", port: admin}
             periodSeconds: 5
             timeoutSeconds: 5
           lifecycle:
