@@ -1,41 +1,58 @@
 #!/usr/bin/env python3
-"""Runs the Helm chart in a real Kubernetes cluster on this machine. While a client writes, a pod is deleted, and all
-nodes restart with a second process.
+"""Runs the Helm chart in a real Kubernetes cluster on this machine, with the workload of tests/support/deployments.
+Then, while a client writes, a pod is deleted, and all nodes restart with a second process.
 
-    .venv/bin/python scripts/try_kubernetes.py
+    .venv/bin/python scripts/try_kubernetes.py [--tls]
 
 Needs root, containerd, nftables, micromamba, and a Docker engine to build the image. MILLSTREAM_TEST_IMAGE names one
-that is ready. The cluster has its own network, and ends with this program. The exit status is 0 if no acknowledged
-record is lost.
+that is ready. The cluster has its own network and control group, changes no setting of the kernel, and ends with this
+program. The exit status is 0 if the workload passes and no acknowledged record is lost.
 """
 
 from __future__ import annotations
 
+import argparse
 import json
 import subprocess
 import sys
 import tempfile
 import threading
 import time
+from contextlib import ExitStack
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(PROJECT), str(PROJECT / "tests")]
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition  # noqa: E402
+from confluent_kafka.admin import AdminClient, NewTopic  # noqa: E402
+from support.deployments.chart import PODS, ChartRelease  # noqa: E402
+from support.deployments.control_groups import hierarchies, own_control_group  # noqa: E402
+from support.deployments.volumes import mounted_volume  # noqa: E402
+from support.deployments.workload import Client, Workload, write_certificates  # noqa: E402
 from support.toolchains.docker_image import BASE_IMAGE, millstream_image  # noqa: E402
 from support.toolchains.installs import run  # noqa: E402
-from support.toolchains.kubernetes import KubernetesControlPlane  # noqa: E402
+from support.toolchains.kubernetes import KubernetesControlPlane, packages  # noqa: E402
 
 CHART = str(PROJECT / "examples" / "deployment" / "helm")
 ADDRESS = "10.244.0.1"
 PAUSE = "localhost/pause:1"
-PODS = ("--selector=app.kubernetes.io/name=millstream", "--for=condition=Ready", "--timeout=120s")
+# The kubelet would set these for the whole machine. It sees files with these values instead.
+KERNEL_SETTINGS = {
+    "vm/overcommit_memory": 1,
+    "vm/panic_on_oom": 0,
+    "kernel/panic": 10,
+    "kernel/panic_on_oops": 1,
+    "kernel/keys/root_maxkeys": 1_000_000,
+    "kernel/keys/root_maxbytes": 25_000_000,
+}
 RESOLVER = f"nameserver {ADDRESS}\nsearch default.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n"
 CONTAINERD = """
 version = 2
 root = "{directory}/containerd"
 state = "{directory}/state"
+[plugins."io.containerd.internal.v1.opt"]
+path = "{directory}/opt"
 [grpc]
 address = "{directory}/containerd.sock"
 [plugins."io.containerd.grpc.v1.cri"]
@@ -56,6 +73,14 @@ COREDNS = """
 
 
 def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--tls", action="store_true", help="install the chart with values-tls.yaml")
+    parser.add_argument("--inside", nargs=3, help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.inside:
+        name, image, group = options.inside
+        return in_namespace(Path(name), image, group, uses_tls=options.tls)
+    packages()  # the cluster's network reaches no registry
     with tempfile.TemporaryDirectory(prefix="millstream-kubernetes-") as name:
         directory = Path(name)
         image = millstream_image("millstream:kubernetes")
@@ -64,38 +89,48 @@ def main() -> int:
         run("docker", "save", "--output", "images.tar", image, PAUSE, directory=directory)
         # Everything in the cluster ends with the first process of the new namespace.
         separate = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-        status = subprocess.run([*separate, sys.executable, __file__, name, image]).returncode
-        # The kubelet leaves its control groups. Those in use cannot be removed.
-        subprocess.run(
-            ["find", "/sys/fs/cgroup", "-depth", "-type", "d", "-path", "*/kubepods*", "-delete"],
-            stderr=subprocess.DEVNULL,
-        )
-        return status
+        with own_control_group(hierarchies()) as group:
+            return subprocess.run([*separate, sys.executable, *sys.argv, "--inside", name, image, group]).returncode
 
 
-def in_namespace(directory: Path, image: str) -> int:
+def in_namespace(directory: Path, image: str, group: str, *, uses_tls: bool) -> int:
     prepare_network(directory)
-    with KubernetesControlPlane(directory) as cluster:
-        start_machine(cluster, directory)
+    hide_kernel_settings(directory)
+    with ExitStack() as stack:
+        volumes = [stack.enter_context(mounted_volume(directory / f"volume-{number}")) for number in range(3)]
+        cluster = stack.enter_context(KubernetesControlPlane(directory))
+        start_machine(cluster, directory, group)
+        for volume in volumes:
+            create_volume(cluster, directory, volume.path)
         repository, _, tag = image.rpartition(":")
-        values = f"image.repository={repository},image.tag={tag},resources.requests.cpu=100m"
-        kubectl(cluster, "get", "nodes")
-        installed = cluster.helm("install", "millstream", CHART, "--set", values, "--wait", "--timeout=5m")
-        assert installed.returncode == 0, installed.stderr
-        kubectl(cluster, "exec", "millstream-0", "--", "millstream", "topics", "create", "numbers")
+        values = [f"--set=image.repository={repository},image.tag={tag},resources.requests.cpu=100m"]
+        tls: Client = {}
+        if uses_tls:
+            tls = write_certificates(directory, "millstream", "*.millstream-nodes.default.svc")
+            files = [f"--from-file={directory}/{name}.pem" for name in ("node", "authority")]
+            kubectl(cluster, "create", "secret", "generic", "millstream-tls", *files)
+            values.append(f"--values={CHART}/values-tls.yaml")
+        release = ChartRelease(cluster, directory / "containerd.sock", volumes, tls)
+        installed = cluster.helm("install", "millstream", CHART, *values, "--wait", "--timeout=5m")
+        assert installed.returncode == 0, installed.stderr + cluster.kubectl("events").stdout + release.log()
+        Workload(release, megabytes=100).run()
+        return restart_while_writing(cluster, release.clients[0])
 
-        writer = Writer("millstream:9092")
-        writer.start()
-        kubectl(cluster, "delete", "pod", "millstream-1")
-        kubectl(cluster, "wait", "pod", *PODS)
-        # Restarts the nodes one after the other, and some partitions move to the new processes.
-        upgraded = cluster.helm("upgrade", "millstream", CHART, "--set", f"{values},processes=2")
-        assert upgraded.returncode == 0, upgraded.stderr
-        kubectl(cluster, "rollout", "status", "statefulset/millstream", "--timeout=10m")
-        kubectl(cluster, "exec", "millstream-0", "--", "millstream", "cluster", "describe")
-        lost = writer.stop_and_count_lost()
-        print(f"{len(writer.acknowledged)} records acknowledged, {len(writer.errors)} failed, {lost} lost")
-        return 0 if writer.acknowledged and not lost else 1
+
+def restart_while_writing(cluster: KubernetesControlPlane, client: Client) -> int:
+    admin = AdminClient(client)
+    admin.create_topics([NewTopic("numbers", 1, 3)])["numbers"].result()
+    writer = Writer(client)
+    writer.start()
+    kubectl(cluster, "delete", "pod", "millstream-1")
+    kubectl(cluster, "wait", "pod", PODS, "--for=condition=Ready", "--timeout=120s")
+    # Restarts the nodes one after the other, and some partitions move to the new processes.
+    upgraded = cluster.helm("upgrade", "millstream", CHART, "--reuse-values", "--set=processes=2")
+    assert upgraded.returncode == 0, upgraded.stderr
+    kubectl(cluster, "rollout", "status", "statefulset/millstream", "--timeout=10m")
+    lost = writer.stop_and_count_lost()
+    print(f"{len(writer.acknowledged)} records acknowledged, {len(writer.errors)} failed, {lost} lost")
+    return 0 if writer.acknowledged and not lost else 1
 
 
 def kubectl(cluster: KubernetesControlPlane, *arguments: str) -> None:
@@ -109,7 +144,7 @@ def prepare_network(directory: Path) -> None:
     (directory / "resolv.conf").write_text(RESOLVER)
     for command in (
         "ip link set lo up",
-        "ip link add cni0 type bridge",
+        "ip link add cni0 address 02:00:00:00:00:01 type bridge",  # or its address would change with the pods
         f"ip address add {ADDRESS}/16 dev cni0",
         "ip link set cni0 up",
         f"ip route add default via {ADDRESS}",
@@ -118,15 +153,24 @@ def prepare_network(directory: Path) -> None:
         # Programs write to these directories, whatever their settings are.
         "mount --types tmpfs tmpfs /run",
         "mount --types tmpfs tmpfs /var/log",
-        "mount --types tmpfs --mkdir tmpfs /var/lib/cni",
-        f"mount --bind --mkdir {directory} /var/lib/kubelet",
+        "mount --types tmpfs tmpfs /var/lib",
+        "mount --types tmpfs tmpfs /usr/libexec",
+        "mkdir kubelet",
+        f"mount --bind --mkdir {directory}/kubelet /var/lib/kubelet",
         "mount --make-rshared /var/lib/kubelet",
     ):
         run(*command.split(), directory=directory)
 
 
-def start_machine(cluster: KubernetesControlPlane, directory: Path) -> None:
-    """Start everything that runs pods."""
+def hide_kernel_settings(directory: Path) -> None:
+    for name, value in KERNEL_SETTINGS.items():
+        file = directory / name.replace("/", ".")
+        file.write_text(f"{value}\n")
+        run("mount", "--bind", str(file), f"/proc/sys/{name}", directory=directory)
+
+
+def start_machine(cluster: KubernetesControlPlane, directory: Path, group: str) -> None:
+    """Start everything that runs pods. They run below the control group `group`."""
     addresses = {"type": "host-local", "dataDir": f"{directory}/addresses", "subnet": "10.244.0.0/16"}
     addresses |= {"rangeStart": "10.244.0.10", "routes": [{"dst": "0.0.0.0/0"}]}
     bridge = {"type": "bridge", "bridge": "cni0", "isGateway": True, "hairpinMode": True, "ipam": addresses}
@@ -143,6 +187,9 @@ def start_machine(cluster: KubernetesControlPlane, directory: Path) -> None:
         "address": ADDRESS,
         "containerRuntimeEndpoint": f"unix://{socket}",
         "cgroupDriver": "cgroupfs",
+        "cgroupRoot": f"/{group}",
+        "protectKernelDefaults": True,
+        "imageGCHighThresholdPercent": 100,
         "failCgroupV1": False,
         "failSwapOn": False,
         "clusterDNS": [ADDRESS],
@@ -166,19 +213,15 @@ def start_machine(cluster: KubernetesControlPlane, directory: Path) -> None:
     cluster.start(
         "kubelet", client, f"--config={directory}/kubelet.json", "--hostname-override=machine", f"--node-ip={ADDRESS}"
     )
-    for number in range(3):
-        create_volume(cluster, directory, number)
     cluster.wait_for("wait", "node/machine", "--for=condition=Ready", "--timeout=5s")
 
 
-def create_volume(cluster: KubernetesControlPlane, directory: Path, number: int) -> None:
-    path = directory / f"volume-{number}"
-    path.mkdir()
+def create_volume(cluster: KubernetesControlPlane, directory: Path, path: Path) -> None:
     on_machine = {"key": "kubernetes.io/hostname", "operator": "In", "values": ["machine"]}
     volume = {
         "apiVersion": "v1",
         "kind": "PersistentVolume",
-        "metadata": {"name": path.name},
+        "metadata": {"name": path.parent.name},
         "spec": {
             "capacity": {"storage": "10Gi"},
             "accessModes": ["ReadWriteOnce"],
@@ -186,7 +229,7 @@ def create_volume(cluster: KubernetesControlPlane, directory: Path, number: int)
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_machine]}]}},
         },
     }
-    file = directory / f"{path.name}.json"
+    file = directory / f"{path.parent.name}.json"
     file.write_text(json.dumps(volume))
     kubectl(cluster, "apply", f"--filename={file}")
 
@@ -194,15 +237,15 @@ def create_volume(cluster: KubernetesControlPlane, directory: Path, number: int)
 class Writer(threading.Thread):
     """Writes numbers with acks=all until it is stopped."""
 
-    def __init__(self, bootstrap: str) -> None:
+    def __init__(self, client: Client) -> None:
         super().__init__(daemon=True)
-        self._server = bootstrap
+        self._client = client
         self._ended = threading.Event()
         self.acknowledged: set[int] = set()
         self.errors: list[KafkaError] = []
 
     def run(self) -> None:
-        producer = Producer({"bootstrap.servers": self._server, "enable.idempotence": True})
+        producer = Producer({**self._client, "enable.idempotence": True})
         number = 0
         while not self._ended.is_set():
             producer.produce("numbers", str(number), partition=0, on_delivery=self._delivered)
@@ -219,7 +262,7 @@ class Writer(threading.Thread):
     def stop_and_count_lost(self) -> int:
         self._ended.set()
         self.join()
-        settings = {"bootstrap.servers": self._server, "group.id": "check", "enable.partition.eof": True}
+        settings = {**self._client, "group.id": "check", "enable.partition.eof": True}
         consumer = Consumer(settings)
         consumer.assign([TopicPartition("numbers", 0, 0)])
         found: set[int] = set()
@@ -230,4 +273,4 @@ class Writer(threading.Thread):
 
 
 if __name__ == "__main__":
-    sys.exit(in_namespace(Path(sys.argv[1]), sys.argv[2]) if len(sys.argv) > 1 else main())
+    sys.exit(main())

@@ -7,6 +7,8 @@ import uuid
 from pathlib import Path
 
 import pytest
+from support.deployments.compose import started_project
+from support.deployments.workload import Workload
 from support.toolchains.docker_image import docker, millstream_image
 from support.toolchains.installs import ROOT
 
@@ -32,6 +34,20 @@ volumes: {data: }
 """
 
 
+@pytest.fixture(scope="module")
+def image() -> str:
+    image = millstream_image("millstream")
+    if docker("compose", "version").returncode:
+        pytest.skip("needs the Compose plugin of Docker")
+    return image
+
+
+@pytest.mark.parametrize("name", ["compose.yaml", "compose-cluster.yaml"])
+def test_workload_passes_within_the_limits(name: str, image: str, tmp_path: Path) -> None:
+    with started_project(tmp_path, ROOT / "docker" / name, image) as project:
+        Workload(project, megabytes=300).run()
+
+
 @pytest.mark.parametrize(
     ("name", "service", "server", "processes"),
     [
@@ -42,11 +58,8 @@ volumes: {data: }
     ],
 )
 def test_compose_file_starts_nodes_that_store_records(
-    name: str, service: str, server: str, processes: int, tmp_path: Path
+    name: str, service: str, server: str, processes: int, image: str, tmp_path: Path
 ) -> None:
-    image = millstream_image("millstream")
-    if docker("compose", "version").returncode:
-        pytest.skip("needs the Compose plugin of Docker")
     file = ROOT / "docker" / name
     if not file.exists():
         file = tmp_path / name
@@ -77,10 +90,7 @@ def test_compose_file_starts_nodes_that_store_records(
         docker("compose", f"--project-name={project}", *files, "down", "--volumes")
 
 
-def test_container_of_the_example_is_healthy_when_its_setup_is_applied(tmp_path: Path) -> None:
-    image = millstream_image("millstream")
-    if docker("compose", "version").returncode:
-        pytest.skip("needs the Compose plugin of Docker")
+def test_container_of_the_example_is_healthy_when_its_setup_is_applied(image: str, tmp_path: Path) -> None:
     changes = f'{{image: "{image}", ports: !reset [], environment: {{KAFKA_CREATE_TOPICS: "state:1:1:compact"}}}}'
     (tmp_path / "override.yaml").write_text(f"services:\n  kafka: {changes}\n")
     files = (f"--file={ROOT}/examples/setup/compose.yaml", f"--file={tmp_path}/override.yaml")

@@ -1,100 +1,74 @@
-"""The unit file in examples/deployment, with a real systemd in a container."""
+"""The unit file in examples/deployment, with a real systemd."""
 
 from __future__ import annotations
 
-import time
-import uuid
-from collections.abc import Callable, Iterator
+import re
+import urllib.request
 from pathlib import Path
 
 import pytest
+from support.deployments.control_groups import own_control_group
+from support.deployments.systemd import started_service
+from support.deployments.workload import Workload
 from support.processes import confluent
-from support.processes.ports import free_run_of_ports
-from support.toolchains.docker_image import docker, millstream_image
-from support.toolchains.installs import ROOT, run
+from support.toolchains.installs import ROOT
 
 pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
 
-UNIT = ROOT / "examples" / "deployment" / "systemd" / "millstream.service"
-PROCESSES = 2
-TOPIC = "orders"
-POLL_S = 0.1
-DOCKERFILE = """
-FROM {image}
-USER root
-RUN apt-get update && apt-get install --yes --no-install-recommends systemd
-COPY millstream.service without-credentials.conf server.properties /files/
-RUN cd /files && mkdir -p /etc/millstream /etc/systemd/system/millstream.service.d \
-    && mv server.properties /etc/millstream && mv millstream.service /etc/systemd/system \
-    && mv without-credentials.conf /etc/systemd/system/millstream.service.d
-CMD ["/lib/systemd/systemd"]
-"""
-# systemd cannot mount credentials in a container.
-WITHOUT_CREDENTIALS = """
-[Service]
-LoadCredential=
-ExecStart=
-ExecStart={}
-"""
+UNIT = (ROOT / "examples" / "deployment" / "systemd" / "millstream.service").read_text()
+WITHOUT_MINCORE = "cannot use the system call mincore"
 
 
-@pytest.fixture
-def port() -> int:
-    return free_run_of_ports(PROCESSES)
+def test_workload_passes_with_several_processes_that_stop_in_order(tmp_path: Path) -> None:
+    with started_service(tmp_path, UNIT, processes=2) as service:
+        assert service.show("StatusText") == "serving clients with 2 processes"
+
+        Workload(service, megabytes=20).run()
+
+        assert WITHOUT_MINCORE not in service.log()
+        with urllib.request.urlopen(f"http://127.0.0.1:{service.admin_port}/metrics") as page:
+            assert page.read().count(b"\nmillstream_disk_free_bytes") == 1
+        service.run("systemctl", "stop", "millstream")
+        assert (service.show("Result"), service.show("ExecMainStatus")) == ("success", "0")
 
 
-@pytest.fixture
-def systemctl(port: int, tmp_path: Path) -> Iterator[Callable[..., str]]:
-    image, name = millstream_image("millstream"), f"test-{uuid.uuid4().hex[:8]}"
-    unit = UNIT.read_text()
-    [command] = [line.removeprefix("ExecStart=") for line in unit.splitlines() if line.startswith("ExecStart=")]
-    command = command.replace("${CREDENTIALS_DIRECTORY}", "/etc/millstream")
-    settings = f"listeners=PLAINTEXT://:{port}\nadvertised.listeners=PLAINTEXT://localhost:{port}\n"
-    for file, text in {
-        "Dockerfile": DOCKERFILE.format(image=image),
-        "millstream.service": unit,
-        "without-credentials.conf": WITHOUT_CREDENTIALS.format(command),
-        "server.properties": f"{settings}processes={PROCESSES}\n",
-    }.items():
-        (tmp_path / file).write_text(text)
-    run("docker", "build", "--network=host", "--tag", name, ".", directory=tmp_path)
+def test_workload_passes_under_the_filter_of_earlier_releases(tmp_path: Path) -> None:
+    """Users keep their copy of the unit. Its filter kills, so this test also finds every new forbidden call."""
+    unit, count = re.subn(r"(SystemCall(Filter|ErrorNumber)=.*\n)+", "SystemCallFilter=@system-service\n", UNIT)
+    assert count == 1
+    with started_service(tmp_path, unit, processes=1) as service:
+        Workload(service, megabytes=20).run()
 
-    def call(*arguments: str) -> str:
-        finished = docker("exec", name, "systemctl", *arguments)
-        assert finished.returncode == 0, finished.stderr + docker("exec", name, "journalctl", "--no-pager").stdout
-        return finished.stdout.strip()
-
-    try:
-        started = docker(
-            *("run", "--detach", f"--name={name}", "--cap-add=SYS_ADMIN", "--cgroupns=private"),
-            *("--security-opt=seccomp=unconfined", "--security-opt=apparmor=unconfined"),
-            *("--tmpfs=/run", "--tmpfs=/tmp", f"--publish=127.0.0.1:{port}-{port + 1}:{port}-{port + 1}", name),
-        )
-        assert started.returncode == 0, started.stderr
-        while docker("exec", name, "systemctl", "is-system-running").stdout.strip() not in ("running", "degraded"):
-            time.sleep(POLL_S)  # polls another program
-        yield call
-    finally:
-        docker("rm", "--force", name)
-        docker("image", "rm", name)
+        assert service.restarts() == 1
+        assert WITHOUT_MINCORE in service.log()
 
 
-def test_unit_runs_several_processes_that_start_again_and_stop_in_order(
-    systemctl: Callable[..., str], port: int
-) -> None:
-    def write() -> None:
-        client = confluent.producer(f"localhost:{port}", enable_idempotence=True)
-        confluent.deliver(client, TOPIC, [{"value": b"x", "partition": each} for each in range(2 * PROCESSES)])
+def test_node_survives_forbidden_calls(tmp_path: Path) -> None:
+    unit = f"{UNIT}[Service]\nSystemCallFilter=~mincore sched_setaffinity fadvise64 sync_file_range\n"
+    with started_service(tmp_path, unit, processes=1) as service:
+        address = service.clients[0]["bootstrap.servers"]
+        confluent.deliver(confluent.producer(address), "orders", [{"value": bytes(900_000), "partition": 0}] * 3)
 
-    systemctl("start", "millstream")  # returns when clients can connect
-    assert systemctl("show", "millstream", "-P", "StatusText") == "serving clients with 2 processes"
-    confluent.create_topic(f"localhost:{port}", TOPIC, 2 * PROCESSES)
-    write()
+        assert len(confluent.read_partition(address, "orders")) == 3
+        assert service.restarts() == 0
 
-    systemctl("kill", "--signal=KILL", "--kill-who=main", "millstream")
-    while systemctl("show", "millstream", "-P", "NRestarts", "-P", "SubState").split() != ["1", "running"]:
-        time.sleep(POLL_S)  # polls another program
-    write()
 
-    systemctl("stop", "millstream")
-    assert set(systemctl("show", "millstream", "-P", "Result", "-P", "ExecMainStatus").split()) == {"success", "0"}
+def test_service_starts_from_a_backup_that_root_has_restored(tmp_path: Path) -> None:
+    manual = (ROOT / "docs" / "operations" / "deployment.md").read_text()
+    [commands] = re.findall(r"```\n(systemctl stop millstream\n.*?)```", manual, re.DOTALL)
+    with started_service(tmp_path, UNIT, processes=1) as service:
+        address = service.clients[0]["bootstrap.servers"]
+        confluent.deliver(confluent.producer(address), "orders", [{"value": b"saved", "partition": 0}])
+        service.run("millstream", "backup", "/backups/monday", "--data", service.data_directory)
+        confluent.deliver(confluent.producer(address), "orders", [{"value": b"later", "partition": 0}])
+
+        service.run("sh", "-ec", commands)
+
+        assert [each.value() for each in confluent.read_partition(address, "orders")] == [b"saved"]
+
+
+def test_only_own_control_groups_are_removed(tmp_path: Path) -> None:
+    (tmp_path / "kubepods").mkdir()
+    with own_control_group([tmp_path]) as name:
+        (tmp_path / name / "kubepods" / "pod").mkdir(parents=True)
+    assert list(tmp_path.iterdir()) == [tmp_path / "kubepods"]
