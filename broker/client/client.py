@@ -7,6 +7,7 @@ errors are raised immediately.
 from __future__ import annotations
 
 import math
+import re
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -14,7 +15,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from millstream.broker.client.connection import CLIENT_ID, Address, Connection
 from millstream.broker.client.dialing import dialer
-from millstream.broker.client.errors import ClientError, TimedOut, UnknownTopic, Unreachable, check
+from millstream.broker.client.errors import ClientError, InvalidArgument, TimedOut, UnknownTopic, Unreachable, check
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, Request, Response, TopicPartition
 from millstream.protocol.messages.find_coordinator import (
     GROUP_KEY,
@@ -316,14 +317,17 @@ def _range_text(partitions: Sequence[int]) -> str:
 
 
 def parse_addresses(text: str) -> list[tuple[str, int]]:
-    """Parse `host:port,host:port`. The default port is 9092. As in Kafka's clients, empty items do not count."""
+    """Parse `host:port,host:port`. The default port is 9092.
+
+    As in Kafka's clients, empty items do not count, nor does the name of a listener: `PLAINTEXT://host:port`."""
     result = []
     for item in [item.strip() for item in text.split(",") if item.strip()] or [""]:
-        host, separator, port = item.rpartition(":")
+        address = re.sub(r"^(?!https?:)[\w.%-]+://", "", item)
+        host, separator, port = address.rpartition(":")
         if not separator or (":" in host and not host.endswith("]")):
-            host, port = item, "9092"
+            host, port = address, "9092"
         has_half_brackets = host.startswith("[") != host.endswith("]")
         if not host or "/" in host or has_half_brackets or not port.isdecimal() or not 0 < int(port) < 65536:
-            raise ClientError(f"invalid address {item or text!r}: use host:port, with a port from 1 to 65535")
+            raise InvalidArgument(f"invalid address {item or text!r}: use host:port, with a port from 1 to 65535")
         result.append((host.strip("[]"), int(port)))
     return result

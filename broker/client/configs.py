@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
-from millstream.broker.client.errors import check
+from millstream.broker.client.errors import InvalidArgument, check
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.config_numbers import AlterOperation, ConfigSource, ConfigType, ResourceType
 from millstream.protocol.messages.configs import (
@@ -164,6 +164,8 @@ def about(kind: ResourceType, name: str) -> str:
 
 def _broker_for(client: Client, kind: ResourceType, name: str) -> Connection:
     """Settings of a broker or its loggers are requested from that broker, all others from any broker."""
-    if kind in (ResourceType.BROKER, ResourceType.BROKER_LOGGER) and name.isdecimal():
+    if kind in (ResourceType.BROKER, ResourceType.BROKER_LOGGER) and name:
+        if not name.strip().isdecimal():
+            raise InvalidArgument(f"a broker is named by its id, such as 1, and not {name!r}")
         return client.broker(int(name))
     return client.any()

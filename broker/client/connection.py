@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, TypeVar
 
 from millstream.broker.client.dialing import dialer
-from millstream.broker.client.errors import ClientError, LoginRefused, NoBroker, TimedOut, Unreachable
+from millstream.broker.client.errors import ClientError, InvalidArgument, LoginRefused, NoBroker, TimedOut, Unreachable
 from millstream.broker.platform.keepalive import keep_alive, limit_retransmissions
 from millstream.protocol import ApiKey, ErrorCode, ProtocolError, Request, Response, decode, encode
 from millstream.protocol.api_keys import PrivateApiKey
@@ -228,9 +228,9 @@ def _write(connected: socket.socket, request: Request, header: RequestHeader) ->
     try:
         data = encode(request, header.api_version)
     except struct.error:
-        raise ClientError("a number is too large for Kafka's protocol") from None
+        raise InvalidArgument("a number is too large for Kafka's protocol") from None
     except UnicodeEncodeError:  # the message omits the text, which may be a secret
-        raise ClientError("a name or value is not UTF-8 text") from None
+        raise InvalidArgument("a name or value is not UTF-8 text") from None
     if header.api_key == ApiKey.PRODUCE or len(data) > SMALL_REQUEST_BYTES_MAX:
         # These can fill the buffers of a broker that throttles this client. Its host then takes no bytes for long.
         limit_retransmissions(connected, 0)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -54,7 +55,7 @@ class Progress:
 
     With `read_committed`, records of open and aborted transactions are not read. A fetch returns up to
     `partition_bytes` from each partition, but at least one batch. A batch is skipped without decoding if `is_wanted`
-    returns False for its header.
+    returns False for its header. Reading ends when it has waited for longer than `idle_s_max` for a batch.
     """
 
     positions: dict[TopicPartition, int]
@@ -63,6 +64,12 @@ class Progress:
     partition_bytes: int = PARTITION_BYTES
     is_wanted: Callable[[BatchHeader], bool] | None = None
     fetched_bytes: int = 0
+    idle_s: float = 0.0
+    idle_s_max: float = math.inf
+
+    @property
+    def has_timed_out(self) -> bool:
+        return self.idle_s > self.idle_s_max
 
     def unfinished(self) -> list[TopicPartition]:
         return [one for one, position in self.positions.items() if one not in self.ends or position < self.ends[one]]
@@ -79,13 +86,17 @@ def consume(client: Client, progress: Progress) -> Batches:
 
     The position in `progress` moves past a batch only when the caller asks for the next one.
     """
-    while partitions := progress.unfinished():
+    while not progress.has_timed_out and (partitions := progress.unfinished()):
         yield from fetch_once(client, progress, partitions)
 
 
 def fetch_once(client: Client, progress: Progress, partitions: list[TopicPartition]) -> Batches:
     """Like `consume`, but sends only one Fetch request to each leader."""
-    for partition, data in client.retry(partial(_fetch, client, progress, partitions)):
+    started_s = time.monotonic()
+    fetched = client.retry(partial(_fetch, client, progress, partitions))
+    has_batches = any(data.records for _, data in fetched)
+    progress.idle_s = 0.0 if has_batches else progress.idle_s + time.monotonic() - started_s
+    for partition, data in fetched:
         progress.fetched_bytes += len(data.records or b"")
         yield from _records(progress, partition, data)
 

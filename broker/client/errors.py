@@ -9,6 +9,10 @@ class ClientError(Exception):
     """What was asked for cannot be done. The message says why."""
 
 
+class InvalidArgument(ClientError):
+    """What the user has typed is wrong for every cluster, so a retry cannot help."""
+
+
 class UnknownTopic(ClientError):
     """The topic does not exist."""
 

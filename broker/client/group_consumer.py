@@ -94,7 +94,7 @@ class GroupConsumer:
 
     def batches(self) -> Batches:
         """Yields a partition and its records. They count as read when the caller requests the next batch."""
-        while True:
+        while not self._progress.has_timed_out:
             self._commit_and_heartbeat()
             if partitions := self._progress.unfinished():
                 for batch in fetch_once(self._client, self._progress, partitions):
@@ -103,6 +103,7 @@ class GroupConsumer:
                     yield batch
             elif self._follow:
                 time.sleep(INTERVAL_S)  # no partition is assigned to this member
+                self._progress.idle_s += INTERVAL_S
             else:
                 return
 

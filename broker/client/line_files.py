@@ -23,7 +23,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.text import count_text, marked_encoding
 
@@ -242,10 +242,10 @@ def _split(
 ) -> Iterator[tuple[list[bytes], int]]:
     try:
         if file is not None and os.path.isdir(file):
-            raise ClientError(f"cannot read {file}: it is a directory")
+            raise InvalidArgument(f"cannot read {file}: it is a directory")
         descriptor = sys.stdin.fileno() if file is None else os.open(file, os.O_RDONLY)
     except OSError as error:
-        raise ClientError(f"cannot read {file}: {error.strerror}") from None
+        raise InvalidArgument(f"cannot read {file}: {error.strerror}") from None
     try:
         # The parts of a line that is not complete.
         parts: list[bytes] = []

@@ -11,7 +11,7 @@ from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from millstream.broker.client.connection import CONNECT_TIMEOUT_S
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, InvalidArgument
 
 RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 
@@ -74,7 +74,7 @@ class _Node:
             host, port, parts = None, None, urlsplit("")
         if not host or parts.scheme not in ("http", "https"):
             # The message omits the given address, which may contain a password.
-            raise ClientError("use an address such as http://127.0.0.1:8081 for the schema registry")
+            raise InvalidArgument("use an address such as http://127.0.0.1:8081 for the schema registry")
         self._url = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path.rstrip('/')}"
         self._timeout_s = timeout_s
         self._tls = tls

@@ -8,6 +8,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
 from millstream.protocol import ApiKey
 from millstream.protocol.messages.topics import (
+    CreatableReplicaAssignment,
     CreatableTopic,
     CreatableTopicConfig,
     CreatableTopicResult,
@@ -30,18 +31,24 @@ def create_topic(
     *,
     partitions: int = -1,
     replication_factor: int = -1,
+    assignment: Sequence[list[int]] = (),
     configs: Mapping[str, str] | None = None,
     validate_only: bool = False,
 ) -> CreatableTopicResult:
     """Create a topic.
 
-    With -1 partitions or replicas, the broker's default applies. Raises KafkaError if it is refused."""
+    With -1 partitions or replicas, the broker's default applies, or `assignment` has the replicas of each partition.
+    Raises KafkaError if it is refused."""
     request = CreateTopicsRequest(
         topics=[
             CreatableTopic(
                 name=topic,
                 num_partitions=partitions,
                 replication_factor=replication_factor,
+                assignments=[
+                    CreatableReplicaAssignment(partition_index=index, broker_ids=nodes)
+                    for index, nodes in enumerate(assignment)
+                ],
                 configs=[CreatableTopicConfig(name=name, value=value) for name, value in (configs or {}).items()],
             )
         ],

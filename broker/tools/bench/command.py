@@ -3,7 +3,7 @@
 Exit codes:
 0  success, and all acknowledged records were read back
 1  the benchmark failed
-2  records were lost, duplicated, out of order or corrupted, or no record was measured
+2  the command line is wrong; or records were lost, duplicated, out of order or corrupted, or no record was measured
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from typing import Any
 
 from rich.console import Console
 
+from millstream.broker.client.client import parse_addresses
 from millstream.broker.client.errors import ClientError
 from millstream.broker.text import plain_text
 from millstream.broker.tools.bench.cluster import BenchError
@@ -34,7 +35,7 @@ from millstream.broker.tools.bench.target import describe_target
 from millstream.broker.tools.bench.topic import CLUSTER_DEFAULT, TopicWishes, topic_for_run
 from millstream.protocol import KafkaError, ProtocolError
 
-SUCCESS, FAILURE, FAULTS_FOUND = 0, 1, 2
+SUCCESS, FAILURE, USAGE_ERROR, FAULTS_FOUND = 0, 1, 2, 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,17 +58,20 @@ _OUTPUTS = tuple(field.name for field in dataclasses.fields(Outputs))
 def execute(arguments: Mapping[str, Any]) -> int:
     """Run a benchmark. `arguments` are the parameters of `cli.bench`. Returns the exit code."""
     fields = dict(arguments)
+    exit_code = USAGE_ERROR
     try:
         outputs = Outputs(**{name: fields.pop(name) for name in _OUTPUTS})
         options = read_options(fields)
+        parse_addresses(options.bootstrap_servers)
         _require_writable(outputs)
+        exit_code = FAILURE
         wishes = TopicWishes(fields["topic"], fields["partitions"], fields["replication_factor"])
         result = _run(options, wishes, outputs)
         _write(result, outputs)
     except (ClientError, KafkaError, ProtocolError) as error:
-        return _print_error(str(error))
+        return _print_error(str(error), exit_code)
     except OSError as error:
-        return _print_error(f"cannot write {error.filename or 'the results'}: {error.strerror or error}")
+        return _print_error(f"cannot write {error.filename or 'the results'}: {error.strerror or error}", exit_code)
     return SUCCESS if result.is_clean else FAULTS_FOUND
 
 
@@ -194,9 +198,9 @@ def _write(result: BenchResult, outputs: Outputs) -> None:
         (sys.stderr if outputs.as_json else sys.stdout).write(f"{plain_text(path)}\n")
 
 
-def _print_error(message: str) -> int:
+def _print_error(message: str, exit_code: int) -> int:
     _say(message)
-    return FAILURE
+    return exit_code
 
 
 def _say(message: str) -> None:

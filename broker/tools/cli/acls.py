@@ -83,10 +83,18 @@ def _resources(
     topic: Annotated[list[str] | None, _names("--topic", "A topic")] = None,
     group: Annotated[list[str] | None, _names("--group", "A consumer group")] = None,
     transactional_id: Annotated[list[str] | None, _names("--transactional-id", "A transactional id")] = None,
+    delegation_token: Annotated[list[str] | None, _names("--delegation-token", "The id of a delegation token")] = None,
+    user_principal: Annotated[list[str] | None, _names("--user-principal", "The owner of delegation tokens")] = None,
     cluster: Annotated[bool, typer.Option("--cluster", help="The cluster itself.")] = False,
 ) -> Resources:
     """The options that name resources. Like Kafka's tool, ignore the blanks around a name."""
-    named = ((Resource.TOPIC, topic), (Resource.GROUP, group), (Resource.TRANSACTIONAL_ID, transactional_id))
+    named = (
+        (Resource.TOPIC, topic),
+        (Resource.GROUP, group),
+        (Resource.TRANSACTIONAL_ID, transactional_id),
+        (Resource.DELEGATION_TOKEN, delegation_token),
+        (Resource.USER, user_principal),
+    )
     return [
         *((resource, name.strip()) for resource, names in named for name in names or ()),
         *([(Resource.CLUSTER, CLUSTER_NAME)] if cluster else []),
@@ -96,7 +104,8 @@ def _resources(
 Patterns = Annotated[
     Pattern,
     typer.Option(
-        help="How names are compared: literal, or prefixed. To find entries, also match (all that affect it)."
+        case_sensitive=False,
+        help="How names are compared: literal, or prefixed. To find entries, also match (all that affect it).",
     ),
 ]
 Principals = Annotated[
@@ -117,6 +126,10 @@ DeniedHosts = Annotated[
     list[str] | None,
     typer.Option("--deny-host", metavar="IP", help="The address or network to which --deny is limited."),
 ]
+AsProducer = Annotated[
+    bool, typer.Option("--producer", help="What a producer needs for these topics and transactional ids.")
+]
+AsConsumer = Annotated[bool, typer.Option("--consumer", help="What a consumer needs for these topics and groups.")]
 Operations = Annotated[
     list[Operation] | None,
     typer.Option(
@@ -157,12 +170,8 @@ def create_acls(
     allow_host: AllowedHosts = None,
     deny_host: DeniedHosts = None,
     operation: Operations = None,
-    producer: Annotated[
-        bool, typer.Option("--producer", help="What a producer needs for these topics and transactional ids.")
-    ] = False,
-    consumer: Annotated[
-        bool, typer.Option("--consumer", help="What a consumer needs for these topics and groups.")
-    ] = False,
+    producer: AsProducer = False,
+    consumer: AsConsumer = False,
     pattern: Patterns = Pattern.LITERAL,
     as_written: Annotated[
         bool, typer.Option("--as-written", help="Create the entries even if they seem to match nothing.")
@@ -186,11 +195,12 @@ def create_acls(
         raise typer.BadParameter("name a principal (--allow or --deny) and a resource, such as --topic")
     if pattern not in (Pattern.LITERAL, Pattern.PREFIXED):
         raise typer.BadParameter("new entries are literal or prefixed", param_hint="--pattern")
+    for _, principal, _ in subjects:
+        if ":" not in principal:
+            raise typer.BadParameter(f"{principal} is not a principal; did you mean User:{principal}?")
     acls = []
     for resource, name in resources:
-        wanted = list(operation or ())
-        wanted += PRODUCER_OPERATIONS.get(resource, ()) if producer else ()
-        wanted += CONSUMER_OPERATIONS.get(resource, ()) if consumer else ()
+        wanted = [*(operation or ()), *_needed(resource, producer=producer, consumer=consumer)]
         if not (operation or producer or consumer):
             wanted = [Operation.ALL]
         acls += acls_for(subjects, [(resource, name)], wanted, PatternType(_PATTERNS[pattern]))
@@ -198,6 +208,11 @@ def create_acls(
         _check(acls)
     send_create(client, acls)
     show_result({"created": len(acls)}, f"Created {counted(len(acls), 'ACL')}.", as_json=as_json)
+
+
+def _needed(resource: Resource, *, producer: bool, consumer: bool) -> list[Operation]:
+    roles = [PRODUCER_OPERATIONS] * producer + [CONSUMER_OPERATIONS] * consumer
+    return [operation for role in roles for operation in role.get(resource, ())]
 
 
 def _check(acls: Sequence[Acl]) -> None:
@@ -227,6 +242,8 @@ def delete_acls(
     allow_host: AllowedHosts = None,
     deny_host: DeniedHosts = None,
     operation: Operations = None,
+    producer: AsProducer = False,
+    consumer: AsConsumer = False,
     pattern: Patterns = Pattern.LITERAL,
     as_json: Json = False,
 ) -> None:
@@ -242,7 +259,18 @@ def delete_acls(
     whom += product([AclEffect.DENY], deny or (), deny_host or _ANY_HOST)
     if not resources and not whom:
         raise typer.BadParameter("name a principal or a resource, such as --topic")
-    deleted = send_delete(client, _filters(resources, whom, operation or (), pattern))
+    if producer or consumer:
+        filters = [
+            each
+            for named in resources
+            for one in (*(operation or ()), *_needed(named[0], producer=producer, consumer=consumer))
+            for each in _filters([named], whom, [one], pattern)
+        ]
+        if not filters:
+            raise typer.BadParameter("--producer or --consumer needs a --topic")
+    else:
+        filters = _filters(resources, whom, operation or (), pattern)
+    deleted = send_delete(client, filters)
     show_rows(_unique(deleted), columns=COLUMNS, as_json=as_json, empty="No ACL matches. Nothing was deleted.")
 
 

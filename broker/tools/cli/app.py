@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.config import ConfigError
 from millstream.broker.tools.cli.output import accept_any_text, os_error_text, say
-from millstream.protocol import KafkaError, ProtocolError
+from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 from millstream.wal import StorageError
 
 SUCCESS, FAILURE, USAGE_ERROR, INTERRUPTED = 0, 1, 2, 130
@@ -28,12 +28,13 @@ def exit_code_of(command: Callable[[], None]) -> int:
         command()
     except SystemExit as error:
         return error.code if isinstance(error.code, int) else SUCCESS
-    except ConfigError as error:
+    except (ConfigError, InvalidArgument) as error:
         return _print_error(str(error), USAGE_ERROR)
     except (ClientError, StorageError) as error:
         return _print_error(str(error), FAILURE)
     except KafkaError as error:
-        return _print_error(f"{error.message} ({error.code.name})" if error.message else error.code.name, FAILURE)
+        exit_code = USAGE_ERROR if error.code is ErrorCode.INVALID_REGULAR_EXPRESSION else FAILURE
+        return _print_error(f"{error.message} ({error.code.name})" if error.message else error.code.name, exit_code)
     except ProtocolError as error:
         return _print_error(f"the broker sent a response that cannot be decoded: {error}", FAILURE)
     except OSError as error:
@@ -56,7 +57,12 @@ def _execute(arguments: Sequence[str]) -> None:
     from millstream.broker.tools.cli.other_names import known_command
 
     arguments = with_own_command(known_command(arguments))
-    app_for(arguments)(args=list(arguments), prog_name="millstream")
+    try:
+        app_for(arguments)(args=list(arguments), prog_name="millstream")
+    except (FileNotFoundError, IsADirectoryError, NotADirectoryError) as error:
+        if any(error.filename in (each, each.partition("=")[2]) for each in arguments):
+            raise InvalidArgument(os_error_text(error)) from None
+        raise
     return None
 
 

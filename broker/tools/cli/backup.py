@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.metadata import UnknownMetadata
 from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.platform.data_directory import DirectoryInUse
@@ -56,7 +56,7 @@ def backup(
     from millstream.broker.extensions.backup import create_backup
 
     if not os.path.exists(data):
-        raise ClientError(f"there is no directory {data}: name the data directory of the node with --data")
+        raise InvalidArgument(f"there is no directory {data}: name the data directory of the node with --data")
     with errors_of_directories(), progress_bar("Copying", total=size_of(data)) as advance:
         created = create_backup(data, directory, advance, bytes_per_second=throttle)
     manifest, size = created.manifest, created.bytes

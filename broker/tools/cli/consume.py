@@ -17,11 +17,12 @@ from millstream.broker.client.consumer import Batches, Progress, consume
 from millstream.broker.client.errors import Unreachable
 from millstream.broker.client.group_consumer import GroupConsumer
 from millstream.broker.client.record_objects import Decode, no_schema
-from millstream.broker.tools.cli.consume_positions import BEGINNING, begin, start_positions
+from millstream.broker.tools.cli.consume_positions import BEGINNING, begin, checked_start, start_positions
 from millstream.broker.tools.cli.interrupts import Interrupts
 from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing
 from millstream.broker.tools.cli.output import progress_bar
 from millstream.broker.tools.cli.record_formats import Format, Formatter, Template, formatter, parse_format
+from millstream.broker.tools.cli.topic_patterns import chosen_topics, pattern_of
 
 
 class IsolationLevel(StrEnum):
@@ -45,13 +46,20 @@ def consume_topic(
         ),
     ] = BEGINNING,
     partition: Annotated[
-        list[int] | None, typer.Option("--partition", "-p", help="Read only this partition. Can be repeated.")
+        list[int] | None, typer.Option("--partition", "-p", min=0, help="Read only this partition. Can be repeated.")
     ] = None,
     max_messages: Annotated[
         int | None, typer.Option("--max-messages", "-n", min=1, help="Stop after this many records.")
     ] = None,
     follow: Annotated[
         bool, typer.Option("--follow", "-f", help="Wait for new records instead of stopping at the end.")
+    ] = False,
+    timeout_ms: Annotated[
+        int | None,
+        typer.Option("--timeout-ms", help="Wait for new records, and stop if none arrives for so long. -1: no limit."),
+    ] = None,
+    regex: Annotated[
+        bool, typer.Option("--regex", help="TOPIC is a regular expression: read all topics that match it now.")
     ] = False,
     format: Annotated[
         str,
@@ -104,14 +112,20 @@ def consume_topic(
 
     These options of kafka-console-consumer work too: --topic, --from-beginning, --offset, --property print.key=true.
     """
+    start, follow = checked_start(start), follow or timeout_ms is not None
     kind = Format.JSON if as_json else parse_format(format)
     line_of = _line_formatter(kind, key_separator, _decoder(client, schema_registry))
     read_committed = isolation_level is IsolationLevel.READ_COMMITTED
     interrupts = Interrupts()
+    topics = chosen_topics(client, None, [pattern_of(topic)], internal=False) if regex else [topic]
+    if group is not None and len(topics) > 1:
+        raise typer.BadParameter(f"it works with one topic, and {len(topics)} match", param_hint="--group")
+    topic = topics[0] if len(topics) == 1 else topic
     grant = ["--consumer", "--topic", topic, *(["--group", group] if group else [])]
     with needing(client, "READ", topic, grant):
-        numbers = client.partitions(topic) if partition is None else dict.fromkeys(partition)
-        partitions = [(topic, number) for number in numbers]
+        partitions = [
+            (name, number) for name in topics for number in dict.fromkeys(partition or client.partitions(name))
+        ]
         member = None
         if group is not None:
             member = GroupConsumer(
@@ -131,6 +145,8 @@ def consume_topic(
             else:
                 progress = begin(client, partitions, start, follow=follow, read_committed=read_committed)
                 batches = consume(client, progress)
+            if timeout_ms is not None and timeout_ms >= 0:
+                progress.idle_s_max = timeout_ms / 1000
             _print_records(batches, progress, max_messages, line_of, interrupts)
 
 

@@ -7,7 +7,7 @@ from collections import deque
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import InvalidArgument
 from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at, within_range
 from millstream.broker.tools.cli.options import parse_time_ms
 from millstream.broker.tools.cli.output import counted, say
@@ -15,9 +15,19 @@ from millstream.protocol import TopicPartition
 
 BEGINNING = "beginning"
 END = "end"
+_OTHER_WORDS = {"": BEGINNING, "earliest": BEGINNING, "start": BEGINNING, "latest": END}
 _NUMBER = re.compile(r"-?\d{1,100}")
 
 Offsets = dict[TopicPartition, int]
+
+
+def checked_start(text: str) -> str:
+    """A `--from` value in the form that the other functions take. Raises InvalidArgument."""
+    start = text.removesuffix(":end")  # rpk's form START:end; we stop at the end anyway
+    start = _OTHER_WORDS.get(start, start)
+    if start not in (BEGINNING, END) and not _NUMBER.fullmatch(start):
+        _time_ms(start)
+    return start
 
 
 def begin(
@@ -37,10 +47,9 @@ def start_positions(
     """The start offset in each partition for a `--from` value, limited to the offsets that exist.
 
     The last N records are those before `ends`, or before the present ends."""
-    start = start.removesuffix(":end") or BEGINNING  # rpk's form START:end; we stop at the end anyway
-    if start in (BEGINNING, "earliest", "start"):
+    if start == BEGINNING:
         return first_offsets(client, partitions)
-    if start in (END, "latest"):
+    if start == END:
         return end_offsets(client, partitions)
     if not _NUMBER.fullmatch(start):
         return offsets_at(client, partitions, _time_ms(start))
@@ -78,8 +87,8 @@ def _last_records(client: Client, ends: Offsets, count: int, *, read_committed: 
 def _time_ms(start: str) -> int:
     try:
         return parse_time_ms(start)
-    except ClientError as error:
-        raise ClientError(
+    except InvalidArgument as error:
+        raise InvalidArgument(
             f"invalid start position {start!r}: use {BEGINNING}, {END}, an offset, -N for the last N records of each "
             f"partition, or a time ({error})"
         ) from None

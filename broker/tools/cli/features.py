@@ -71,10 +71,9 @@ def upgrade(
       millstream features upgrade
       millstream features upgrade metadata.version=29 --execute
     """
-    found = _features(client)
+    wanted, found = _parse(levels or ()), _features(client)
     newest = {name: one.newest for name, one in found.items() if one.newest > one.level}
-    wanted = _parse(levels) if levels else newest
-    _change(client, found, wanted, UPGRADE, execute=execute, as_json=as_json)
+    _change(client, found, wanted or newest, UPGRADE, execute=execute, as_json=as_json)
 
 
 @app.command("downgrade", cls=KafkaCommand)
@@ -90,7 +89,8 @@ def downgrade(
     Example:
       millstream features downgrade transaction.version=1 --execute
     """
-    _change(client, _features(client), _parse(levels), SAFE_DOWNGRADE, execute=execute, as_json=as_json)
+    wanted = _parse(levels)
+    _change(client, _features(client), wanted, SAFE_DOWNGRADE, execute=execute, as_json=as_json)
 
 
 def _parse(levels: Sequence[str]) -> dict[str, int]:

@@ -71,19 +71,37 @@ MEMBER_COLUMNS = {
     "count": "PARTITIONS",
     "partitions": "ASSIGNMENT",
 }
+STATES = (
+    "Stable",
+    "Empty",
+    "Dead",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Assigning",
+    "Reconciling",
+    "NotReady",
+)
+TYPES = ("classic", "consumer", "share", "streams")
 
 Groups = Annotated[list[str] | None, typer.Argument(metavar="GROUP", help="Names of the groups.")]
 Group = Annotated[str, typer.Argument(help="Name of the group.")]
 
 
 @app.command("list", cls=KafkaCommand)
-def list_all(client: Client, names: NamesOnly = False, as_json: Json = False) -> None:
+def list_all(
+    client: Client,
+    state: Annotated[str, typer.Option("--state", help="Only groups in these states, such as stable,empty.")] = "",
+    kind: Annotated[str, typer.Option("--type", help="Only groups of these types, such as classic,consumer.")] = "",
+    names: NamesOnly = False,
+    as_json: Json = False,
+) -> None:
     """List all groups and their states.
 
     \b
     Example:
       millstream groups list
     """
+    wanted = {"state": _words(state, STATES, "--state"), "type": _words(kind, TYPES, "--type")}
     rows = [
         {
             "group": group.group_id,
@@ -93,11 +111,21 @@ def list_all(client: Client, names: NamesOnly = False, as_json: Json = False) ->
         }
         for group in list_groups(client)
     ]
+    rows = [row for row in rows if all(row[key].lower() in words for key, words in wanted.items() if words)]
     if names:
         show(*(row["group"] for row in rows))
         return
     columns = {"group": "GROUP", "state": "STATE", "type": "TYPE", "protocol_type": "PROTOCOL"}
-    show_rows(rows, columns=columns, as_json=as_json, empty="There are no groups.")
+    show_rows(
+        rows, columns=columns, as_json=as_json, empty="No group matches." if state or kind else "There are no groups."
+    )
+
+
+def _words(text: str, known: tuple[str, ...], option: str) -> set[str]:
+    words = {each.strip().replace("_", "") for each in text.lower().split(",")} - {""}
+    if not words <= {each.lower() for each in known}:
+        raise typer.BadParameter(f"use some of {', '.join(known)}", param_hint=option)
+    return words
 
 
 @app.command("describe", cls=KafkaCommand)

@@ -33,6 +33,7 @@ from typing import Any
 import typer
 from typer.core import TyperOption
 
+from millstream.broker.config.properties import read_properties_file
 from millstream.broker.tools.cli.help_pages import HelpCommand, HelpGroup
 from millstream.broker.tools.cli.kafka_cli_options import ACTIONS, TRANSLATIONS, Properties, Translation
 from millstream.broker.tools.cli.kafka_cli_rewrites import names_quota_entity
@@ -108,7 +109,9 @@ def translate_options(command: str, arguments: Sequence[str]) -> list[str]:
         return list(arguments)
     translated: list[str] = []
     properties: dict[str, str] = {}
+    in_files: dict[str, str] = {}
     rest = translation.rewrite(arguments)
+    with_value = (*translation.options, *translation.property_options, *translation.ignored, translation.property_file)
     if translation.first_argument and rest and not rest[0].startswith("-"):
         translated += [*translation.first_argument, rest.pop(0)]
     while rest:
@@ -119,21 +122,25 @@ def translate_options(command: str, arguments: Sequence[str]) -> list[str]:
         option, has_value, value = argument.partition("=")
         if option in translation.unsupported:
             raise typer.BadParameter(f"not supported: {translation.unsupported[option]}", param_hint=option)
+        if argument in translation.defaults and (not rest or rest[0].startswith("-")):
+            rest.insert(0, translation.defaults[argument])
         if argument in translation.flags:
             translated += translation.flags[argument]
-        elif option in translation.options or option in translation.property_options:
+        elif option in with_value:
             if not has_value and not rest:
                 raise typer.BadParameter("a value is missing", param_hint=option)
             value = value if has_value else rest.pop(0)
             if option in translation.options:
                 translated += [*translation.options[option], _translate_value(option, value)]
-            else:
+            elif option == translation.property_file:
+                in_files |= read_properties_file(value)
+            elif option in translation.property_options:
                 name, _, value = value.partition("=")
                 if properties.setdefault(name, value) != value:
                     raise typer.BadParameter(f"{name} has two different values", param_hint=option)
         else:
             translated.append(argument)
-    return translated + _translate_properties(translation, properties)
+    return translated + _translate_properties(translation, in_files | properties)
 
 
 def _translate_value(option: str, value: str) -> str:

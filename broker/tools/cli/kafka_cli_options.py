@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import typer
 
@@ -12,6 +12,7 @@ from millstream.broker.tools.cli.kafka_cli_rewrites import (
     config_entity,
     election,
     feature_levels,
+    group_filters,
     moved_partitions,
     moved_topics,
     new_voter,
@@ -29,6 +30,9 @@ class Translation:
 
     flags             Kafka's flag -> our arguments
     options           Kafka's option with a value -> our option; the value follows it
+    defaults          option whose value can be left out -> the value that it then has
+    ignored           options with a value that only tune Kafka's client
+    property_file     the option that names a file with properties
     property_options  options that take NAME=VALUE, such as --property
     properties        translates these properties; raises KeyError for an unsupported one
     unsupported       Kafka's option -> what to use instead
@@ -38,6 +42,9 @@ class Translation:
 
     flags: Mapping[str, Sequence[str]] = field(default_factory=dict)
     options: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    defaults: Mapping[str, str] = field(default_factory=dict)
+    ignored: Sequence[str] = ()
+    property_file: str | None = None
     property_options: Sequence[str] = ()
     properties: Callable[[Properties], list[str]] = lambda properties: []
     unsupported: Mapping[str, str] = field(default_factory=dict)
@@ -65,7 +72,7 @@ def _consumer_properties(properties: Properties) -> list[str]:
             wanted[name] = value
         elif name == "schema.registry.url":
             arguments += ["--schema-registry", value]
-        elif name != "key.separator":
+        elif name != "key.separator" and not (name.endswith(".deserializer") and value.endswith("StringDeserializer")):
             raise KeyError(f"{name}={value}")
     printed = [name for name in _PRINTED if wanted.get(name) == "true"]
     if printed not in (["print.value"], ["print.key", "print.value"]):
@@ -130,6 +137,7 @@ TRANSLATIONS: Mapping[str, Translation] = {
         # The short options are those of kcat. This command stops at the end of the topic without -e.
         flags={
             "--from-beginning": ("--from", "beginning"),
+            "--skip-message-on-error": (),  # what cannot be decoded is printed as it is
             "-C": (),
             "-e": (),
             "-q": (),
@@ -143,20 +151,18 @@ TRANSLATIONS: Mapping[str, Translation] = {
             "--num": ("--max-messages",),
             "--limit": ("--max-messages",),
             "--offset": ("--from",),
+            "--include": ("--regex",),
+            "--whitelist": ("--regex",),
             "--consumer.config": ("--command-config",),
             **_BROKERS,
         },
         property_options=("--property", "--formatter-property"),
+        property_file="--formatter-config",
         properties=_consumer_properties,
         unsupported={
-            "--timeout-ms": "this command stops at the end of the topic, unless --follow is given",
             "--tail": "use --from -5 for the last 5 records of each partition",
             "--output": "use --format json, or another format",
             "--grep": "search in the output, as in `millstream consume orders | grep text`",
-            **dict.fromkeys(
-                ("--include", "--whitelist"),
-                "this command reads one topic. `millstream topics list --matching REGEX` shows which ones match",
-            ),
         },
         rewrite=consumer_options,
     ),
@@ -172,6 +178,19 @@ TRANSLATIONS: Mapping[str, Translation] = {
             **_BROKERS,
         },
         property_options=("--property", "--reader-property"),
+        property_file="--reader-config",
+        defaults={"--compression-codec": "gzip"},
+        ignored=(
+            "--batch-size",
+            "--max-block-ms",
+            "--max-memory-bytes",
+            "--max-partition-memory-bytes",
+            "--message-send-max-retries",
+            "--metadata-expiry-ms",
+            "--request-timeout-ms",
+            "--retry-backoff-ms",
+            "--socket-buffer-size",
+        ),
         properties=_producer_properties,
         unsupported=dict.fromkeys(
             ("--message", "--value"), "values are read from standard input: echo hello | millstream produce greetings"
@@ -181,29 +200,29 @@ TRANSLATIONS: Mapping[str, Translation] = {
     "offsets": Translation(
         options={"--topic": (), "--time": ("--at",), **_BROKERS},
         flags={"--exclude-internal-topics": ("--exclude-internal",)},
-        unsupported=dict.fromkeys(
-            ("--partitions", "--topic-partitions"), "name partitions as in orders:0,1, or use --matching 'orders.*'"
-        ),
         rewrite=names_or_patterns,
     ),
     "topics list": Translation(flags={"--exclude-internal": ()}, rewrite=name_filters),
     "topics create": _TOPIC,
     "topics describe": Translation(
         options={"--topic": ()},
-        unsupported=dict.fromkeys(
-            ("--under-replicated-partitions", "--unavailable-partitions", "--under-min-isr-partitions"),
-            "`millstream cluster health` names the partitions that are not in sync",
-        ),
+        ignored=("--partition-size-limit-per-response",),
         rewrite=names_or_patterns,
     ),
-    "topics alter": _TOPICS,
+    "topics alter": replace(
+        _TOPICS,
+        unsupported={
+            "--replica-assignment": "add the partitions, and then use `millstream partitions move`",
+            **dict.fromkeys(("--config", "--delete-config"), "use `millstream configs alter topic`"),
+        },
+    ),
     "topics delete": _TOPICS,
     # kafka-delete-records asks for no confirmation, so its option also implies --yes.
     "records delete": Translation(
         options={"--offset-json-file": ("--yes", "--file"), "--offset": ("--to-offset",)},
         unsupported=dict.fromkeys(("--partition", "-p"), "name it with the topic: orders:0"),
     ),
-    "groups list": Translation(unsupported={"--state": "`millstream groups list` shows the states"}),
+    "groups list": Translation(defaults={"--state": "", "--type": ""}, rewrite=group_filters),
     "groups describe": Translation(flags={"--offsets": (), "--verbose": ()}, options={"--group": ()}),
     "groups delete": _GROUP,
     "groups delete-offsets": _GROUP,
@@ -225,13 +244,13 @@ TRANSLATIONS: Mapping[str, Translation] = {
     "configs describe": Translation(rewrite=config_entity),
     "configs alter": Translation(rewrite=config_entity),
     "partitions plan": Translation(options={"--broker-list": ("--to",)}, rewrite=moved_topics),
-    "partitions apply": _PLAN,
+    "partitions apply": replace(_PLAN, ignored=("--replica-alter-log-dirs-throttle",)),
     "partitions status": _PLAN,
     "partitions cancel": Translation(rewrite=moved_partitions),
     "partitions elect-leaders": Translation(
         flags={"--all-topic-partitions": ()}, options={"--admin.config": ("--command-config",)}, rewrite=election
     ),
-    "quorum describe": Translation(flags={"--replication": ()}),
+    "quorum describe": Translation(flags={"--replication": (), "--human-readable": ()}),
     "quorum add": Translation(rewrite=new_voter),
     "quorum remove": Translation(options={"--controller-id": (), "--controller-directory-id": ("--directory-id",)}),
     "features upgrade": Translation(rewrite=feature_levels),
@@ -262,7 +281,7 @@ ACTIONS: Mapping[str, Mapping[str, str]] = {
         "--delete": "delete",
     },
     "groups": {
-        "--list": "list --names",
+        "--list": "list --list",
         "--describe": "describe",
         "--delete": "delete",
         "--delete-offsets": "delete-offsets",

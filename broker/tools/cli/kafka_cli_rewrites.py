@@ -105,6 +105,9 @@ def config_entity(arguments: Sequence[str]) -> list[str]:
     for entity_type in _CONFIG_ENTITIES:
         if found := _take(rest, f"--{entity_type.removesuffix('s')}"):
             types, names = [entity_type], found
+    if "--broker-defaults" in rest:
+        rest.remove("--broker-defaults")
+        types = ["brokers"]
     if "--entity-default" in rest:
         rest.remove("--entity-default")
     if types and types[0] not in _CONFIG_ENTITIES:
@@ -121,6 +124,15 @@ def config_entity(arguments: Sequence[str]) -> list[str]:
                 key, separator, value = setting.strip().partition("=")
                 rest += [ours, f"{key}{separator}{value.removeprefix('[').removesuffix(']')}"]
     return [_CONFIG_ENTITIES[types[0]], *names, *rest] if types else rest
+
+
+def group_filters(arguments: Sequence[str]) -> list[str]:
+    """With --state or --type, `kafka-consumer-groups --list` prints a table instead of names."""
+    rest = list(arguments)
+    if rest[:1] == ["--list"]:
+        has_filter = any(each.partition("=")[0] in ("--state", "--type") for each in rest)
+        rest[:1] = [] if has_filter else ["--names"]
+    return rest
 
 
 def moved_topics(arguments: Sequence[str]) -> list[str]:

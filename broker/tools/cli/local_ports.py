@@ -18,7 +18,7 @@ import socket
 import sys
 from collections.abc import Collection
 
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.config import BrokerConfig, ConfigError, host_and_port, local_host
 
 REGISTRY_PORT, CONSOLE_PORT, CONTROL_PORT = "schema.registry.port", "admin.port", "test.control.port"
@@ -39,7 +39,7 @@ class ReservedPorts:
         Raises ClientError, which ends with `advice`, if the port is in use. A node can still listen on a reserved port,
         because both sockets have SO_REUSEADDR. Linux allows that as long as only one of them listens."""
         if port in self._sockets:
-            raise ClientError(f"this cluster would use port {port} twice; {advice}")
+            raise InvalidArgument(f"this cluster would use port {port} twice; {advice}")
         reserved = socket.socket()
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import InvalidArgument
 from millstream.broker.client.record_objects import record_object
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import format_cell, show, show_json
@@ -53,7 +53,7 @@ def dump(
       millstream log dump data/journal
     """
     if not os.path.exists(path):
-        raise ClientError(f"{path} does not exist")
+        raise InvalidArgument(f"{path} does not exist")
     damaged = False
     for item in dump_path(path, records=records):
         damaged = damaged or "problem" in item
@@ -81,7 +81,7 @@ def dump_path(path: str, *, records: bool) -> Iterator[Item]:
     elif name in TEXT_FILES:
         yield from ({"line": line} for line in bytes(_content(path)).decode(errors="backslashreplace").splitlines())
     else:
-        raise ClientError(
+        raise InvalidArgument(
             f"{path} is not a known file type. Supported: .log, .index, .timeindex, .txnindex, .snapshot, .wal, "
             "checkpoints, partition.metadata, meta.properties, metadata/snapshot and directories with .wal files"
         )
@@ -131,7 +131,7 @@ def _journal(path: str, *, records: bool) -> Iterator[Item]:
     from millstream.wal import dump as dump_journal
 
     if os.path.isdir(path) and not any(name.endswith(".wal") for name in os.listdir(path)):
-        raise ClientError(f"the directory {path} has no .wal files; give a file or a journal directory")
+        raise InvalidArgument(f"the directory {path} has no .wal files; give a file or a journal directory")
     for found in dump_journal(OsFilesystem(), path):
         where: Item = {"file": os.path.basename(found.path)}
         if isinstance(found, DumpProblem):

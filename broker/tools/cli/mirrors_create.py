@@ -8,6 +8,7 @@ from urllib.parse import unquote
 import msgspec
 import typer
 
+from millstream.broker.client.client import parse_addresses
 from millstream.broker.client.mirrors import AlterMirror, CreateMirror, Outcome, send_command
 from millstream.broker.tools.cli.mirrors_options import (
     BootstrapServer,
@@ -149,7 +150,7 @@ def alter(
     changes |= parse_settings(settings or [], option="--set")
     changes |= dict.fromkeys(reset or [])
     if source is not None:
-        changes["bootstrap.servers"] = source
+        changes["bootstrap.servers"] = _addresses(source)
     if not changes:
         raise typer.BadParameter(
             "give what to change, with --set, --reset, --from, --schema-registry or --command-config"
@@ -165,7 +166,7 @@ def _settings_of_options(
 ) -> dict[str, str]:
     """The settings for which `create` has options of their own."""
     given = {
-        "bootstrap.servers": source or target or "",
+        "bootstrap.servers": _addresses(source or target or ""),
         "topics.include": topics,
         "mirror.direction": None if target is None else "out",
         "mirror.topic.prefix": prefix or None,
@@ -173,6 +174,12 @@ def _settings_of_options(
         "mirror.start.records": None if records is None else str(records),
     }
     return {key: value for key, value in given.items() if value is not None}
+
+
+def _addresses(text: str) -> str:
+    """The addresses without names of listeners, which nodes of earlier releases refuse. Raises InvalidArgument."""
+    parse_addresses(text)
+    return ",".join([each.rpartition("://")[2] for each in text.split(",")])
 
 
 def connection_settings(command_config: str | None, schema_registry: str | None) -> dict[str, str]:

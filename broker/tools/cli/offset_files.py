@@ -1,6 +1,7 @@
 """The CSV files of kafka-consumer-groups with `--export` and `--from-file`.
 
-A line is `topic,partition,offset`, or `group,topic,partition,offset` for several groups.
+A line is `topic,partition,offset`, or `group,topic,partition,offset` for several groups. A name that a spreadsheet
+would take for a formula has an apostrophe before it.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections.abc import Mapping, Sequence
 
 import typer
 
+from millstream.broker.client.spreadsheets import harmless, original
 from millstream.broker.config.text_files import TextFileError, read_text_file
 from millstream.broker.text import plain_text
 from millstream.protocol import TopicPartition
@@ -28,16 +30,18 @@ _NUMBER = re.compile(r"\d{1,19}")
 GroupOffsets = dict[str | None, dict[TopicPartition, int]]
 
 
-def line_of(group: str | None, partition: TopicPartition, offset: int) -> str:
+def line_of(group: str | None, partition: TopicPartition, offset: int, *, as_written: bool) -> str:
     """The CSV line for one offset.
 
-    A group name is quoted if it contains a comma, a quotation mark or white space. Topic names never do."""
+    A group name is quoted if it contains a delimiter, a quotation mark or white space. Topic names never do."""
     names = [partition[0]] if group is None else [group, partition[0]]
+    if not as_written:
+        names = [harmless(plain_text(name)) for name in names]
     return ",".join([*map(_quoted, names), str(partition[1]), str(offset)])
 
 
 def _quoted(name: str) -> str:
-    return '"' + name.replace('"', '""') + '"' if set(name) & set('," \t\n\r') else name
+    return '"' + name.replace('"', '""') + '"' if set(name) & set(',;" \t\n\r') else name
 
 
 def offsets_of(group: str, offsets: GroupOffsets) -> Mapping[TopicPartition, int]:
@@ -67,8 +71,13 @@ def read_group_offsets(path: str) -> GroupOffsets:
             raise typer.BadParameter(f"{path}, line {number} must have the form topic,partition,offset")
         *names, partition, offset = fields
         offsets = found.setdefault(names[0] if len(names) == 2 else None, {})
-        offsets[names[-1].strip(), int(partition)] = int(offset)
-    return found
+        offsets[original(names[-1].strip()), int(partition)] = int(offset)
+    # In a file without guards, such as one of Kafka's tool, =a and '=a are two groups.
+    unguarded = {group for group in found if group and original(group) == group}
+    return {
+        original(group) if group and original(group) not in unguarded else group: offsets
+        for group, offsets in found.items()
+    }
 
 
 def _delimiter(lines: Sequence[str]) -> str:

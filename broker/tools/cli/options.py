@@ -16,7 +16,7 @@ from typing import Annotated, Any, get_type_hints
 import typer
 
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
-from millstream.broker.client.errors import ClientError, NoBroker, TimedOut, UnknownTopic, Unreachable
+from millstream.broker.client.errors import ClientError, InvalidArgument, NoBroker, TimedOut, UnknownTopic, Unreachable
 from millstream.broker.times import check_milliseconds, iso_milliseconds
 from millstream.broker.tools.cli.output import say
 from millstream.protocol import KafkaError, TopicPartition
@@ -294,7 +294,7 @@ def parse_time_ms(text: str) -> int:
             return check_milliseconds(int(text[1:]))
         return iso_milliseconds(text)
     except ValueError as error:
-        raise ClientError(
+        raise InvalidArgument(
             f"invalid time {text!r}: it {error}. Use 2026-01-31T12:00:00 (UTC), 2026-01-31T12:00:00+01:00, or @ and "
             "milliseconds since 1970"
         ) from None

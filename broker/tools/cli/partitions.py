@@ -133,8 +133,8 @@ def move(
     """
     if to is None and replicas is None:
         raise typer.BadParameter("give --to, --replicas or both")
-    plan = new_plan(client)
     nodes = available_nodes(client, None if to is None else parse_nodes(to))
+    plan = new_plan(client)
     plan.place(named_partitions(client, partitions), nodes, replica_count=replicas)
     _run(client, plan, wanted=execute, throttle=throttle, as_json=as_json)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import time
 from dataclasses import dataclass
@@ -12,7 +13,7 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.line_files import LineChecks, read_lines
 from millstream.broker.client.producer import Producer
 from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat, line_parser
@@ -160,6 +161,8 @@ def produce(
         (name, value.encode("utf-8", "surrogateescape")) for name, value in parse_pairs(header or [], option="--header")
     ]
     _check_keys(format, key_separator, key, tombstones=tombstones)
+    if file is not None and not os.path.exists(file):  # before the topic is created
+        raise InvalidArgument(f"cannot read {file}: {os.strerror(errno.ENOENT)}")
     encoders = NO_SCHEMAS if schemas is None else _encoders(client, topic, schemas)
     parse = line_parser(format, key_separator=key_separator, tombstones=tombstones, encoders=encoders, key=key)
     keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
@@ -174,7 +177,7 @@ def produce(
             partition=partition,
         )
         lines = LineImport(producer, parse, headers=headers, skip=skip_lines)
-        size = os.path.getsize(file) if file and os.path.exists(file) else None
+        size = os.path.getsize(file) if file else None
         with progress_bar("Producing", total=size) as advance:
             chunks = read_lines(file, checks, lambda: _line_bytes_max(client, topic, compression))
             lines.write(chunks, advance)

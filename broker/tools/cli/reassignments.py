@@ -37,8 +37,8 @@ def plan(
     Example:
       millstream partitions plan orders payments --to 1,2,3 --json > plan.json
     """
-    client.topics(topics)  # fails if one does not exist
     nodes = available_nodes(client, parse_nodes(to))
+    client.topics(topics)  # fails if one does not exist
     wanted = new_plan(client, topics=topics, nodes=nodes)
     wanted.place(wanted.before, nodes)
     wanted.balance()

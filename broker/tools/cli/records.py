@@ -74,9 +74,10 @@ def delete(
     if file is not None:
         offsets = read_offsets(file)
     else:
+        time_ms = None if to_datetime is None else parse_time_ms(to_datetime)
         wanted = named_partitions(client, partitions or [])
-        if to_datetime is not None:
-            offsets = offsets_at(client, wanted, parse_time_ms(to_datetime))
+        if time_ms is not None:
+            offsets = offsets_at(client, wanted, time_ms)
         else:
             offsets = dict.fromkeys(wanted, to_offset or 0)
     _delete(client, offsets, dry_run=dry_run, yes=yes, as_json=as_json)

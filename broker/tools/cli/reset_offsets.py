@@ -14,11 +14,12 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import describe_group, is_share_group
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
+from millstream.broker.client.spreadsheets import harmless
 from millstream.broker.text import plain_text
 from millstream.broker.tools.cli.group_selection import AllGroups, chosen_groups
 from millstream.broker.tools.cli.offset_files import GroupOffsets, line_of, offsets_of, read_group_offsets
-from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, named_partitions, with_options
-from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows
+from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, named_partitions, parse_partitions, with_options
+from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows, warn
 from millstream.broker.tools.cli.reset_targets import NoOffsets, Target, limited_offsets, target_options
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
@@ -66,6 +67,9 @@ def reset_offsets(
     export: Annotated[
         bool, typer.Option("--export", help="Print the new offsets as CSV, for --from-file and for Kafka's tool.")
     ] = False,
+    as_written: Annotated[
+        bool, typer.Option("--as-written", help="Export names unchanged, even if a spreadsheet would execute them.")
+    ] = False,
     share: Annotated[bool, typer.Option("--share", help="If the group does not exist, create a share group.")] = False,
     execute: Annotated[
         bool, typer.Option("--execute/--dry-run", help="Change the offsets, or only show the new ones.")
@@ -110,7 +114,11 @@ def reset_offsets(
         raise ClientError("there is no group with offsets to reset")
     if execute:
         _commit(client, resets)
-    _show(resets, is_one=len(resets) == 1 and not all_groups, export=export, executed=execute, as_json=as_json)
+    is_one = len(resets) == 1 and not all_groups
+    if export:
+        _export(resets, is_one=is_one, as_written=as_written)
+    else:
+        _show(resets, is_one=is_one, executed=execute, as_json=as_json)
 
 
 def _check_topics(target: Target, topics: list[str] | None, *, all_topics: bool) -> None:
@@ -120,6 +128,7 @@ def _check_topics(target: Target, topics: list[str] | None, *, all_topics: bool)
     if target.file is None and target.group is None:
         if bool(topics) == all_topics:
             raise typer.BadParameter("give either --topic or --all-topics")
+        parse_partitions(topics or ())
     elif topics or all_topics:
         if target.file is not None:
             raise typer.BadParameter("the file names the topics", param_hint="--from-file")
@@ -183,11 +192,20 @@ def _commit(client: Client, resets: Sequence[Reset]) -> None:
         commit(client, reset.group, dict(reset.after))
 
 
-def _show(resets: Sequence[Reset], *, is_one: bool, export: bool, executed: bool, as_json: bool) -> None:
-    """Print the new offsets. `is_one`: the user has named a single group, so the table and the CSV omit it."""
-    if export:
-        show(*(line_of(None if is_one else each.group, *one) for each in resets for one in each.after.items()))
-    elif as_json:
+def _export(resets: Sequence[Reset], *, is_one: bool, as_written: bool) -> None:
+    rows = [(None if is_one else each.group, *one) for each in resets for one in each.after.items()]
+    show(*(line_of(*row, as_written=as_written) for row in rows))
+    names = {plain_text(name) for group, (topic, _), _ in rows for name in (group or "", topic)}
+    if not as_written and (guarded := [name for name in names if harmless(name) != name]):
+        warn(
+            f"names such as {min(guarded)} have an apostrophe, because a spreadsheet would take them for a formula. "
+            "--from-file removes it. For Kafka's tool, export with --as-written"
+        )
+
+
+def _show(resets: Sequence[Reset], *, is_one: bool, executed: bool, as_json: bool) -> None:
+    """Print the new offsets. `is_one`: the user has named a single group, so the table omits it."""
+    if as_json:
         results = [{"group": each.group, "executed": executed, "offsets": each.rows()} for each in resets]
         show_json(results[0] if is_one else results)
     else:

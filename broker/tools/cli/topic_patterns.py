@@ -6,6 +6,7 @@ Kafka reads every value as a pattern, so `--delete --topic a.b` also deletes `a-
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Sequence
 from typing import Annotated
 
@@ -14,6 +15,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import UnknownTopic
 from millstream.broker.patterns import name_matcher
+from millstream.protocol import TopicPartition
 
 Matching = Annotated[
     list[str] | None,
@@ -24,6 +26,7 @@ Matching = Annotated[
 _NAME = re.compile(r"[a-zA-Z0-9._-]*(:[0-9,]*)?")
 # Matches the commas in a list such as `orders, payments`, which Kafka's tools accept, but not the comma in {1,3}.
 _LIST_COMMA = re.compile(r",(?![0-9]*\})")
+_RANGE = re.compile(r"([0-9]{0,10})(-?)([0-9]{0,10})")
 
 
 def names_or_patterns(arguments: Sequence[str]) -> list[str]:
@@ -47,13 +50,13 @@ def _replaced(arguments: Sequence[str], *, is_filter: bool) -> list[str]:
             continue
         value = value if has_value else rest.pop(0)
         if not _NAME.fullmatch(value):
-            replaced += ["--matching", _pattern_of(value)]
+            replaced += ["--matching", pattern_of(value)]
         else:
             replaced += ["--matching", re.escape(value)] if is_filter else ["--topic", value]
     return replaced + rest
 
 
-def _pattern_of(value: str) -> str:
+def pattern_of(value: str) -> str:
     """Turn a list of names and patterns into one regular expression. Dots in plain names are escaped."""
     items = _LIST_COMMA.split(value.replace(" ", "").strip("\"'"))
     return "|".join(item.replace(".", r"\.") if _NAME.fullmatch(item) else item for item in items)
@@ -81,3 +84,25 @@ def chosen_topics(
     if patterns and not found and not may_be_none:
         raise UnknownTopic(f"no topic matches the regular expression {' or '.join(patterns)}")
     return list(dict.fromkeys([*(names or ()), *found]))
+
+
+def partition_range(text: str) -> range:
+    """Parse `3`, `1-3`, `1-` or `-3` as kafka-get-offsets does: the end is exclusive. An empty text means all."""
+    found = _RANGE.fullmatch(text.strip())
+    if found is None or (found[3] and not found[2]):
+        raise typer.BadParameter(f"{text!r} must be a partition such as 3, or a range such as 0-4")
+    first, dash, end = found.groups()
+    return range(int(first or 0), int(first) + 1 if first and not dash else int(end or sys.maxsize))
+
+
+def matching_partitions(client: Client, rules: str, *, internal: bool) -> list[TopicPartition]:
+    """The partitions that match one of rules such as `orders:0,web-.*:1-3`."""
+    parts = [rule.partition(":") for rule in _LIST_COMMA.split(rules)]
+    wanted = [(name_matcher(pattern_of(topic or ".*")), partition_range(numbers)) for topic, _, numbers in parts]
+    return sorted(
+        (topic.name or "", partition.partition_index)
+        for topic in client.topics(None)
+        if internal or not topic.is_internal
+        for partition in topic.partitions
+        if any(partition.partition_index in numbers and matches(topic.name or "") for matches, numbers in wanted)
+    )

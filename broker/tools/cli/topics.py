@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterable
+import re
+from collections.abc import Collection, Iterable, Mapping
 from typing import Annotated, Any
 
 import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
-from millstream.broker.client.errors import check
+from millstream.broker.client.errors import ClientError, UnknownTopic, check
 from millstream.broker.client.offsets import end_offsets, first_offsets, list_offsets
+from millstream.broker.client.reassignments import running_moves
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.client.topics import create_topic as send_create
 from millstream.broker.client.topics import delete_topics as send_delete
@@ -24,11 +26,19 @@ from millstream.broker.tools.cli.options import (
     parse_settings,
     parse_time_ms,
     suggesting,
+    with_options,
 )
 from millstream.broker.tools.cli.output import raise_all, say, show, show_json, show_result, show_rows
 from millstream.broker.tools.cli.records import empty
-from millstream.broker.tools.cli.topic_patterns import Matching, chosen_topics, matching_topics
-from millstream.protocol import KafkaError
+from millstream.broker.tools.cli.topic_filters import PartitionFilter, filter_options
+from millstream.broker.tools.cli.topic_patterns import (
+    Matching,
+    chosen_topics,
+    matching_partitions,
+    matching_topics,
+    partition_range,
+)
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.messages.configs import DescribeConfigsResourceResult
 from millstream.protocol.messages.list_offsets import EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, MAX_TIMESTAMP
@@ -41,6 +51,7 @@ app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, create, desc
 app.command("empty", cls=KafkaCommand)(empty)
 
 Names = Annotated[list[str] | None, typer.Argument(metavar="TOPIC", help="Names of the topics.")]
+IfExists = Annotated[bool, typer.Option("--if-exists", help="Ignore topics that do not exist.")]
 ExcludeInternal = Annotated[bool, typer.Option("--exclude-internal", help="Leave out internal topics.")]
 
 
@@ -60,6 +71,7 @@ def list_topics(
       millstream topics list --internal --json
       millstream topics list --matching 'orders.*'
     """
+    wanted = set(matching_topics(client, matching, internal=internal) if matching else ())
     rows = [
         {
             "topic": topic.name,
@@ -71,7 +83,6 @@ def list_topics(
         if internal or not topic.is_internal
     ]
     if matching:
-        wanted = set(matching_topics(client, matching, internal=internal))
         rows = [row for row in rows if row["topic"] in wanted]
     if names:
         show(*(str(row["topic"]) for row in rows))
@@ -93,6 +104,10 @@ def create_topic(
             "--replication-factor", "-r", help="Number of replicas. -1: the broker's default.replication.factor."
         ),
     ] = -1,
+    replica_assignment: Annotated[
+        str | None,
+        typer.Option("--replica-assignment", metavar="NODES", help="The replicas of each partition, as in 1:2,2:3."),
+    ] = None,
     config: Annotated[
         list[str] | None,
         typer.Option("--config", "-c", metavar="KEY=VALUE", help="A setting of the topic. Can be repeated."),
@@ -113,6 +128,9 @@ def create_topic(
       millstream topics create users -c cleanup.policy=compact -c retention.ms=-1
     """
     settings = parse_settings(config or [], option="--config")
+    assignment = [] if replica_assignment is None else _parse_assignment(replica_assignment)
+    if assignment and (partitions, replication_factor) != (-1, -1):
+        raise typer.BadParameter("it replaces --partitions and --replication-factor", param_hint="--replica-assignment")
     existing = {found.name for found in client.topics(None)} if if_not_exists else set()
     if topic not in existing:
         send_create(
@@ -120,6 +138,7 @@ def create_topic(
             topic,
             partitions=partitions,
             replication_factor=replication_factor,
+            assignment=assignment,
             configs=settings,
             validate_only=validate_only,
         )
@@ -131,7 +150,14 @@ def create_topic(
     )
 
 
+def _parse_assignment(text: str) -> list[list[int]]:
+    if not all(node.strip().isdecimal() for node in re.split("[,:]", text)):
+        raise typer.BadParameter(f"{text!r} must have the form 1:2,2:3", param_hint="--replica-assignment")
+    return [[int(node) for node in nodes.split(":")] for nodes in text.split(",")]
+
+
 @app.command("describe", cls=KafkaCommand)
+@with_options(filter_options)
 def describe_topics(
     client: Client,
     topics: Annotated[
@@ -139,6 +165,13 @@ def describe_topics(
     ] = None,
     matching: Matching = None,
     exclude_internal: ExcludeInternal = False,
+    topic_id: Annotated[str | None, typer.Option("--topic-id", help="Only the topic with this id.")] = None,
+    if_exists: IfExists = False,
+    with_overrides: Annotated[
+        bool, typer.Option("--topics-with-overrides", help="Only topics that have settings of their own.")
+    ] = False,
+    *,
+    only: PartitionFilter,
     as_json: Json = False,
 ) -> None:
     """Show the leader, replicas and in-sync replicas of each partition, and the settings of the topics.
@@ -147,23 +180,35 @@ def describe_topics(
     Examples:
       millstream topics describe orders
       millstream topics describe --json
+      millstream topics describe --under-replicated-partitions
     """
     wanted = topics or None
     if matching:
-        wanted = chosen_topics(client, topics, matching, internal=not exclude_internal)
+        wanted = chosen_topics(client, topics, matching, internal=not exclude_internal, may_be_none=if_exists)
+    if wanted and if_exists:
+        wanted = _existing(client, wanted)
     with suggesting(client, wanted or []):
         found = [topic for topic in client.topics(wanted) if not (exclude_internal and topic.is_internal)]
+    if topic_id is not None:
+        found = [topic for topic in found if _id_text(topic) == topic_id]
+        if not found and not if_exists:
+            raise UnknownTopic(f"no topic has the id {topic_id}")
+    adding = _adding_replicas(client) if only.under_replicated else {}
     configs = describe_topics_configs(client, [topic.name or "" for topic in found])
     described: list[dict[str, Any]] = [
         {
             "topic": topic.name,
-            "topic_id": base64.urlsafe_b64encode(topic.topic_id).decode().rstrip("="),
+            "topic_id": _id_text(topic),
             "internal": topic.is_internal,
             "configs": _overrides(configs.get(topic.name or "", {}).values()),
-            "partitions": _partition_rows(topic),
+            "partitions": _partition_rows(topic, only, configs.get(topic.name or "", {}), adding),
         }
         for topic in found
     ]
+    if only.is_chosen:
+        described = [topic for topic in described if topic["partitions"]]
+    if with_overrides:
+        described = [topic for topic in described if topic["configs"]]
     for topic in described:
         if topic["configs"].get("remote.storage.enable") == "true":
             _add_first_offsets(client, topic["topic"], topic["partitions"])
@@ -184,11 +229,37 @@ def describe_topics(
         show_rows(topic["partitions"], columns=columns | _TIERED_COLUMNS if is_tiered else columns, as_json=False)
 
 
+def _existing(client: Client, topics: list[str]) -> list[str]:
+    existing = {found.name for found in client.topics(None)}
+    return [topic for topic in topics if topic in existing]
+
+
+def _id_text(topic: MetadataResponseTopic) -> str:
+    return base64.urlsafe_b64encode(topic.topic_id).decode().rstrip("=")
+
+
+def _adding_replicas(client: Client) -> Mapping[TopicPartition, Collection[int]]:
+    """The replicas that reassignments add. Like Kafka's tool, assume none if the user may not list them."""
+    try:
+        return running_moves(client)
+    except KafkaError as error:
+        if error.code is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            raise
+        return {}
+
+
 def _overrides(configs: Iterable[DescribeConfigsResourceResult]) -> dict[str, str | None]:
     return {config.name: config.value for config in configs if config.config_source == ConfigSource.TOPIC}
 
 
-def _partition_rows(topic: MetadataResponseTopic) -> list[dict[str, object]]:
+def _partition_rows(
+    topic: MetadataResponseTopic,
+    only: PartitionFilter,
+    configs: Mapping[str, DescribeConfigsResourceResult],
+    adding: Mapping[TopicPartition, Collection[int]],
+) -> list[dict[str, object]]:
+    setting = configs.get("min.insync.replicas")
+    min_isr = int(setting.value) if setting and setting.value else 1
     return [
         {
             "partition": partition.partition_index,
@@ -198,6 +269,7 @@ def _partition_rows(topic: MetadataResponseTopic) -> list[dict[str, object]]:
             "isr": partition.isr_nodes,
         }
         for partition in sorted(topic.partitions, key=lambda partition: partition.partition_index)
+        if only.shows(partition, min_isr=min_isr, adding=adding.get((topic.name or "", partition.partition_index), ()))
     ]
 
 
@@ -222,6 +294,7 @@ def alter_topic(
     ],
     topic: Annotated[str | None, typer.Argument(help="Name of the topic.")] = None,
     matching: Matching = None,
+    if_exists: IfExists = False,
     as_json: Json = False,
 ) -> None:
     """Add partitions to a topic. To change its settings, use `millstream configs alter`.
@@ -234,7 +307,8 @@ def alter_topic(
       millstream topics alter orders --partitions 12
     """
     altered, failures = [], []
-    for name in chosen_topics(client, None if topic is None else [topic], matching, internal=False):
+    names = chosen_topics(client, None if topic is None else [topic], matching, internal=False, may_be_none=if_exists)
+    for name in _existing(client, names) if if_exists else names:
         try:
             add_partitions(client, name, partitions)
         except KafkaError as error:
@@ -253,7 +327,7 @@ def delete_topics(
     client: Client,
     topics: Names = None,
     matching: Matching = None,
-    if_exists: Annotated[bool, typer.Option("--if-exists", help="Ignore topics that do not exist.")] = False,
+    if_exists: IfExists = False,
     as_json: Json = False,
 ) -> None:
     """Delete topics with all their records.
@@ -295,16 +369,30 @@ _NAMED_TIMES = {
     "-2": EARLIEST,
     "-1": LATEST,
     "-3": MAX_TIMESTAMP,
+    "-4": EARLIEST_LOCAL,
+    "-5": LATEST_TIERED,
 }
 
 
 def offsets(
     client: Client,
     topics: Annotated[
-        list[str] | None, typer.Argument(metavar="TOPIC[:PARTITION,...]", help="Topics, or some of their partitions.")
+        list[str] | None,
+        typer.Argument(metavar="TOPIC[:PARTITION,...]", help="Topics, or some of their partitions. Default: all."),
     ] = None,
     matching: Matching = None,
     exclude_internal: ExcludeInternal = False,
+    partitions: Annotated[
+        str, typer.Option("--partitions", metavar="NUMBERS", help="Only these partitions of each topic, as in 0,1.")
+    ] = "",
+    topic_partitions: Annotated[
+        str,
+        typer.Option(
+            "--topic-partitions",
+            metavar="RULES",
+            help="Patterns with partitions, as in 'orders:0,web-.*:1-3'. The end of a range is exclusive.",
+        ),
+    ] = "",
     at: Annotated[
         str | None,
         typer.Option(
@@ -328,16 +416,24 @@ def offsets(
       millstream offsets orders:0,1 --at 2026-01-31T12:00:00
       millstream offsets orders --at max-timestamp --json
     """
-    wanted = named_partitions(client, chosen_topics(client, topics, matching, internal=not exclude_internal))
-    if at is None:
+    timestamp = None if at is None else _timestamp(at)
+    ranges = [partition_range(each) for each in partitions.split(",")]
+    if not topics and not matching:
+        wanted = matching_partitions(client, topic_partitions, internal=not exclude_internal)
+    elif topic_partitions:
+        raise typer.BadParameter("it names the topics itself", param_hint="--topic-partitions")
+    else:
+        wanted = named_partitions(client, chosen_topics(client, topics, matching, internal=not exclude_internal))
+    wanted = [one for one in wanted if any(one[1] in numbers for numbers in ranges)]
+    if not wanted:
+        raise ClientError("no partition matches")
+    if timestamp is None:
         earliest, latest = first_offsets(client, wanted), end_offsets(client, wanted)
         rows = [
             {"topic": one[0], "partition": one[1], "earliest": earliest[one], "latest": latest[one]} for one in wanted
         ]
         columns = {"topic": "TOPIC", "partition": "PARTITION", "earliest": "EARLIEST", "latest": "END"}
     else:
-        time = f"@{at}" if at.isdecimal() and len(at) != len("20260131") else at
-        timestamp = _NAMED_TIMES[at] if at in _NAMED_TIMES else parse_time_ms(time)
         found = list_offsets(client, wanted, timestamp)
         rows = [
             {"topic": one[0], "partition": one[1], "offset": found[one].offset, "timestamp": found[one].timestamp}
@@ -345,3 +441,9 @@ def offsets(
         ]
         columns = {"topic": "TOPIC", "partition": "PARTITION", "offset": "OFFSET", "timestamp": "TIMESTAMP"}
     show_rows(rows, columns=columns, as_json=as_json)
+
+
+def _timestamp(at: str) -> int:
+    if at in _NAMED_TIMES:
+        return _NAMED_TIMES[at]
+    return parse_time_ms(f"@{at}" if at.isdecimal() and len(at) != len("20260131") else at)

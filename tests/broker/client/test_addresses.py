@@ -16,3 +16,7 @@ def test_ipv6_address_may_have_brackets_and_a_port() -> None:
 def test_address_with_one_bracket_is_refused(text: str) -> None:
     with pytest.raises(ClientError, match="invalid address"):
         parse_addresses(text)
+
+
+def test_name_of_a_listener_is_ignored():
+    assert parse_addresses("PLAINTEXT://a:1, SASL_SSL://[::1]:2,internal://b") == [("a", 1), ("::1", 2), ("b", 9092)]

@@ -1,9 +1,7 @@
 """The messages of a page as a file: JSON lines, or CSV for a spreadsheet.
 
 The JSON lines are those of `millstream consume --json`, so `millstream produce` and the console can import them.
-
-Spreadsheets execute cells that begin with `=`, `+`, `-` or `@`. Some also divide a line at semicolons and tabs. So an
-apostrophe comes before such a character, unless the cell is a number. JSON lines have the unchanged text.
+Cells of CSV are guarded against formulas. JSON lines have the unchanged text.
 """
 
 from __future__ import annotations
@@ -14,6 +12,7 @@ import re
 from collections.abc import Callable, Sequence
 
 from millstream.broker.client.record_objects import Decoded, record_line
+from millstream.broker.client.spreadsheets import harmless
 from millstream.broker.extensions.console.messages.contents import Content, Format
 from millstream.broker.extensions.console.messages.message_section import time_text
 from millstream.broker.extensions.console.messages.messages import CompleteMessage, Message
@@ -21,9 +20,6 @@ from millstream.broker.extensions.console.messages.messages import CompleteMessa
 CSV_COLUMNS = ("partition", "offset", "time", "key", "value", "headers")
 # Excel reads a CSV file as UTF-8 only if it begins with this mark.
 BYTE_ORDER_MARK = "\ufeff"
-_NUMBER = re.compile(r"[+-]?\d+([.,]\d+)?", re.ASCII)
-# Matches where a formula could begin. It includes the wide forms of =+-@, which Excel takes for the same.
-_FORMULA = re.compile(r"""(^|[;\t\r\n])(["'\s]*)(?=[=+\-@＝＋－＠])""")
 _LINE_BREAK = re.compile(r"[\r\n][ \t\r\n]*")
 _DOCUMENTS = (Format.JSON, Format.AVRO, Format.PROTOBUF)
 
@@ -65,11 +61,6 @@ def spreadsheet(topic: str, messages: Sequence[Message]) -> bytes:
 def _cell(content: Content) -> str:
     text = content.text or ""
     return harmless(_one_line(text) if content.format in _DOCUMENTS else text)
-
-
-def harmless(text: str) -> str:
-    """`text` with an apostrophe before anything that a spreadsheet could execute as a formula."""
-    return text if _NUMBER.fullmatch(text) else _FORMULA.sub(r"\1'\2", text)
 
 
 # By the value of the parameter `type`: the writer, the media type and the end of the file's name.

@@ -195,6 +195,6 @@ def test_directories_that_are_no_backup_or_no_node_are_refused(
     stopped_copy: Path, tmp_path: Path, message: Message
 ) -> None:
     assert "is not the data directory of a node" in message("backup", tmp_path / "b", "--data", tmp_path, code=1)
-    assert "with --data" in message("backup", tmp_path / "b", "--data", tmp_path / "missing", code=1)
+    assert "with --data" in message("backup", tmp_path / "b", "--data", tmp_path / "missing", code=2)
     (tmp_path / "file").touch()
     assert "is not empty" in message("restore", stopped_copy, "--data", tmp_path, code=1)

@@ -12,7 +12,7 @@ from confluent_kafka import Producer
 from support.processes.console_client import ConsoleClient
 
 import millstream
-from millstream.broker.extensions.console.messages.downloads import harmless
+from millstream.broker.client.spreadsheets import harmless, original
 from millstream.broker.tools.cli.app import run
 
 TIMEOUT_S = 60.0
@@ -36,6 +36,7 @@ TIMEOUT_S = 60.0
 )
 def test_cell_is_not_executed(text: str, cell: str) -> None:
     assert harmless(text) == cell
+    assert original(cell) == text
 
 
 @pytest.mark.slow

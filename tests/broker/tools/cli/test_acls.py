@@ -88,7 +88,7 @@ def test_incomplete_and_invalid_entries_are_rejected(acls: Run) -> None:
     assert "name a principal" in acls("create --topic t", code=2)
     assert "not an operation" in acls("create --allow User:a --topic t --operation fly", code=2)
     assert "name a principal or a resource" in acls("delete", code=2)
-    assert "User:alice" in acls("create --allow alice --topic t", code=1)
+    assert "User:alice" in acls("create --allow alice --topic t", code=2)
 
 
 @pytest.mark.parametrize(
@@ -105,6 +105,25 @@ def test_entry_that_seems_to_deny_nothing_is_created_when_it_is_meant_as_written
     acls("create --deny User:meant --group jobs-* --as-written")
 
     assert listed(acls("delete --principal User:meant --json")) == ["User:meant * deny all group literal jobs-*"]
+
+
+def test_role_is_removed_without_the_other_permissions(acls):
+    entry = "--allow-principal User:role --topic t --group g --resource-pattern-type PREFIXED"
+    acls(f"--add {entry} --producer --operation Delete")
+
+    acls(f"--remove {entry} --producer --force")
+
+    left = listed(acls("delete --principal User:role --json"))
+    assert left == ["User:role * allow delete group prefixed g", "User:role * allow delete topic prefixed t"]
+
+
+def test_entries_can_be_for_tokens_and_their_owners(acls):
+    acls("--add --allow-principal User:owner --delegation-token t --user-principal User:b")
+
+    assert listed(acls("delete --principal User:owner --json")) == [
+        "User:owner * allow all delegation-token literal t",
+        "User:owner * allow all user literal User:b",
+    ]
 
 
 def test_blanks_around_a_name_are_ignored(secured, capfd) -> None:

@@ -127,7 +127,7 @@ def test_name_that_no_host_can_have_is_named(capfd: pytest.CaptureFixture[str]) 
 
 @pytest.mark.parametrize("address", ["http://localhost:9092", "localhost:99999", "localhost:port", ":9092"])
 def test_invalid_address_is_rejected_without_connecting(address: str, capfd: pytest.CaptureFixture[str]) -> None:
-    assert run(["topics", "list", "-b", address]) == 1
+    assert run(["topics", "list", "-b", address]) == 2
     assert f"invalid address '{address}': use host:port" in capfd.readouterr().err
 
 

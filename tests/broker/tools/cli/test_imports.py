@@ -169,7 +169,7 @@ def test_file_of_kafkas_tools_can_have_a_byte_order_mark_but_no_repeated_key(com
 )
 def test_argument_that_cannot_be_sent_is_an_error(command, arguments, reason):
     command("topics", "create", "odd", "--if-not-exists")
-    assert reason in command(*arguments, code=1)
+    assert reason in command(*arguments, code=2)
 
 
 @pytest.mark.parametrize(

@@ -173,7 +173,7 @@ def test_commands_of_other_tools_are_known(typed: str, command: str) -> None:
         ("group seek billing --to start", "millstream groups reset-offsets"),
         ("start", "millstream serve"),
         ("users set alice --password x", "standard input"),
-        ("topics --describe --under-replicated-partitions", "millstream cluster health"),
+        ("topics --alter --topic t --config a=1", "millstream configs alter topic"),
         ("records delete orders --partition 0", "orders:0"),
         ("consume orders --value-deserializer org.x.LongDeserializer", "value_base64"),
         (r"topic produce orders -f %k:%v\n", "use -K: for lines with a key"),
@@ -256,7 +256,6 @@ def test_invalid_reassignment_file_is_refused_with_the_reason(
 @pytest.mark.parametrize(
     ("command_line", "message"),
     [
-        ("consume t --timeout-ms 1000", "this command stops at the end of the topic"),
         ("consume t --property print.delivery=true", "print.delivery=true is not supported"),
         ("produce t --property parse.headers=true", "parse.headers=true is not supported"),
         ("produce t --message hello", "echo hello | millstream produce"),
@@ -308,5 +307,5 @@ def test_invalid_start_position_is_rejected_with_the_valid_ones(
     broker: BrokerProcess, topic: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["topics", "create", topic, "-b", broker.bootstrap]) == 0
-    assert run(["consume", topic, "--from", "begin", "-b", broker.bootstrap]) == 1
+    assert run(["consume", topic, "--from", "begin", "-b", broker.bootstrap]) == 2
     assert "invalid start position 'begin': use beginning, end, an offset" in capfd.readouterr().err

@@ -163,7 +163,7 @@ def test_dump_fails_when_the_file_is_missing_or_of_unknown_type(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "photo.jpeg").write_bytes(b"\xff")
-    assert run(["log", "dump", str(tmp_path / "photo.jpeg")]) == 1
+    assert run(["log", "dump", str(tmp_path / "photo.jpeg")]) == 2
     assert "is not a known file type" in capfd.readouterr().err
-    assert run(["log", "dump", str(tmp_path / "absent.log")]) == 1
+    assert run(["log", "dump", str(tmp_path / "absent.log")]) == 2
     assert "does not exist" in capfd.readouterr().err

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import json
 from collections.abc import Callable
 from pathlib import Path
@@ -215,3 +216,22 @@ def test_warning_is_printed_only_when_an_offset_is_outside_its_partition(
     assert [row["after"] for row in json.loads(output.out)["offsets"]] == [after]
     warning = f"Warning: the offset {problem} offset of orders-0, so the new offset of group a is {after}.\n"
     assert output.err == (warning if problem else "")
+
+
+@pytest.mark.usefixtures("groups")
+@pytest.mark.parametrize("options", [[], ["--as-written"]])
+def test_names_that_look_like_formulas_are_guarded_and_restored(broker, command, tmp_path, options):
+    offsets = {"=1+2": 1, "'=1+2": 2, "@a": 3, "a;+b": 4, "-c,d": 5, "-7": 1, "\t=e": 2}
+    with connected(broker.bootstrap) as client:
+        for group, offset in offsets.items():
+            commit_offsets(client, group, {("orders", 0): offset})
+        reset = ("groups", "reset-offsets", "--all-groups")
+        exported = command(*reset, "--all-topics", "--to-current", "--export", *options)
+        (tmp_path / "o.csv").write_text(exported)
+        command(*reset, "--all-topics", "--to-earliest", "--execute")
+
+        command(*reset, "--from-file", str(tmp_path / "o.csv"), "--execute")
+
+        assert {group: committed_offsets(client, group)["orders", 0] for group in offsets} == offsets
+    changed = {row[0] for row in csv.reader(exported.splitlines())} - {"a", "b", "\\t=e", *offsets}
+    assert changed == (set() if options else {"''=1+2", "'@a", "a;'+b", "'-c,d"})

@@ -14,11 +14,11 @@ from kafka.partitioner.default import murmur2 as murmur2_of_kafka_python
 
 from millstream.broker.client.client import parse_addresses
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.line_files import read_lines
 from millstream.broker.tools.cli.cluster_screen import PlainScreen
 from millstream.broker.tools.cli.cluster_state import ClusterState
 from millstream.broker.tools.cli.options import parse_partitions, parse_settings, parse_time_ms
 from millstream.broker.tools.cli.output import format_cell, show_json
-from millstream.broker.tools.cli.produce import read_lines
 from millstream.broker.tools.cli.record_formats import Format, formatter, parse_format
 from millstream.protocol.partitioner import murmur2
 from millstream.protocol.records import Record
@@ -145,7 +145,7 @@ def test_read_lines_returns_the_last_line_without_a_newline(tmp_path: object) ->
     path = f"{tmp_path}/lines"
     with open(path, "wb") as file:
         file.write(b"one\r\n\ntwo\nthree")
-    assert [line for lines, _ in read_lines(path) for line in lines] == [b"one", b"", b"two", b"three"]
+    assert [line for lines, _ in read_lines(path, None) for line in lines] == [b"one", b"", b"two", b"three"]
 
 
 def test_table_cells_are_formatted_as_text() -> None:
@@ -167,7 +167,7 @@ def test_json_is_valid_and_equal_on_a_terminal_of_any_encoding(encoding, monkeyp
 
 def test_error_names_the_directory_when_lines_are_read_from_one(tmp_path: Path) -> None:
     with pytest.raises(ClientError, match=f"cannot read {tmp_path}: it is a directory"):
-        list(read_lines(str(tmp_path)))
+        list(read_lines(str(tmp_path), None))
 
 
 def test_state_of_a_cluster_has_a_line_for_each_node_when_stderr_is_no_terminal(
