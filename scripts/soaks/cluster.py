@@ -13,6 +13,7 @@
     scripts/soak cluster --availability                          require writes while one node stays sick
     scripts/soak cluster --clocks                                set the clock of one node far off, while data expires
     scripts/soak cluster --layouts                               use separate controllers, and start nodes at once
+    scripts/soak cluster --scarcity                              overload a cluster in which nothing fails
 
 Each seed simulates a cluster of three brokers in one process (tests/simulation/scenario.py). The production code runs
 with a simulated clock, network and disks. Faults are injected, and a checker compares the clients' histories with
@@ -29,6 +30,7 @@ from simulation.consumer_groups import GROUP_SETTINGS, start_group_members
 from simulation.layout_scenario import run_layout_seed
 from simulation.mirrored_topics import start_mirror_clients
 from simulation.operator_scenario import run_operator_seed
+from simulation.scarcity_scenario import run_scarcity_seed
 from simulation.scenario import run_cluster_seed
 from simulation.share_groups import SHARE_SETTINGS, start_share_members, start_workers
 from simulation.soak import soak
@@ -54,6 +56,7 @@ def run_seed(
     availability: bool,
     clocks: bool,
     layouts: bool,
+    scarcity: bool,
     verbose: bool,
 ) -> int:
     if operator:
@@ -64,6 +67,8 @@ def run_seed(
         return run_clock_seed(seed, faults_max=faults_max, verbose=verbose).faults
     if layouts:
         return run_layout_seed(seed, faults_max=faults_max, verbose=verbose).faults
+    if scarcity:
+        return run_scarcity_seed(seed, verbose=verbose).faults
     if users:
         run = partial(run_cluster_seed, start_clients=start_users, settings=SECURE_SETTINGS)
     elif groups:
@@ -83,5 +88,5 @@ def run_seed(
 
 if __name__ == "__main__":
     kinds = ("transactions", "users", "groups", "sharing", "queues", "tiered", "mirrors", "operator", "availability")
-    switches = dict.fromkeys((*kinds, "clocks", "layouts", "verbose"), False)
+    switches = dict.fromkeys((*kinds, "clocks", "layouts", "scarcity", "verbose"), False)
     soak(run_seed, about=__doc__, amounts={"faults_max": 8, **switches})

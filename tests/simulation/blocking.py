@@ -53,10 +53,13 @@ class DiskDelays:
         process, world = self._machine.process, self._machine.world
         if operation not in self.operations or self._path_part not in path or not process.threads.can_block:
             return
-        done_s = world.now_s + self._takes_s
+        done_s = self._done_s(path)
         if done_s < math.inf:
             world.at(done_s, process.threads.wake_soon)
         process.threads.block_until(lambda: world.now_s >= done_s or not self.operations)
+
+    def _done_s(self, path: str) -> float:
+        return self._machine.world.now_s + self._takes_s
 
 
 class Threads:

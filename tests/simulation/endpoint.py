@@ -198,6 +198,13 @@ class Endpoint(asyncio.Transport):
         assert self.peer is not None
         self._under_way_bytes += len(data)
         self.last_sent_s = self._world.now_s
+        link = self._network.narrow_links.get((self.machine.name, self.peer.machine.name))
+        if link is None:
+            self.transmit(data)
+        else:
+            link.send(self, data)
+
+    def transmit(self, data: bytes) -> None:
         latency_s = self._network.latency_s(self.machine, self.peer.machine)
         self._arrives_s = max(self._arrives_s, self._world.now_s + latency_s)
         self._world.at(self._arrives_s, self._arrive, data)
@@ -273,6 +280,8 @@ class Endpoint(asyncio.Transport):
 
     def _on_read(self, size: int) -> None:
         self._under_way_bytes -= size
+        if (cpu := self.peer.machine.cpu) is not None:
+            cpu.receive(size)
         if self.is_gone or self.process.is_dead:
             return
         left = self.get_write_buffer_size()

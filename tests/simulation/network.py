@@ -18,6 +18,7 @@ from simulation.endpoint import Endpoint
 
 if TYPE_CHECKING:
     from simulation.process import Process, SimulatedMachine
+    from simulation.scarce_resources import NarrowLink
     from simulation.world import World
 
 # The latency of a network without faults.
@@ -73,6 +74,8 @@ class Network:
         self.slowness = 1.0
         self.split_probability = 0.02
         self.backs_off = False
+        # By source and target. All other links have no limit.
+        self.narrow_links: dict[tuple[str, str], NarrowLink] = {}
         # A firewall answers new connections from a source to a target and port with a reset.
         self.refusing: set[tuple[str, str, int]] = set()
         self._cut: dict[tuple[str, str], None] = {}

@@ -18,6 +18,7 @@ from simulation.simulated_filesystem import SimulatedFilesystem
 
 if TYPE_CHECKING:
     from simulation.endpoint import Endpoint
+    from simulation.scarce_resources import CrowdedCpu
     from simulation.world import World
 
 # The duration of disk operations without faults.
@@ -38,6 +39,7 @@ class SimulatedMachine:
         self.disk_slowness = 1.0
         self.disk_delays = DiskDelays(self)
         self.cpu_slowness = 1.0
+        self.cpu: CrowdedCpu | None = None
         self._capacity_bytes: int | None = None
         self.is_on = True
         # Counts power losses. Connections from an earlier boot are unknown.

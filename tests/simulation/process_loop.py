@@ -90,6 +90,11 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         self.world.at(self._next_iteration_s, self._run_iteration)
 
     def _run_iteration(self) -> None:
+        if (cpu := self.process.machine.cpu) is not None:
+            if self.world.now_s < cpu.busy_until_s:
+                self.world.at(cpu.busy_until_s, self._run_iteration)
+                return
+            cpu.run_callbacks(len(self._ready))
         self._is_scheduled = False
         if not (self.is_paused or self.is_stopped or self.is_in_iteration):
             self.process.threads.run(self._iterate)

@@ -146,6 +146,10 @@ class Scenario:
         world.poll_until(cluster.is_healed, within_s=HEALED_WITHIN_S, what="the cluster heals")
         clients.stop()
         self._wait_for(clients)
+        self._check_end()
+
+    def _check_end(self) -> None:
+        world, cluster = self.world, self.cluster
         world.poll_until(
             lambda: not cluster.has_open_transactions(), within_s=HEALED_WITHIN_S, what="all transactions end"
         )

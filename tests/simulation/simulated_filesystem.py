@@ -111,6 +111,8 @@ class SimulatedFilesystem:
         self.before_operation: Callable[[str, str], None] | None = None
         # Blocks the caller of an operation while the disk is slow or hangs, see `blocking`.
         self.wait: Callable[[str, str], None] | None = None
+        # Gets the path and the size of each write.
+        self.on_write: Callable[[str, int], None] = lambda path, size: None
         # Called when the crash at `crash_at` happens, before any other code runs.
         self.on_crash: Callable[[], None] | None = None
         self._faults: list[Fault] = []
@@ -264,6 +266,7 @@ class SimulatedFilesystem:
         except SimulatedCrash:
             content.write(data[: self.rng.randrange(len(data) + 1)], position)
             raise
+        self.on_write(path, len(data))
         growth = max(position + len(data) - len(content.visible), 0)
         available = growth if self.capacity_bytes is None else min(growth, self.free_bytes(path))
         if available < growth:
