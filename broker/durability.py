@@ -142,6 +142,11 @@ class Committer:
         self._waiting.append((self.journal.enqueue(kind, parts), on_durable))
         self._new_bytes += sum(map(len, parts))
 
+    def use_salts(self, seed: bytes) -> None:
+        """See `Journal.use_salts`. The switch begins now, so that the first record does not wait for its syncs."""
+        self.journal.use_salts(seed)
+        self._begin_commit()
+
     def append_reference(
         self,
         kind: int,

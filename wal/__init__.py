@@ -17,16 +17,16 @@ File format. A journal is a directory of segment files named `<sequence of the f
     +--------+----------------------+------------------+---- ... ---+-------------------------+
              every frame begins on a 512-byte sector
 
-    header   8 magic "MSJOURNL" | 4 CRC-32C of what follows | 4 format version 1 | 8 sequence of the first entry | zeros
-    frame    4 magic "MSWF" | 4 CRC-32C of what follows | 4 body bytes | 4 entry count | 8 sequence of the first entry
-             | body | zeros to the next sector
+    header   format version, sequence of the first entry, salt
+    frame    CRC-32C, sizes, sequence of the first entry, salt, last durable sequence | body | padding
     body     entries back to back:  4 payload bytes | 1 kind | payload
 
 `wal.segment_file` and `wal.entry_format` define the layout in detail. Sequences are 64-bit and start at 1. Two durable
 entries never have the same sequence.
 
-Valid frames. A frame is valid if its magic, length and CRC are correct, its sequence continues the frame before it, and
-all earlier frames in the segment are valid. `wal.recovery` explains how a torn commit is distinguished from damage.
+Valid frames. A frame is valid if its magic, length, salt and CRC are correct, its sequence continues the frame before
+it, and all earlier frames in the segment are valid. `wal.recovery` explains how a torn commit is distinguished from
+damage.
 
 Guarantees after a crash at any moment:
 - Every entry covered by a successful `commit` is present, once, in order and without gaps.
@@ -52,14 +52,16 @@ Known limitations:
 from millstream.wal.atomic_file import read_atomic, read_checked, write_atomically, write_checked
 from millstream.wal.directory import is_journal_file, is_journal_leftover, make_directory_durably, remove_own_files
 from millstream.wal.dump import DumpedEntry, DumpProblem, committed_kinds, dump, read_committed
-from millstream.wal.entry_format import Entry
+from millstream.wal.entry_format import SALT_BYTES, Entry
 from millstream.wal.errors import CorruptionError, JournalPoisoned, StorageError, SyncFailed, storage_error, sync_error
-from millstream.wal.filesystem import Buffer, File, Filesystem, OsFile, OsFilesystem, sync_data
+from millstream.wal.filesystem import Buffer, File, Filesystem, OsFile, OsFilesystem, WriteWatch, sync_data
 from millstream.wal.journal import Journal, replace_journal
 from millstream.wal.limits import PROFILES, JournalLimits
+from millstream.wal.linux import filesystem_type, sync_filesystem
 
 __all__ = [
     "PROFILES",
+    "SALT_BYTES",
     "Buffer",
     "CorruptionError",
     "DumpProblem",
@@ -74,8 +76,10 @@ __all__ = [
     "OsFilesystem",
     "StorageError",
     "SyncFailed",
+    "WriteWatch",
     "committed_kinds",
     "dump",
+    "filesystem_type",
     "is_journal_file",
     "is_journal_leftover",
     "make_directory_durably",
@@ -87,6 +91,7 @@ __all__ = [
     "storage_error",
     "sync_data",
     "sync_error",
+    "sync_filesystem",
     "write_atomically",
     "write_checked",
 ]

@@ -21,7 +21,7 @@ from contextlib import suppress
 
 from millstream.wal.errors import storage_error
 from millstream.wal.filesystem import BLOCK_BYTES, File, Filesystem
-from millstream.wal.segment_file import FORMAT_VERSION, SegmentFile, encode_segment_header
+from millstream.wal.segment_file import SegmentFile, SegmentHeader
 
 SEGMENT_SUFFIX = ".wal"
 SPARE_SUFFIX = ".spare"
@@ -153,29 +153,29 @@ class JournalDirectory:
         assert not self._prepared, "a prepared spare already exists"
         self._prepared.append(spare.path)
 
-    def create_segment(self, first_sequence: int, version: int = FORMAT_VERSION) -> SegmentFile:
+    def create_segment(self, header: SegmentHeader) -> SegmentFile:
         """Create an empty segment with a durable header and name. May raise OSError.
 
         Reuses the blocks of a spare segment if there is one.
         """
+        path = self.segment_path(header.first_sequence)
         for spares in (self._prepared, self._spares):
             if spares:
                 source = spares.popleft()
                 break
         else:
-            source = self.segment_path(first_sequence) + TEMPORARY_SUFFIX
+            source = path + TEMPORARY_SUFFIX
         file = self.filesystem.open(source, create=True)
         try:
             # A whole block of a spare is overwritten, for the same reason as in `SegmentFile.write_frame`.
-            header = encode_segment_header(first_sequence, version)
-            file.write_durably([header.ljust(BLOCK_BYTES, b"\0") if file.size() >= BLOCK_BYTES else header], 0)
-            path = self.segment_path(first_sequence)
+            sector = header.encode()
+            file.write_durably([sector.ljust(BLOCK_BYTES, b"\0") if file.size() >= BLOCK_BYTES else sector], 0)
             self.filesystem.rename(source, path)
             self.filesystem.sync_directory(self.path)
         except BaseException:
             file.close()
             raise
-        return SegmentFile(file, path, first_sequence, version=version)
+        return SegmentFile(file, path, header)
 
     def retire_segment(self, first_sequence: int, size_bytes: int, *, reusable_bytes: range) -> None:
         """Remove the oldest segment durably, or keep its blocks as a spare if its size is in `reusable_bytes`."""
@@ -239,7 +239,8 @@ class ZeroFilledSpare:
 
     def abandon(self) -> None:
         """Close and delete the file."""
-        self.close()
+        with suppress(OSError):
+            self.close()
         with suppress(OSError):
             self._filesystem.remove(self.path)
 

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 
 from millstream.wal.directory import JournalDirectory, segment_first_sequence
-from millstream.wal.entry_format import entries_of
+from millstream.wal.entry_format import FRAME_HEADER_BYTES, entries_of, parse_frame_header
 from millstream.wal.errors import CorruptionError, storage_error
 from millstream.wal.filesystem import Buffer, File, Filesystem
 from millstream.wal.segment_file import (
     SEGMENT_HEADER_BYTES,
     StoredFrame,
-    check_segment_header,
-    encode_segment_header,
-    find_later_frame,
+    find_frame_after_damage,
     read_frames,
+    read_segment_header,
 )
 
 
@@ -68,25 +68,27 @@ def _dump_segment(filesystem: Filesystem, path: str) -> Generator[DumpedEntry | 
     except OSError as error:
         raise storage_error(error, "open", path) from error
     try:
-        check_segment_header(file, path, first_sequence)
-    except CorruptionError as error:
-        yield DumpProblem(path, 0, str(error))
-    try:
-        return (yield from _dump_frames(file, path, first_sequence))
+        try:
+            salt = read_segment_header(file, path, first_sequence).salt
+        except CorruptionError as error:
+            yield DumpProblem(path, 0, str(error))
+            first = parse_frame_header(file.pread(FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES))
+            salt = first.salt if first else b""
+        return (yield from _dump_frames(file, path, salt, first_sequence))
     except OSError as error:
         raise storage_error(error, "read", path) from error
     finally:
         file.close()
 
 
-def _dump_frames(file: File, path: str, expected: int) -> Generator[DumpedEntry | DumpProblem, None, int]:
+def _dump_frames(file: File, path: str, salt: bytes, expected: int) -> Generator[DumpedEntry | DumpProblem, None, int]:
     position = SEGMENT_HEADER_BYTES
     while True:
-        for frame in read_frames(file, expected, position=position):
+        for frame in read_frames(file, salt, expected, position=position):
             for entry in entries_of(frame.header, frame.data):
                 yield DumpedEntry(path, frame.position, entry.sequence, entry.kind, bytes(entry.payload))
             position, expected = frame.end_position, frame.header.last_sequence + 1
-        later = find_later_frame(file, position, expected)
+        later = find_frame_after_damage(file, salt, position, expected)
         if later is None:
             break
         missing = later.header.first_sequence - 1
@@ -126,33 +128,34 @@ def _committed_parts(filesystem: Filesystem, path: str) -> Iterator[tuple[str, b
     """Yields the name of each segment with its header, and then with each of its frames."""
     directory = JournalDirectory(filesystem, path)
     expected = 0
-    for first_sequence in directory.segments():
+    for first_sequence, next_start in pairwise([*directory.segments(), 0]):
         segment_path = directory.segment_path(first_sequence)
         if expected and first_sequence != expected:
             raise CorruptionError(f"{segment_path} does not continue the segment before it, which is damaged")
         name = segment_path.rpartition("/")[2]
         file = directory.open_segment(first_sequence)
         try:
-            version = check_segment_header(file, segment_path, first_sequence)
-            yield name, encode_segment_header(first_sequence, version)
+            header = read_segment_header(file, segment_path, first_sequence)
+            yield name, header.encode()
             position, expected = SEGMENT_HEADER_BYTES, first_sequence
-            for frame in read_frames(file, first_sequence):
+            for frame in read_frames(file, header.salt, first_sequence):
                 yield name, frame
                 position, expected = frame.end_position, frame.header.last_sequence + 1
-            _check_end(file, segment_path, position, expected)
+            if expected != next_start:
+                _check_end(file, segment_path, header.salt, position, expected)
         except OSError as error:
             raise storage_error(error, "read", segment_path) from error
         finally:
             file.close()
 
 
-def _check_end(file: File, path: str, position: int, expected: int) -> None:
-    """Raise CorruptionError if a later frame is intact, but the one at `position` is not.
+def _check_end(file: File, path: str, salt: bytes, position: int, expected: int) -> None:
+    """Raise CorruptionError if the frame at `position` was synced, but is not intact.
 
     The frame at `position` is read again after the search. A running node may have written both frames meanwhile, and
     since it writes them in order, that must not count as damage."""
-    later = find_later_frame(file, position, expected)
-    if later is not None and next(read_frames(file, expected, position=position), None) is None:
+    later = find_frame_after_damage(file, salt, position, expected)
+    if later is not None and next(read_frames(file, salt, expected, position=position), None) is None:
         raise CorruptionError(
             f"{path} is damaged at byte {position}: entry {expected} cannot be read; restore the file from a copy, or "
             "inspect it with `millstream log dump`"

@@ -1,12 +1,12 @@
 """Binary format of a commit: one frame with all entries that one write and one sync made durable.
 
     frame header                               all integers big-endian
-    0       4       8      12      16                      24
-    +-------+-------+-------+-------+-----------------------+----------- ... ---+---- ... -+
-    | magic |  crc  | body  | entry | sequence of the first | body: the entries | zeros to |
-    | "MSWF"|       | bytes | count | entry                 |                   | 512      |
-    +-------+-------+-------+-------+-----------------------+----------- ... ---+---- ... -+
-                    |<------------------ CRC-32C ------------------------------>|
+    0       4       8      12      16         24      32         40        44
+    +-------+-------+-------+-------+----------+-------+----------+---------+------ ... --+-- ... -+
+    | magic |  crc  | body  | entry | first    | salt  | durable  | padding | body: the   | zeros  |
+    | "MSWS"|       | bytes | count | sequence |       | sequence | bytes   | entries     |        |
+    +-------+-------+-------+-------+----------+-------+----------+---------+------ ... --+-- ... -+
+                    |<----------------------------- CRC-32C ----------------------------->|
 
     entries follow each other in the body; sequence = sequence of the frame + index in the frame
     0       4    5
@@ -14,8 +14,15 @@
     | bytes |kind| payload      |
     +-------+----+------ ... ---+
 
-The checksum and the sequence belong to the frame, not to each entry, because a commit becomes durable as a whole. A
-valid frame after an invalid one proves that the invalid one had been acknowledged.
+The checksum and the sequence belong to the frame, not to each entry, because a commit becomes durable as a whole.
+
+- The salt is that of the segment. Clients do not know it, so no payload can pass for a frame.
+- The durable sequence is the last entry that was synced when the frame was written. Recovery needs it to tell damage
+  from a torn commit.
+- The padding ends on a sector boundary. A writer whose syncs overlap can extend it, so that frames share no block.
+
+A frame of an unsalted segment has the magic "MSWF", and its header ends at byte 24. It was written after all earlier
+entries were synced, and is padded to the next sector.
 """
 
 from __future__ import annotations
@@ -32,17 +39,21 @@ from millstream.wal.filesystem import Buffer
 # Frames start on sector boundaries. A write therefore never changes a sector with acknowledged entries, and a search
 # for frames after damage only checks the start of each sector.
 SECTOR_BYTES = 512
-FRAME_MAGIC = b"MSWF"
+FRAME_MAGIC = b"MSWS"
+UNSALTED_FRAME_MAGIC = b"MSWF"
+SALT_BYTES = 8
 KIND_MAX = 255
 BODY_BYTES_MAX = (1 << 32) - 1
 
-_FRAME_HEADER = struct.Struct(">4sIIIQ")
-_CHECKED_HEADER = struct.Struct(">IIQ")
+_MAGIC_AND_CRC = struct.Struct(">4sI")
+_FIELDS = struct.Struct(">IIQ8sQI")
+_UNSALTED_FIELDS = struct.Struct(">IIQ")
 _ENTRY_HEADER = struct.Struct(">IB")
 _pack_entry_header = _ENTRY_HEADER.pack
 
-FRAME_HEADER_BYTES = _FRAME_HEADER.size
-CHECKED_FROM = FRAME_HEADER_BYTES - _CHECKED_HEADER.size
+CHECKED_FROM = _MAGIC_AND_CRC.size
+FRAME_HEADER_BYTES = CHECKED_FROM + _FIELDS.size
+_UNSALTED_HEADER_BYTES = CHECKED_FROM + _UNSALTED_FIELDS.size
 ENTRY_HEADER_BYTES = _ENTRY_HEADER.size
 
 # Bodies below this size are joined into one buffer. For small bodies this is faster than writing and checksumming many
@@ -65,8 +76,8 @@ class Entry:
 
 
 @dataclass(slots=True)
-class Frame:
-    """A frame ready to be written. `buffers` includes the padding."""
+class FrameBody:
+    """The encoded entries of one commit."""
 
     buffers: list[Buffer]
     size_bytes: int
@@ -79,23 +90,22 @@ class FrameHeader:
     body_bytes: int
     entry_count: int
     first_sequence: int
+    salt: bytes  # empty in an unsalted segment
+    durable_sequence: int
+    padding_bytes: int
 
     @property
     def length(self) -> int:
         """Size of header and body in bytes, without the padding."""
-        return FRAME_HEADER_BYTES + self.body_bytes
+        return (FRAME_HEADER_BYTES if self.salt else _UNSALTED_HEADER_BYTES) + self.body_bytes
 
     @property
     def last_sequence(self) -> int:
         return self.first_sequence + self.entry_count - 1
 
 
-def round_up_to_sector(position: int) -> int:
-    return -(-position // SECTOR_BYTES) * SECTOR_BYTES
-
-
-def build_frame(queue: deque[QueuedEntry], first_sequence: int, *, bytes_max: int, entries_max: int) -> Frame:
-    """Remove entries from the left of `queue` and build one frame from them. `queue` must not be empty.
+def take_entries(queue: deque[QueuedEntry], *, bytes_max: int, entries_max: int) -> FrameBody:
+    """Remove the entries of one frame from the left of `queue`, which must not be empty.
 
     Stops after the entry that reaches `bytes_max` or `entries_max`. Other threads may append to `queue` meanwhile, but
     only one thread may remove entries.
@@ -115,31 +125,43 @@ def build_frame(queue: deque[QueuedEntry], first_sequence: int, *, bytes_max: in
     assert body_bytes <= BODY_BYTES_MAX, f"a commit of {body_bytes} bytes does not fit into a frame"
     if body_bytes < _JOIN_BYTES_MAX:
         pieces = [b"".join(pieces)]
-    return _seal(pieces, body_bytes, count, first_sequence)
+    return FrameBody(pieces, body_bytes, count)
 
 
-def _seal(pieces: list[Buffer], body_bytes: int, count: int, first_sequence: int) -> Frame:
-    crc = crc32c(_CHECKED_HEADER.pack(body_bytes, count, first_sequence))
-    for piece in pieces:
+def encode_frame(body: FrameBody, first_sequence: int, salt: bytes, durable_sequence: int) -> tuple[list[Buffer], int]:
+    """Return the buffers of a frame with its padding, and their size."""
+    length = (FRAME_HEADER_BYTES if salt else _UNSALTED_HEADER_BYTES) + body.size_bytes
+    padding = -length % SECTOR_BYTES
+    if salt:
+        fields = _FIELDS.pack(body.size_bytes, body.entry_count, first_sequence, salt, durable_sequence, padding)
+    else:
+        assert durable_sequence == first_sequence - 1, "an unsalted frame must follow a durable one"
+        fields = _UNSALTED_FIELDS.pack(body.size_bytes, body.entry_count, first_sequence)
+    crc = crc32c(fields)
+    for piece in body.buffers:
         # Keep the GIL: taking it back from a busy event loop costs more than the checksum.
         crc = crc32c(piece, crc, gil_release_mode=0)
-    length = FRAME_HEADER_BYTES + body_bytes
-    size_bytes = round_up_to_sector(length)
-    header = _FRAME_HEADER.pack(FRAME_MAGIC, crc, body_bytes, count, first_sequence)
-    return Frame([header, *pieces, bytes(size_bytes - length)], size_bytes, count)
+    header = _MAGIC_AND_CRC.pack(FRAME_MAGIC if salt else UNSALTED_FRAME_MAGIC, crc) + fields
+    return [header, *body.buffers, bytes(padding)], length + padding
 
 
-def parse_frame_header(data: Buffer, position: int = 0) -> FrameHeader | None:
-    """Parse the frame header at `position`. The CRC is not checked here.
+def parse_frame_header(data: Buffer) -> FrameHeader | None:
+    """Parse the frame header at the start of `data`. The CRC and the salt are not checked here.
 
     Returns None if the magic is wrong or the data is too short.
     """
-    if len(data) - position < FRAME_HEADER_BYTES:
+    if len(data) < _UNSALTED_HEADER_BYTES:
         return None
-    magic, crc, body_bytes, count, first_sequence = _FRAME_HEADER.unpack_from(data, position)
-    if magic != FRAME_MAGIC or count == 0:
+    magic, crc = _MAGIC_AND_CRC.unpack_from(data)
+    if magic == FRAME_MAGIC and len(data) >= FRAME_HEADER_BYTES:
+        header = FrameHeader(crc, *_FIELDS.unpack_from(data, CHECKED_FROM))
+    elif magic == UNSALTED_FRAME_MAGIC:
+        body_bytes, count, first_sequence = _UNSALTED_FIELDS.unpack_from(data, CHECKED_FROM)
+        padding = -(_UNSALTED_HEADER_BYTES + body_bytes) % SECTOR_BYTES
+        header = FrameHeader(crc, body_bytes, count, first_sequence, b"", first_sequence - 1, padding)
+    else:
         return None
-    return FrameHeader(crc, body_bytes, count, first_sequence)
+    return header if header.entry_count else None
 
 
 def frame_is_intact(header: FrameHeader, frame: Buffer) -> bool:
@@ -152,7 +174,8 @@ def frame_is_intact(header: FrameHeader, frame: Buffer) -> bool:
 def entries_of(header: FrameHeader, frame: Buffer) -> Iterator[Entry]:
     """Yield the entries of an intact frame in order."""
     view = memoryview(frame).toreadonly()
-    position, end = FRAME_HEADER_BYTES, header.length
+    end = header.length
+    position = end - header.body_bytes
     for sequence in range(header.first_sequence, header.first_sequence + header.entry_count):
         start = position + ENTRY_HEADER_BYTES
         if start > end:

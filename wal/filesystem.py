@@ -7,6 +7,8 @@ rules:
 the parent directory.
 - `append` and `write_durably` write all buffers or raise. After an exception, the content of the written range is
 undefined.
+- The system may fail to write data back long after the write. It reports that once to each `File` that was open at the
+time, by `datasync` or `close`. A file that is opened later may never get the error.
 - Failures are raised as plain `OSError`s. Callers translate them into `wal.errors.StorageError`.
 
 Files are used by the event-loop thread and by worker threads. Only one thread at a time may append to a `File`.
@@ -18,6 +20,8 @@ import errno
 import os
 from collections.abc import Callable, Sequence
 from typing import Protocol
+
+from millstream.wal.linux import IS_LINUX, MappedFile, filesystem_type
 
 try:
     import fcntl
@@ -35,9 +39,10 @@ BUFFERS_PER_WRITE_MAX = 1024
 # Write and datasync in one system call (Linux). The thread then has to reacquire the GIL only once, which matters while
 # the event loop is busy. 0 on systems without this flag, which need two calls.
 _WRITE_DURABLY_FLAG: int = getattr(os, "RWF_DSYNC", 0)
+# The file systems that are known to honour the flag. Others, such as 9p, may accept it and sync nothing.
+_HONOUR_THE_FLAG = frozenset({"ext4", "xfs", "btrfs", "tmpfs"})
 
-# The errors of a write with RWF_DSYNC on file systems that do not support this flag (FUSE, 9p, some sandboxes). Such a
-# write has written nothing.
+# The errors of a write with RWF_DSYNC in old kernels and some sandboxes. Such a write has written nothing.
 _FLAG_UNKNOWN = frozenset({errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS})
 
 # The fcntl command that makes data durable on macOS, or None on other systems. fsync on macOS leaves the data in the
@@ -69,6 +74,14 @@ sync_data: Callable[[int], None] = getattr(os, "fdatasync", os.fsync) if _FULL_S
 _pwritev: Callable[[int, Sequence[Buffer], int], int] = getattr(os, "pwritev", _write_joined)
 
 
+class WriteWatch(Protocol):
+    """Receives the write-back errors of a `File` after it was closed. It uses no descriptor."""
+
+    def check(self) -> None:
+        """Raise OSError if written data was lost. Call it after the file was synced through another `File`."""
+        ...
+
+
 class File(Protocol):
     """One open file. Positions and sizes are in bytes."""
 
@@ -94,6 +107,10 @@ class File(Protocol):
     def truncate(self, size: int) -> None: ...
 
     def datasync(self) -> None: ...
+
+    def watch(self) -> WriteWatch | None:
+        """Call it before closing a file with unsynced writes. Returns None if no watch is needed."""
+        ...
 
     def descriptor(self) -> int | None:
         """Descriptor for system calls such as sendfile, valid until `close`. None if the file has no descriptor."""
@@ -153,7 +170,7 @@ class OsFile:
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
-        self._durably_flag = _WRITE_DURABLY_FLAG
+        self._durably_flag: int | None = None  # chosen at the first `write_durably`
         self._size = os.fstat(fd).st_size
         # The last block of the previous `write_durably`, and the position after it. That is 0 if the block is unknown.
         self._last_block, self._last_end = b"", 0
@@ -185,6 +202,8 @@ class OsFile:
         return total - repeated
 
     def _write_and_sync(self, buffers: Sequence[Buffer], position: int) -> int:
+        if self._durably_flag is None:
+            self._durably_flag = _WRITE_DURABLY_FLAG if filesystem_type(self._fd) in _HONOUR_THE_FLAG else 0
         if not self._durably_flag or len(buffers) > BUFFERS_PER_WRITE_MAX:
             total = self._write_all(buffers, position)
             sync_data(self._fd)
@@ -248,13 +267,23 @@ class OsFile:
     def datasync(self) -> None:
         sync_data(self._fd)
 
+    def watch(self) -> WriteWatch | None:
+        if not IS_LINUX:
+            return None  # only Linux records write-back errors for each open file
+        try:
+            return MappedFile(self._fd)
+        except OSError:
+            sync_data(self._fd)
+            return None
+
     def descriptor(self) -> int:
         return self._fd
 
     def close(self) -> None:
-        if self._fd >= 0:
-            os.close(self._fd)
-            self._fd = -1
+        # A `close` that fails has released the descriptor, too. Its number may soon belong to another file.
+        fd, self._fd = self._fd, -1
+        if fd >= 0:
+            os.close(fd)
 
 
 def _last_block(buffers: Sequence[Buffer]) -> bytes:

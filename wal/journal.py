@@ -18,20 +18,30 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import suppress
+from hashlib import blake2b
 from itertools import pairwise
 
 from millstream.wal.directory import JournalDirectory, ZeroFilledSpare, is_journal_file, parent_of, remove_own_files
-from millstream.wal.entry_format import KIND_MAX, Entry, Frame, QueuedEntry, build_frame, entries_of
+from millstream.wal.entry_format import (
+    FRAME_HEADER_BYTES,
+    KIND_MAX,
+    SALT_BYTES,
+    Entry,
+    FrameBody,
+    QueuedEntry,
+    entries_of,
+    take_entries,
+)
 from millstream.wal.errors import CorruptionError, JournalPoisoned, StorageError, storage_error
 from millstream.wal.filesystem import Buffer, Filesystem
 from millstream.wal.limits import DEFAULT_LIMITS, JournalLimits
 from millstream.wal.recovery import Recovered, SealedSegment, recover
 from millstream.wal.segment_file import (
-    FORMAT_VERSION,
-    REFERENCES_VERSION,
+    SEGMENT_HEADER_BYTES,
     SegmentFile,
-    check_segment_header,
+    SegmentHeader,
     read_frames,
+    read_segment_header,
 )
 
 # A callback that syncs the data in other files to which a journal entry refers. It raises StorageError on failure.
@@ -75,6 +85,7 @@ class Journal:
         "_queue",
         "_references",
         "_required_sequence",
+        "_salt_seed",
         "_sealed",
         "_synced_sequence",
         "_unwritten_bytes",
@@ -113,6 +124,8 @@ class Journal:
         # segments reuse the files of trimmed ones.
         self._may_prepare = limits.spare_segments_max > 0
         self._new_spare: ZeroFilledSpare | None = None
+        # The salts of new segments are derived from it. Empty while the journal is unsalted.
+        self._salt_seed = recovered.active.header.salt
 
     @staticmethod
     def open(filesystem: Filesystem, directory: str, limits: JournalLimits = DEFAULT_LIMITS) -> Journal:
@@ -143,8 +156,15 @@ class Journal:
     @property
     def has_references(self) -> bool:
         """Whether the journal may have entries that refer to data in other files, see `enqueue_reference`."""
-        versions = [self._active.version, *(segment.version for segment in list(self._sealed))]
-        return max(versions) >= REFERENCES_VERSION
+        return self._active.header.has_references or any(segment.has_references for segment in list(self._sealed))
+
+    def use_salts(self, seed: bytes) -> None:
+        """Let the next commit begin a salted segment, even without entries. Any thread.
+
+        `seed` must be random and secret. The journal stays salted when it is opened again, and versions that know only
+        unsalted segments refuse it."""
+        assert len(seed) >= SALT_BYTES, len(seed)
+        self._salt_seed = seed
 
     def enqueue(self, kind: int, parts: Sequence[Buffer]) -> int:
         """Queue one entry and return its sequence. O(1). Event-loop thread only.
@@ -196,6 +216,8 @@ class Journal:
         """
         if self._failure is not None:
             raise JournalPoisoned(self._failure)
+        if self._salt_seed and not self._active.header.salt:
+            self._begin_salted_segment()
         if not self._queue:
             return self.durable_sequence
         last_sequence = self._next_sequence - 1
@@ -213,16 +235,12 @@ class Journal:
                 self._synced_sequence = last_sequence
                 committed = True
                 return last_sequence
-            frame = build_frame(
-                self._queue,
-                self.durable_sequence + 1,
-                bytes_max=self.limits.commit_bytes_max,
-                entries_max=self.limits.commit_entries_max,
-            )
+            limits = self.limits
+            body = take_entries(self._queue, bytes_max=limits.commit_bytes_max, entries_max=limits.commit_entries_max)
             has_references = self._synced_sequence > self.durable_sequence
             if self._references:
-                has_references |= self._sync_references(self.durable_sequence + frame.entry_count)
-            self._write(frame, has_references=has_references)
+                has_references |= self._sync_references(self.durable_sequence + body.entry_count)
+            self._write(body, has_references=has_references)
             self._active.referenced_bytes += self._unwritten_bytes
             self._unwritten_bytes = 0
             committed = True
@@ -232,8 +250,17 @@ class Journal:
         finally:
             if not committed:
                 self._poison(failure)
-        self.durable_sequence += frame.entry_count
+        self.durable_sequence += body.entry_count
         return max(self.durable_sequence, self._synced_sequence)
+
+    def _begin_salted_segment(self) -> None:
+        try:
+            self._roll(has_references=self._active.header.has_references)
+        except OSError as error:
+            failure = storage_error(error, "write the journal", self._directory.path)
+            self._poison(str(failure))
+            raise failure from error
+        self._may_prepare = self.limits.spare_segments_max > 0  # the previous segment may have used up the spare
 
     def _sync_references(self, last_sequence: int) -> bool:
         """Sync the data of all entries up to `last_sequence`. Returns False if there was nothing to sync."""
@@ -247,41 +274,42 @@ class Journal:
             sync()
         return bool(syncs)
 
-    def _write(self, frame: Frame, *, has_references: bool) -> None:
+    def _write(self, body: FrameBody, *, has_references: bool) -> None:
         active = self._active
         try:
-            if has_references and active.version < REFERENCES_VERSION:
-                # The frame has entries that refer to data in other files, which need the newer segment format. Older
-                # Millstream versions then refuse the journal instead of misreading it.
-                active = self._roll(REFERENCES_VERSION)
+            if has_references and not active.header.has_references:
+                # The segment's header must announce entries that refer to data in other files. Older Millstream
+                # versions then refuse the journal instead of misreading it.
+                active = self._roll(has_references=True)
                 # The segment that just ended may have used up the zero-filled spare file, so allow `prepare` to create
                 # another.
                 self._may_prepare = self.limits.spare_segments_max > 0
-            elif not active.is_empty and self._must_roll(active, frame):
-                # Entries that refer to data in other files need a segment with REFERENCES_VERSION. If the journal is
-                # receiving such entries, use that version now. Otherwise the next one would force another roll.
-                will_refer = has_references or active.referenced_bytes > 0
-                active = self._roll(REFERENCES_VERSION if will_refer else FORMAT_VERSION)
-            active.write_frame(frame)
+            elif not active.is_empty and self._must_roll(active, body):
+                # If the journal is receiving references, allow them now. The next one would force another roll.
+                active = self._roll(has_references=has_references or active.referenced_bytes > 0)
+            active.write_frame(body, self.durable_sequence)
         except OSError as error:
             raise storage_error(error, "write the journal", active.path) from error
 
-    def _must_roll(self, active: SegmentFile, frame: Frame) -> bool:
-        if active.position + frame.size_bytes > self.limits.segment_bytes:
+    def _must_roll(self, active: SegmentFile, body: FrameBody) -> bool:
+        if active.position + FRAME_HEADER_BYTES + body.size_bytes > self.limits.segment_bytes:
             return True
         if active.first_sequence <= self._last_of_segment <= self.durable_sequence:
             return True
         # Use a prepared spare immediately: overwriting its blocks is faster than extending the active file.
         return self._directory.has_prepared and active.grown_bytes > 0
 
-    def _roll(self, version: int) -> SegmentFile:
-        full = self._active
+    def _roll(self, *, has_references: bool) -> SegmentFile:
+        full, seed = self._active, self._salt_seed
+        salt = blake2b(seed + full.header.salt, digest_size=SALT_BYTES).digest() if seed else b""
         # Every frame of `full` is durable: a commit returns only after its sync.
-        new = self._directory.create_segment(self.durable_sequence + 1, version)
+        new = self._directory.create_segment(SegmentHeader(self.durable_sequence + 1, has_references, salt))
         # Update `_sealed` before `_active`, so that `_segments` on another thread misses no segment. An empty segment
         # is not listed: the new one has the same file name, and has replaced it.
         if not full.is_empty:
-            self._sealed.append(SealedSegment(full.first_sequence, full.position, full.version, full.referenced_bytes))
+            self._sealed.append(
+                SealedSegment(full.first_sequence, full.position, full.header.has_references, full.referenced_bytes)
+            )
         self._active = new
         full.close()
         return self._active
@@ -320,25 +348,26 @@ class Journal:
     def _replay(self, sealed: list[int], active_sequence: int, active_end: int) -> Iterator[Entry]:
         starts = [*sealed, active_sequence]
         for first_sequence, next_start in pairwise(starts):
-            reached = yield from self._replay_segment(first_sequence, None)
+            reached, position = yield from self._replay_segment(first_sequence, None)
             if reached != next_start:
                 raise CorruptionError(
                     f"{self._directory.segment_path(first_sequence)} ends at entry {reached - 1}, but the next segment "
-                    f"begins with entry {next_start}: acknowledged entries are damaged or a segment is missing; "
+                    f"begins with entry {next_start}: the file is damaged at byte {position}, or a segment is missing; "
                     "restore it from a copy"
                 )
-        reached = yield from self._replay_segment(active_sequence, active_end)
+        reached, _ = yield from self._replay_segment(active_sequence, active_end)
         assert reached <= self.durable_sequence + 1, f"{reached} > {self.durable_sequence} + 1"
 
-    def _replay_segment(self, first_sequence: int, end: int | None) -> Generator[Entry, None, int]:
+    def _replay_segment(self, first_sequence: int, end: int | None) -> Generator[Entry, None, tuple[int, int]]:
+        """Returns the sequence and the position after the last valid frame."""
         path = self._directory.segment_path(first_sequence)
         file = self._directory.open_segment(first_sequence)
-        reached = first_sequence
+        reached = first_sequence, SEGMENT_HEADER_BYTES
         try:
-            check_segment_header(file, path, first_sequence)
-            for frame in read_frames(file, first_sequence, end=end):
+            header = read_segment_header(file, path, first_sequence)
+            for frame in read_frames(file, header.salt, first_sequence, end=end):
                 yield from entries_of(frame.header, frame.data)
-                reached = frame.header.last_sequence + 1
+                reached = frame.header.last_sequence + 1, frame.end_position
         except OSError as error:
             raise storage_error(error, "read", path) from error
         finally:

@@ -1,24 +1,24 @@
 """Crash recovery: checks the files of a journal and truncates a torn commit.
 
-A frame is written only after the previous frame was synced. A new segment is started only after all frames of the
-previous segment were synced. At any moment, at most the last frame is therefore not durable, and none of its entries
-were acknowledged.
+Each frame names the last entry that was synced when it was written. If syncs overlap, a crash can tear one frame and
+keep the next, and neither was acknowledged. A new segment is started only after all frames of the previous segment were
+synced.
 
 Recovery reads the last segment from its start, up to the first position without an intact frame that has the next
 sequence. Then:
 
-1. If an intact frame with a higher sequence follows, that position held acknowledged entries, which are damaged.
-   Recovery raises CorruptionError and changes nothing.
-2. Otherwise the position holds nothing, a torn commit, zeros, or old frames of a reused file. Recovery truncates the
-   file there and syncs it.
+1. If a later intact frame says that this sequence was synced, that position held acknowledged entries, which are
+   damaged. Recovery raises CorruptionError and changes nothing.
+2. Otherwise the position holds nothing, a torn commit, zeros, or old content of a reused file. Recovery truncates the
+   file there, with any intact frames after it, and syncs it.
 3. Each earlier segment must end directly before the first sequence of the next one. `Journal.replay` checks this,
    because it reads those segments anyway.
 
 Damage to the last acknowledged frame cannot be distinguished from a torn commit, so that frame is truncated. Replicas
 on other nodes protect against this case, as they do against the loss of a disk.
 
-Recovery writes the last intact frame again and syncs it. After a failed sync, the kernel may return data from its page
-cache that never reached the disk, and it would not write that data again by itself.
+Recovery writes the last frames again, unless another one says that they were synced. After a failed sync, the kernel
+may return data from its page cache that never reached the disk, and it would not write that data again by itself.
 
 Recovery can be interrupted at any point. Running it again gives the same result.
 """
@@ -26,6 +26,7 @@ Recovery can be interrupted at any point. Running it again gives the same result
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from millstream.wal.directory import JournalDirectory
@@ -34,10 +35,11 @@ from millstream.wal.filesystem import File
 from millstream.wal.segment_file import (
     SEGMENT_HEADER_BYTES,
     SegmentFile,
+    SegmentHeader,
     StoredFrame,
-    check_segment_header,
-    find_later_frame,
+    find_frame_after_damage,
     read_frames,
+    read_segment_header,
 )
 
 FIRST_SEQUENCE = 1
@@ -49,7 +51,7 @@ class SealedSegment:
 
     first_sequence: int
     size_bytes: int
-    version: int
+    has_references: bool
     referenced_bytes: int = 0
 
 
@@ -76,8 +78,8 @@ def _check_sealed(directory: JournalDirectory, first_sequence: int) -> SealedSeg
     path = directory.segment_path(first_sequence)
     file = directory.open_segment(first_sequence)
     try:
-        version = check_segment_header(file, path, first_sequence)
-        return SealedSegment(first_sequence, file.size(), version)
+        header = read_segment_header(file, path, first_sequence)
+        return SealedSegment(first_sequence, file.size(), header.has_references)
     except OSError as error:
         raise storage_error(error, "read", path) from error
     finally:
@@ -86,7 +88,7 @@ def _check_sealed(directory: JournalDirectory, first_sequence: int) -> SealedSeg
 
 def _create_journal(directory: JournalDirectory) -> Recovered:
     try:
-        active = directory.create_segment(FIRST_SEQUENCE)
+        active = directory.create_segment(SegmentHeader(FIRST_SEQUENCE))
     except OSError as error:
         raise storage_error(error, "create a journal in", directory.path) from error
     return Recovered([], active, FIRST_SEQUENCE, 0)
@@ -96,25 +98,35 @@ def _reopen_last(directory: JournalDirectory, sealed: list[SealedSegment], first
     path = directory.segment_path(first_sequence)
     file = directory.open_segment(first_sequence)
     try:
-        version = check_segment_header(file, path, first_sequence)
-        tail = deque(read_frames(file, first_sequence), maxlen=1)
-        last = tail[0] if tail else None
+        header = read_segment_header(file, path, first_sequence)
+        tail = _unsynced_tail(read_frames(file, header.salt, first_sequence))
+        last = tail[-1] if tail else None
         end = last.end_position if last else SEGMENT_HEADER_BYTES
         next_sequence = last.header.last_sequence + 1 if last else first_sequence
-        _check_no_later_frame(file, path, end, next_sequence)
+        _check_no_damage(file, path, header.salt, end, next_sequence)
         truncated_bytes = max(file.size() - end, 0)
-        _make_tail_durable(file, last, end)
+        _make_tail_durable(file, tail, end)
     except OSError as error:
         file.close()
         raise storage_error(error, "recover", path) from error
     except CorruptionError:
         file.close()
         raise
-    return Recovered(sealed, SegmentFile(file, path, first_sequence, end, version), next_sequence, truncated_bytes)
+    return Recovered(sealed, SegmentFile(file, path, header, end), next_sequence, truncated_bytes)
 
 
-def _check_no_later_frame(file: File, path: str, end: int, expected_sequence: int) -> None:
-    later = find_later_frame(file, end, expected_sequence)
+def _unsynced_tail(frames: Iterable[StoredFrame]) -> deque[StoredFrame]:
+    """The frames that are not known to have been synced. The last frame is always one of them."""
+    tail: deque[StoredFrame] = deque()
+    for frame in frames:
+        while tail and tail[0].header.first_sequence <= frame.header.durable_sequence:
+            tail.popleft()
+        tail.append(frame)
+    return tail
+
+
+def _check_no_damage(file: File, path: str, salt: bytes, end: int, expected_sequence: int) -> None:
+    later = find_frame_after_damage(file, salt, end, expected_sequence)
     if later is not None:
         raise CorruptionError(
             f"{path} is damaged at byte {end}: entries {expected_sequence} to {later.header.first_sequence - 1} were "
@@ -123,9 +135,9 @@ def _check_no_later_frame(file: File, path: str, end: int, expected_sequence: in
         )
 
 
-def _make_tail_durable(file: File, last: StoredFrame | None, end: int) -> None:
+def _make_tail_durable(file: File, tail: Iterable[StoredFrame], end: int) -> None:
     if file.size() != end:
         file.truncate(end)
-    if last is not None:
-        file.pwrite(last.data, last.position)
+    for frame in tail:
+        file.pwrite(frame.data, frame.position)
     file.datasync()

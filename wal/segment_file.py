@@ -1,15 +1,21 @@
 """One segment file of the journal: a header sector, followed by frames that start on sector boundaries.
 
     segment header
-    0               8       12      16              24                 512
-    +---------------+-------+-------+---------------+------- ... -------+-------- ...
-    | magic         | crc   | format| sequence of   | zeros             | frames
-    | "MSJOURNL"    |       | version| first entry  |                   |
-    +---------------+-------+-------+---------------+------- ... -------+-------- ...
-                            |<----- CRC-32C ------->|
+    0            8       12        16            24      28      32      40         512
+    +------------+-------+---------+-------------+-------+-------+-------+--- ... --+-------- ...
+    | magic      | crc   | format  | sequence of | crc   | flags | salt  | zeros    | frames
+    | "MSJOURNL" |       | version | first entry |       |       |       |          |
+    +------------+-------+---------+-------------+-------+-------+-------+--- ... --+-------- ...
+                         |<------ CRC-32C ------>|       |<-- CRC-32C -->|
 
-The file may be longer than its frames. A reused file still has old frames after the new ones. Their sequences are lower
-than the next expected sequence, so they are never mistaken for new frames.
+| version | header | entries may describe data in other files (`Journal.enqueue_reference`) |
+|---|---|---|
+| 1 | ends at byte 24 | no |
+| 2 | ends at byte 24 | yes |
+| 3 | has a salt | if bit 0 of the flags is set |
+
+The file may be longer than its frames. A reused file still has old frames and their payloads after the new ones. Each
+use of a file has a new salt, so none of these bytes are mistaken for a new frame. Without a salt, a payload can be.
 """
 
 from __future__ import annotations
@@ -23,74 +29,84 @@ from millstream.wal.entry_format import (
     FRAME_HEADER_BYTES,
     FRAME_MAGIC,
     SECTOR_BYTES,
-    Frame,
+    UNSALTED_FRAME_MAGIC,
+    FrameBody,
     FrameHeader,
+    encode_frame,
     frame_is_intact,
     parse_frame_header,
-    round_up_to_sector,
 )
 from millstream.wal.errors import CorruptionError
 from millstream.wal.filesystem import BLOCK_BYTES, File
 
 SEGMENT_MAGIC = b"MSJOURNL"
-FORMAT_VERSION = 1
-# The format version of a segment in which some entries describe data in other files (`Journal.enqueue_reference`). The
-# layout is the same.
+FIRST_VERSION = 1
 REFERENCES_VERSION = 2
+SALTED_VERSION = 3
 SEGMENT_HEADER_BYTES = SECTOR_BYTES
 
 _HEADER = struct.Struct(">8sIIQ")
 _CHECKED = struct.Struct(">IQ")
+_SALTED = struct.Struct(">II8s")
+_SALTED_CHECKED = struct.Struct(">I8s")
+_REFERENCES_FLAG = 1
 
 # Segments are read in blocks of this size. A larger frame is read as a whole.
 _READ_BYTES = 1 << 20
 
 
-def encode_segment_header(first_sequence: int, version: int = FORMAT_VERSION) -> bytes:
-    crc = crc32c(_CHECKED.pack(version, first_sequence))
-    header = _HEADER.pack(SEGMENT_MAGIC, crc, version, first_sequence)
-    return header.ljust(SEGMENT_HEADER_BYTES, b"\0")
+@dataclass(frozen=True, slots=True)
+class SegmentHeader:
+    first_sequence: int
+    has_references: bool = False
+    salt: bytes = b""
+
+    def encode(self) -> bytes:
+        version = SALTED_VERSION if self.salt else REFERENCES_VERSION if self.has_references else FIRST_VERSION
+        crc = crc32c(_CHECKED.pack(version, self.first_sequence))
+        header = _HEADER.pack(SEGMENT_MAGIC, crc, version, self.first_sequence)
+        if self.salt:
+            flags = _REFERENCES_FLAG if self.has_references else 0
+            header += _SALTED.pack(crc32c(_SALTED_CHECKED.pack(flags, self.salt)), flags, self.salt)
+        return header.ljust(SEGMENT_HEADER_BYTES, b"\0")
 
 
-def check_segment_header(file: File, path: str, first_sequence: int) -> int:
-    """Return the format version. Raises CorruptionError unless the segment header is valid and matches the sequence in
-    the file name."""
-    data = file.pread(_HEADER.size, 0)
-    if len(data) < _HEADER.size:
+def read_segment_header(file: File, path: str, first_sequence: int) -> SegmentHeader:
+    """Raises CorruptionError unless the segment header is valid and matches the sequence in the file name."""
+    data = file.pread(SEGMENT_HEADER_BYTES, 0)
+    if len(data) < _HEADER.size + _SALTED.size:
         raise CorruptionError(f"{path} is truncated inside its header ({len(data)} bytes); restore it from a copy")
-    magic, crc, version, sequence = _HEADER.unpack(data)
+    magic, crc, version, sequence = _HEADER.unpack_from(data)
     if magic != SEGMENT_MAGIC or crc != crc32c(_CHECKED.pack(version, sequence)):
         raise CorruptionError(f"{path} does not begin with a journal header; restore it from a copy")
-    if version not in (FORMAT_VERSION, REFERENCES_VERSION):
+    if not FIRST_VERSION <= version <= SALTED_VERSION:
         raise CorruptionError(
-            f"{path} has journal format {version}, but this version reads only up to {REFERENCES_VERSION}; "
+            f"{path} has journal format {version}, but this version reads only up to {SALTED_VERSION}; "
             "use the version that wrote it"
         )
     if sequence != first_sequence:
         raise CorruptionError(
             f"{path} contains the segment that starts at sequence {sequence}; the file was renamed: restore its name"
         )
-    return int(version)
+    if version < SALTED_VERSION:
+        return SegmentHeader(sequence, version == REFERENCES_VERSION)
+    crc, flags, salt = _SALTED.unpack_from(data, _HEADER.size)
+    if crc != crc32c(_SALTED_CHECKED.pack(flags, salt)):
+        raise CorruptionError(f"{path} has a damaged header; restore it from a copy")
+    return SegmentHeader(sequence, bool(flags & _REFERENCES_FLAG), salt)
 
 
 class SegmentFile:
     """The segment being written. Only one thread may write."""
 
-    __slots__ = ("_allocated_bytes", "_file", "first_sequence", "path", "position", "referenced_bytes", "version")
+    __slots__ = ("_allocated_bytes", "_file", "first_sequence", "header", "path", "position", "referenced_bytes")
 
-    def __init__(
-        self,
-        file: File,
-        path: str,
-        first_sequence: int,
-        position: int = SEGMENT_HEADER_BYTES,
-        version: int = FORMAT_VERSION,
-    ) -> None:
+    def __init__(self, file: File, path: str, header: SegmentHeader, position: int = SEGMENT_HEADER_BYTES) -> None:
         self._file = file
         self.path = path
-        self.first_sequence = first_sequence
+        self.header = header
+        self.first_sequence = header.first_sequence
         self.position = position
-        self.version = version
         # Size of the data in other files that entries refer to, since the segment was created or opened.
         self.referenced_bytes = 0
         # Blocks up to this size already exist on disk, so writing frames to them changes no file system metadata.
@@ -105,14 +121,17 @@ class SegmentFile:
     def is_empty(self) -> bool:
         return self.position == SEGMENT_HEADER_BYTES
 
-    def write_frame(self, frame: Frame) -> None:
-        """Write a frame durably. Raises OSError, after which the segment must not be written again."""
-        buffers, end = frame.buffers, self.position + frame.size_bytes
+    def write_frame(self, body: FrameBody, durable_sequence: int) -> None:
+        """Durably write the entries that follow `durable_sequence`.
+
+        Raises OSError, after which the segment must not be written again."""
+        buffers, size_bytes = encode_frame(body, durable_sequence + 1, self.header.salt, durable_sequence)
+        end = self.position + size_bytes
         rest = -end % BLOCK_BYTES
         if rest and end + rest <= self._allocated_bytes:
             # Fill the last block with zeros. For a part of a block that is not cached, the system would first read
             # the old content, and the commit would wait behind the reads of consumers.
-            buffers = [*buffers, bytes(rest)]
+            buffers.append(bytes(rest))
         self._file.write_durably(buffers, self.position)
         self.position = end
 
@@ -136,7 +155,7 @@ class StoredFrame:
     @property
     def end_position(self) -> int:
         """Position of the next frame."""
-        return round_up_to_sector(self.position + self.header.length)
+        return self.position + self.header.length + self.header.padding_bytes
 
 
 class _ReadAhead:
@@ -162,7 +181,7 @@ class _ReadAhead:
 
 
 def read_frames(
-    file: File, first_sequence: int, *, position: int = SEGMENT_HEADER_BYTES, end: int | None = None
+    file: File, salt: bytes, first_sequence: int, *, position: int = SEGMENT_HEADER_BYTES, end: int | None = None
 ) -> Iterator[StoredFrame]:
     """Yield consecutive frames from `position`, up to `end` or the first position without a valid next frame."""
     size = file.size() if end is None else end
@@ -170,7 +189,11 @@ def read_frames(
     expected = first_sequence
     while True:
         header = parse_frame_header(source.slice(position, FRAME_HEADER_BYTES))
-        if header is None or header.first_sequence != expected or position + header.length > size:
+        if (
+            header is None
+            or (header.salt, header.first_sequence) != (salt, expected)
+            or position + header.length > size
+        ):
             return
         data = source.slice(position, header.length)
         if not frame_is_intact(header, data):
@@ -180,18 +203,29 @@ def read_frames(
         position, expected = frame.end_position, header.last_sequence + 1
 
 
-def find_later_frame(file: File, position: int, expected_sequence: int) -> StoredFrame | None:
-    """Return the first intact frame at or after `position` with a sequence above `expected_sequence`."""
+def later_frames(file: File, salt: bytes, position: int, expected_sequence: int) -> Iterator[StoredFrame]:
+    """Yield the intact frames at or after `position` with a sequence above `expected_sequence`."""
     size = file.size()
+    magic = FRAME_MAGIC if salt else UNSALTED_FRAME_MAGIC
     candidates = _ReadAhead(file, size)
     for start in range(position, size, SECTOR_BYTES):
-        if candidates.slice(start, 4) != FRAME_MAGIC:
+        if candidates.slice(start, len(magic)) != magic:
             continue
         header = parse_frame_header(candidates.slice(start, FRAME_HEADER_BYTES))
-        if header is None or header.first_sequence <= expected_sequence or start + header.length > size:
+        if header is None or header.salt != salt:
             continue
-        # Read the frame separately, so that the search buffer keeps its position.
-        data = memoryview(file.pread(header.length, start))
-        if frame_is_intact(header, data):
-            return StoredFrame(start, header, data)
+        if header.first_sequence > expected_sequence and start + header.length <= size:
+            # Read the frame separately, so that the search buffer keeps its position.
+            data = memoryview(file.pread(header.length, start))
+            if frame_is_intact(header, data):
+                yield StoredFrame(start, header, data)
+
+
+def find_frame_after_damage(file: File, salt: bytes, position: int, expected_sequence: int) -> StoredFrame | None:
+    """Return the first intact frame after `position`, if any frame proves that `expected_sequence` had been synced."""
+    first = None
+    for frame in later_frames(file, salt, position, expected_sequence):
+        first = first or frame
+        if frame.header.durable_sequence >= expected_sequence:
+            return first
     return None

@@ -223,6 +223,10 @@ class LogStorage:
 
     # --- writing -------------------------------------------------------------------------------------------------
 
+    def use_salts(self, seed: bytes) -> None:
+        """See `Journal.use_salts`."""
+        self._journal.use_salts(seed)
+
     def stage(self, ready: Ready) -> Snapshot | None:
         """Queue the entries and state of a Ready (one batch of the Raft core's output) for the journal.
 

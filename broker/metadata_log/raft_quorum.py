@@ -24,6 +24,7 @@ from millstream.broker.metadata_log.log_storage import open_log
 from millstream.broker.metadata_log.peers import Peers
 from millstream.broker.metadata_log.quorum import QuorumSettings
 from millstream.broker.metadata_log.ready_loop import ReadyLoop, SnapshotTaker
+from millstream.broker.metadata_log.salts import salt_when_allowed
 from millstream.broker.metadata_log.snapshot_file import Snapshot
 from millstream.broker.metadata_log.transport import Transport
 from millstream.broker.metadata_log.watch import LeadershipWatch
@@ -190,6 +191,7 @@ class RaftQuorum:
     async def start(self, publisher: MetadataPublisher) -> None:
         self._applied = AppliedLog(publisher)
         self._storage = open_log(self._filesystem, self._directory, self._settings)
+        salt_when_allowed(self._storage.use_salts, publisher, self._random)
         self.began_empty = self._storage.began_empty
         # End of the log when this node started.
         self.start_index = self._storage.last_index()

@@ -37,6 +37,7 @@ from millstream.broker.health.disk import Disk
 from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.log import CREATION_ID_END
 from millstream.broker.metadata import EMPTY_IMAGE, RESOURCE_BROKER, MetadataDelta, MetadataImage, MetadataPublisher
+from millstream.broker.metadata_log import salt_when_allowed
 from millstream.broker.network import Dispatcher
 from millstream.broker.node.blocked_loop import BlockedLoopWatch
 from millstream.broker.node.coordinators import Coordinators
@@ -396,6 +397,7 @@ class Node:
     def _connect_services(self) -> None:
         self._partitions.on_write_failed(self._write_refused)
         self._publisher.subscribe(self._reconfigure)
+        salt_when_allowed(self._partition_services.committer.use_salts, self._publisher, self._platform.rng)
         dispatcher = partial(
             Dispatcher,
             services=self._services,

@@ -69,6 +69,9 @@ class TrialFile:
     def datasync(self) -> None:
         """Does nothing, because nothing is written to the disk."""
 
+    def watch(self) -> None:
+        """No watch is needed, because nothing is written to the disk."""
+
     def descriptor(self) -> int | None:
         return None
 

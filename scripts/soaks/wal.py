@@ -9,8 +9,10 @@ seed is printed and ends the run with exit code 1. Add it to SAFEGUARD_SEEDS in 
 
 from __future__ import annotations
 
+from functools import partial
+
 from simulation.journal_scenario import run_journal_seed
 from simulation.soak import soak
 
 if __name__ == "__main__":
-    soak(run_journal_seed, about=__doc__, amounts={"runs": 8, "operations_max": 120})
+    soak(partial(run_journal_seed, salts=True), about=__doc__, amounts={"runs": 8, "operations_max": 120})

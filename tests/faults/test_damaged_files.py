@@ -349,7 +349,7 @@ def test_broker_refuses_to_start_when_the_journal_is_damaged_in_the_middle(damag
 
 def test_broker_refuses_to_start_when_the_metadata_log_is_damaged_in_the_middle(damage: Damage) -> None:
     damaged = damage("stopped")
-    path = min((damaged.data / "metadata").glob("*.wal"))
+    path = max((damaged.data / "metadata").glob("*.wal"))
     flip(path, path.read_bytes().index(b"segment.bytes"), 4)
 
     status, errors = refused_start(damaged.data)
@@ -377,7 +377,7 @@ def test_partition_files_are_kept_when_the_metadata_log_lost_their_topic(damage:
     """A damaged last entry looks like a torn write and is removed. Here it created a topic, which is then unknown. The
     files of its partitions must be kept, because they contain records."""
     damaged = damage("stopped")
-    path = min((damaged.data / "metadata").glob("*.wal"))
+    path = max((damaged.data / "metadata").glob("*.wal"))
     flip(path, path.read_bytes().rindex(b"bystander"), 4)
 
     broker = damaged.start()

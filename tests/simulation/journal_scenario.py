@@ -13,9 +13,11 @@ from __future__ import annotations
 
 import errno
 import random
+from collections import deque
 from dataclasses import dataclass
 
-from millstream.wal import CorruptionError, Journal, JournalLimits, StorageError
+from millstream.wal import SALT_BYTES, CorruptionError, Journal, JournalLimits, StorageError
+from millstream.wal.entry_format import ENTRY_HEADER_BYTES, FRAME_HEADER_BYTES, SECTOR_BYTES, encode_frame, take_entries
 from simulation.simulated_filesystem import SimulatedCrash, SimulatedFilesystem
 
 DIRECTORY = "data/journal"
@@ -51,11 +53,15 @@ class JournalScenario:
         limits: JournalLimits = TINY_LIMITS,
         disk: SimulatedFilesystem | None = None,
         prepares: bool = False,
+        salts: bool = False,
     ) -> None:
         self.rng = random.Random(seed)
         self.disk = disk or SimulatedFilesystem(self.rng.getrandbits(64))
         self.limits = limits
         self.prepares = prepares
+        # Whether the journal becomes salted at some time. Some payloads then contain frames of another journal.
+        self.salts = salts
+        self._is_salted = False
         self.sent: dict[int, Sent] = {}
         self.committed = 0
         self.trimmed_below = 1
@@ -101,6 +107,7 @@ class JournalScenario:
 
     def _open_and_check(self) -> Journal:
         journal = Journal.open(self.disk, DIRECTORY, self.limits)
+        self._is_salted = False
         found = self._found(journal)
         sequences = [sequence for sequence, _ in found]
         last = journal.durable_sequence
@@ -120,9 +127,14 @@ class JournalScenario:
         return [(entry.sequence, Sent(entry.kind, bytes(entry.payload))) for entry in journal.replay()]
 
     def _work(self, journal: Journal) -> None:
+        if self.salts and self.rng.random() < 0.3:
+            journal.use_salts(self.rng.randbytes(SALT_BYTES))
+            self._is_salted = True
         for _ in range(self.rng.randrange(6)):
             kind = self.rng.randrange(256)
             payload = self.rng.randbytes(self._payload_bytes())
+            if self._is_salted and self.rng.random() < 0.3:
+                payload = forged_frames(self.rng.randbytes(self.rng.choice((0, SALT_BYTES))))
             cut = self.rng.randrange(len(payload) + 1)
             sequence = journal.enqueue(kind, [payload[:cut], memoryview(payload)[cut:]])
             assert sequence not in self.sent, f"sequence {sequence} was returned twice"
@@ -146,9 +158,21 @@ class JournalScenario:
         return self.rng.choice((0, 1, 100, 350, 350, 600, 1500, self.rng.randrange(9000)))
 
 
-def run_journal_seed(seed: int, *, runs: int = 4, operations_max: int = 60, prepares: bool = False) -> int:
+def frame_of(sequence: int, salt: bytes, durable_sequence: int, payload: bytes = b"entry") -> bytes:
+    body = take_entries(deque([(1, [payload])]), bytes_max=1, entries_max=1)
+    return b"".join(encode_frame(body, sequence, salt, durable_sequence)[0])
+
+
+def forged_frames(salt: bytes) -> bytes:
+    """A payload with intact frames of a high sequence. They begin on sectors if it is the first of a salted commit."""
+    return bytes(SECTOR_BYTES - FRAME_HEADER_BYTES - ENTRY_HEADER_BYTES) + 2 * frame_of(10**9, salt, 10**9 - 1)
+
+
+def run_journal_seed(
+    seed: int, *, runs: int = 4, operations_max: int = 60, prepares: bool = False, salts: bool = False
+) -> int:
     """Run a complete scenario. Returns the number of crashes and faults. Raises an error if a guarantee is violated."""
-    scenario = JournalScenario(seed, prepares=prepares)
+    scenario = JournalScenario(seed, prepares=prepares, salts=salts)
     for _ in range(runs):
         scenario.run_until_crash(operations_max=operations_max if scenario.rng.random() < 0.8 else 8)
     scenario.check()

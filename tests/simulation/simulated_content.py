@@ -15,11 +15,12 @@ SECTOR_BYTES = 512
 class SimulatedContent:
     """`visible` is the content that programs read. Positions and sizes are in bytes."""
 
-    __slots__ = ("_durable", "_sizes", "_unsynced", "modified_ms", "visible")
+    __slots__ = ("_durable", "_sizes", "_unsynced", "failed_write_backs", "modified_ms", "visible")
 
     def __init__(self, data: bytes = b"", *, modified_ms: int = 0) -> None:
         self.visible = bytearray(data)
         self.modified_ms = modified_ms
+        self.failed_write_backs = 0
         self._durable = bytearray(data)
         self._unsynced: dict[int, list[bytes]] = {}
         self._sizes: list[int] = []

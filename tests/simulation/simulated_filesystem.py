@@ -5,6 +5,8 @@
     disk = disk.power_loss()              # a possible state of the disk after a power loss
     disk = disk.kill()                    # only the process was killed; the page cache is kept
     disk.fail("datasync", errno.EIO)      # the next datasync fails and, as on Linux, a second one does not help
+    disk.fail_write_back(path)            # unsynced data is lost; only files that are open now get the error
+    disk.fail("close", errno.EIO)         # as on NFS, unsynced data is lost, and only that `close` reports it
     disk.capacity_bytes = 65_536          # a write beyond this size is partial and raises ENOSPC
     disk.before_operation = hook          # called before each operation, to simulate concurrent work
 
@@ -52,17 +54,20 @@ class Fault:
 class SimulatedFile:
     """An open file. As in POSIX, it stays usable after its name is removed or renamed."""
 
-    __slots__ = ("_content", "_filesystem", "_path")
+    __slots__ = ("_content", "_filesystem", "_path", "_reported_write_backs", "_was_written")
 
     def __init__(self, filesystem: SimulatedFilesystem, path: str, content: SimulatedContent) -> None:
         self._filesystem = filesystem
         self._path = path
         self._content = content
+        self._reported_write_backs = content.failed_write_backs
+        self._was_written = False
 
     def size(self) -> int:
         return len(self._content.visible)
 
     def append(self, buffers: Sequence[Buffer]) -> int:
+        self._was_written = True
         return self._filesystem.write(self._path, self._content, b"".join(buffers), self.size())
 
     def pread(self, length: int, position: int) -> bytes:
@@ -70,12 +75,14 @@ class SimulatedFile:
         return bytes(self._content.visible[position : position + length])
 
     def pwrite(self, data: Buffer, position: int) -> None:
+        self._was_written = True
         self._filesystem.write(self._path, self._content, bytes(data), position)
 
     def write_durably(self, buffers: Sequence[Buffer], position: int) -> int:
         written = self._filesystem.write(self._path, self._content, b"".join(buffers), position)
         self._filesystem.sync(self._path, self._content)
         self._content.sync_range(position, written)
+        self.check()
         return written
 
     def truncate(self, size: int) -> None:
@@ -86,12 +93,23 @@ class SimulatedFile:
     def datasync(self) -> None:
         self._filesystem.sync(self._path, self._content)
         self._content.sync()
+        self.check()
+
+    def watch(self) -> SimulatedFile:
+        return self
+
+    def check(self) -> None:
+        """Report once that a write-back has failed since the file was opened."""
+        if self._reported_write_backs < self._content.failed_write_backs:
+            self._reported_write_backs = self._content.failed_write_backs
+            raise os_error(errno.EIO, self._path)
 
     def descriptor(self) -> None:
         return None
 
     def close(self) -> None:
-        pass
+        if self._was_written and not self._content.is_durable:
+            self._filesystem.close_written(self._path, self._content)
 
 
 class SimulatedFilesystem:
@@ -135,6 +153,13 @@ class SimulatedFilesystem:
         fault = Fault(operation, error, path_part, skip, times)
         self._faults.append(fault)
         return fault
+
+    def fail_write_back(self, path: str) -> None:
+        """Lose unsynced data of a file in the background. Another program has seen the error already."""
+        content = self.names.content(path)
+        if not content.is_durable:
+            content.fail_sync(self.rng)
+            content.failed_write_backs += 1
 
     def forget_faults(self) -> None:
         self._faults.clear()
@@ -282,6 +307,12 @@ class SimulatedFilesystem:
         except OSError:
             content.fail_sync(self.rng)
             raise
+
+    def close_written(self, path: str, content: SimulatedContent) -> None:
+        for fault in self._faults:
+            if not self._stopped and fault.applies_to("close", path):
+                content.fail_sync(self.rng)
+                raise os_error(fault.error, path)
 
     def _require_running(self) -> None:
         if self._stopped:

@@ -31,7 +31,7 @@ def test_committed_entries_survive_random_crashes(first_seed: int, prepares: boo
     crashes = 0
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         try:
-            crashes += run_journal_seed(seed, prepares=prepares)
+            crashes += run_journal_seed(seed, prepares=prepares, salts=seed % 4 > 0)
         except Exception as error:
             raise AssertionError(f"seed {seed} of run_journal_seed: {error}") from error
     assert crashes >= SEEDS_PER_TEST * 3

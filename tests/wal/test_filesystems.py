@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import os
 import random
 import resource
 import subprocess
 import sys
 import textwrap
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from simulation import SimulatedFilesystem
 from support.log.cold_files import evict
 
-from millstream.wal import Filesystem, Journal, JournalLimits, OsFilesystem
+from millstream.wal import Filesystem, Journal, JournalLimits, OsFilesystem, filesystem_type, linux
 from millstream.wal.filesystem import BLOCK_BYTES, BUFFERS_PER_WRITE_MAX
 
 
@@ -230,3 +232,43 @@ def test_write_raises_or_continues_when_the_kernel_writes_fewer_bytes(tmp_path: 
         cwd=Path(__file__).parents[2],
     )
     assert result.stdout.split() == ["27", "27", "10000"]
+
+
+def system_calls(work) -> list[str]:
+    calls = []
+    sys.setprofile(lambda frame, event, function: calls.append(function) if event == "c_call" else None)
+    try:
+        work()
+    finally:
+        sys.setprofile(None)
+    return [function.__name__ for function in calls if function.__module__ == "posix"]
+
+
+@pytest.mark.skipif(not hasattr(os, "RWF_DSYNC"), reason="this Python has no RWF_DSYNC")
+def test_durable_write_is_one_call_only_on_a_known_file_system(tmp_path: Path, monkeypatch) -> None:
+    def calls_of_a_write() -> list[str]:
+        with closing(OsFilesystem().open(f"{tmp_path}/file", create=True)) as file:
+            return system_calls(lambda: file.write_durably([b"x"], 0))
+
+    with (tmp_path / "file").open("wb") as file:
+        if not filesystem_type(file.fileno()):
+            pytest.skip("the temporary directory is not on ext4, XFS, btrfs or tmpfs")
+    assert calls_of_a_write() == ["pwritev"]
+    monkeypatch.setattr(linux, "_FILESYSTEM_TYPES", {})
+    assert calls_of_a_write() == ["pwritev", "fdatasync"]
+
+
+@pytest.mark.skipif(not linux.IS_LINUX, reason="only Linux needs to watch closed files")
+def test_file_is_synced_only_when_it_cannot_be_watched(tmp_path: Path, monkeypatch) -> None:
+    with closing(OsFilesystem().open(f"{tmp_path}/file", create=True)) as file:
+        assert "fdatasync" not in system_calls(file.watch)
+        monkeypatch.setattr(linux, "MAPPED_FILES_MAX", 0)
+        assert system_calls(file.watch) == ["fdatasync"]
+
+
+def test_failed_close_is_not_repeated(tmp_path: Path) -> None:
+    file = OsFilesystem().open(f"{tmp_path}/file", create=True)
+    os.close(file.descriptor())
+    with pytest.raises(OSError):
+        file.close()
+    assert system_calls(file.close) == []

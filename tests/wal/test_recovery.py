@@ -7,7 +7,7 @@ from crc32c import crc32c
 from simulation import SimulatedCrash, SimulatedFilesystem
 
 from millstream.wal import CorruptionError, Journal, JournalLimits
-from millstream.wal.segment_file import encode_segment_header
+from millstream.wal.segment_file import SegmentHeader
 
 TINY = JournalLimits(commit_bytes_max=4096, commit_entries_max=8, segment_bytes=4096, spare_segments_max=1)
 FIRST = "journal/00000000000000000001.wal"
@@ -19,11 +19,13 @@ FRAME_BYTES = 1024
 HEADER_BYTES = 512
 
 
-@pytest.fixture
-def disk() -> SimulatedFilesystem:
+@pytest.fixture(params=["unsalted", "salted"])
+def disk(request) -> SimulatedFilesystem:
     """A closed journal with entries 1 to 9 in three segments."""
     disk = SimulatedFilesystem()
     journal = Journal.open(disk, "journal", TINY)
+    if request.param == "salted":
+        journal.use_salts(b"the seed")
     for number in range(1, 10):
         journal.enqueue(number, [bytes([number]) * 600])
         journal.commit()
@@ -46,7 +48,7 @@ def truncate_file(disk: SimulatedFilesystem, path: str, size: int) -> None:
 
 
 def test_last_commit_is_truncated_when_the_file_ends_inside_it(disk: SimulatedFilesystem) -> None:
-    # The frame has 629 bytes of header and body. The padding after them is not significant.
+    # The frame has 629 or 649 bytes of header and body. The padding after them is not significant.
     for size in (*range(frame_position(2) + 600, frame_position(2), -97), frame_position(2)):
         truncate_file(disk, LAST, size)
         assert reopen(disk) == [1, 2, 3, 4, 5, 6, 7, 8]
@@ -54,7 +56,7 @@ def test_last_commit_is_truncated_when_the_file_ends_inside_it(disk: SimulatedFi
 
 
 def test_last_commit_is_kept_when_only_its_padding_is_missing(disk: SimulatedFilesystem) -> None:
-    truncate_file(disk, LAST, frame_position(2) + 629)
+    truncate_file(disk, LAST, len(disk.content(LAST).rstrip(b"\0")))
     assert reopen(disk) == [1, 2, 3, 4, 5, 6, 7, 8, 9]
 
 
@@ -82,7 +84,7 @@ def test_last_commit_is_truncated_when_it_has_a_flipped_bit(disk: SimulatedFiles
 
 
 @pytest.mark.parametrize("frame_index", [0, 1])
-@pytest.mark.parametrize("offset", [0, 5, 9, 14, 20, 30, 600])
+@pytest.mark.parametrize("offset", [0, 5, 9, 14, 20, 30, 39, 43, 600])
 def test_open_fails_without_changes_when_a_commit_before_the_last_is_damaged(
     disk: SimulatedFilesystem, frame_index: int, offset: int
 ) -> None:
@@ -148,9 +150,9 @@ def test_open_fails_when_a_segment_header_is_damaged_or_missing(disk: SimulatedF
 
 
 def test_open_fails_when_the_format_version_is_newer(disk: SimulatedFilesystem) -> None:
-    checked = (3).to_bytes(4, "big") + (7).to_bytes(8, "big")
+    checked = (4).to_bytes(4, "big") + (7).to_bytes(8, "big")
     disk.damage(LAST, 8, crc32c(checked).to_bytes(4, "big") + checked)
-    with pytest.raises(CorruptionError, match="journal format 3, but this version reads only up to 2"):
+    with pytest.raises(CorruptionError, match="journal format 4, but this version reads only up to 3"):
         Journal.open(disk, "journal", TINY)
 
 
@@ -166,7 +168,7 @@ def test_open_deletes_leftover_files_and_keeps_unknown_files(disk: SimulatedFile
 
 def test_journal_continues_in_the_last_segment_when_it_is_empty(disk: SimulatedFilesystem) -> None:
     """The process crashed between rolling and the first commit in the new segment."""
-    disk.open("journal/00000000000000000010.wal", create=True).append([encode_segment_header(10)])
+    disk.open("journal/00000000000000000010.wal", create=True).append([SegmentHeader(10).encode()])
     journal = Journal.open(disk, "journal", TINY)
     assert journal.enqueue(1, [b"next"]) == 10
     journal.commit()

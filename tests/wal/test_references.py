@@ -8,7 +8,7 @@ import pytest
 from simulation import SimulatedFilesystem
 
 from millstream.wal import Journal, JournalLimits, JournalPoisoned, SyncFailed, read_committed
-from millstream.wal.segment_file import FORMAT_VERSION, REFERENCES_VERSION
+from millstream.wal.segment_file import FIRST_VERSION, REFERENCES_VERSION
 
 TINY = JournalLimits(commit_bytes_max=4096, commit_entries_max=8, segment_bytes=4096, spare_segments_max=1)
 
@@ -110,11 +110,11 @@ def test_the_newer_format_ends_one_segment_after_the_last_such_entry() -> None:
     journal.commit()
     journal.enqueue_reference(7, [b"about records"], lambda: None, 100)
     journal.commit()
-    assert versions(disk) == [FORMAT_VERSION, REFERENCES_VERSION]
+    assert versions(disk) == [FIRST_VERSION, REFERENCES_VERSION]
     while len(versions(disk)) < 4:
         journal.enqueue(1, [bytes(500)])
         journal.commit()
-    assert versions(disk) == [FORMAT_VERSION, REFERENCES_VERSION, REFERENCES_VERSION, FORMAT_VERSION]
+    assert versions(disk) == [FIRST_VERSION, REFERENCES_VERSION, REFERENCES_VERSION, FIRST_VERSION]
 
     again = Journal.open(disk.kill(), "journal", TINY)
     assert again.has_references
