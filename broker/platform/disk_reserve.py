@@ -16,6 +16,7 @@ import threading
 from contextlib import suppress
 
 from millstream.broker.platform.data_directory import disk_space
+from millstream.wal import filesystem_type, sync_filesystem
 
 logger = logging.getLogger(__name__)
 
@@ -73,7 +74,7 @@ class DiskReserve:
             kept_bytes = self.kept_bytes
             missing_bytes = self._part_bytes - disk_space(self._directory).usable_bytes if kept_bytes else 0
             if missing_bytes > 0 and kept_bytes > keep_bytes:
-                os.truncate(self._path, max(keep_bytes, kept_bytes - missing_bytes))
+                _shrink(self._path, max(keep_bytes, kept_bytes - missing_bytes))
                 return True
         return False
 
@@ -106,6 +107,18 @@ class DiskReserve:
                 self._directory,
             )
         self.is_in_use = is_in_use
+
+
+def _shrink(path: str, size_bytes: int) -> None:
+    with open(path, "r+b") as file:
+        if filesystem_type(file.fileno()) != "btrfs":
+            file.truncate(size_bytes)
+            return
+        # btrfs frees an extent only as a whole, and only when it commits its transaction.
+        file.truncate(0)
+        with suppress(OSError):
+            sync_filesystem(file.fileno())
+            _occupy(path, size_bytes)
 
 
 def _occupy(path: str, size_bytes: int) -> None:
