@@ -2,6 +2,9 @@
 
 `LogManager.begin_checkpoint` collects what must be synced, on the event loop. `Checkpoint.run` syncs it and writes the
 checkpoint files, on a worker thread. Afterwards the journal may be trimmed below `Checkpoint.sequence`.
+
+The work of a checkpoint is forgotten only when `run` has succeeded. If it fails, is cancelled or never runs, the next
+checkpoint takes its work over.
 """
 
 from __future__ import annotations
@@ -29,31 +32,25 @@ class Checkpoint:
 
     def __init__(
         self,
-        sequence: int,
-        work: list[LogCheckpoint],
         *,
         files: CheckpointFiles,
         disk: Disk,
         is_current: Callable[[PartitionLog], bool],
         deletions: DelayedDeletions,
-        sync_root: bool,
-        on_failure: Callable[[Checkpoint, StorageError], None],
     ) -> None:
-        self.sequence = sequence
-        self.work = work
+        self.sequence = 0
+        self.work: list[LogCheckpoint] = []
         self._files = files
         self._filesystem = disk.filesystem
         self._is_current = is_current
         self._deletions = deletions
-        self.sync_root = sync_root
-        self._on_failure = on_failure
+        self.sync_root = False
 
     def run(self, is_urgent: Callable[[], bool] = lambda: True) -> None:
-        """Sync all logs, then write the checkpoint files. Raises StorageError and calls `on_failure`.
+        """Sync all logs, then write the checkpoint files. Raises StorageError.
 
         After SyncFailed, this process must not checkpoint these files again: the kernel drops data that it could not
-        write, so a second sync could succeed without it. After any other error, `return_work` leaves the unsynced
-        changes to the next checkpoint."""
+        write, so a second sync could succeed without it."""
         disk = Disk(self._filesystem, 4)
         try:
             self._sync_logs(is_urgent)
@@ -64,14 +61,15 @@ class Checkpoint:
                 # of this checkpoint's syncs proves nothing.
                 raise SyncFailed(f"{failure}; only the journal has all records")
             self._publish(disk)
-        except StorageError as error:
-            self._on_failure(self, error)
+            self.work, self.sync_root = [], False
+        except SyncFailed as error:
+            self._files.sync_failed(error)
             raise
         finally:
             disk.close()
 
     def return_work(self) -> None:
-        """Give the changes of a failed checkpoint back to the logs, for the next checkpoint. Runs on the event loop."""
+        """Give the unfinished changes back to the logs, for the next checkpoint. Runs on the event loop."""
         for work in self.work:
             if self._is_current(work.log):
                 work.return_changes()
@@ -145,59 +143,39 @@ class Checkpoints:
         self._is_current = is_current
         # Logs that changed since their last checkpoint, in the order of their first change.
         self.dirty: dict[PartitionLog, None] = {}
-        self._sync_failure = ""
-        # A failed checkpoint that can be retried. The next one includes its work.
-        self._unfinished: Checkpoint | None = None
+        # The checkpoints that began since `take_back_work`. Those that have succeeded are empty.
+        self._begun: list[Checkpoint] = []
+
+    def take_back_work(self) -> None:
+        """Make the logs of unfinished checkpoints dirty again. No checkpoint may be running."""
+        while self._begun:
+            self._directories.has_changed |= self._begun[-1].sync_root
+            self._begun[-1].return_work()
+            self._begun.pop()
 
     def begin(self, logs: Sequence[PartitionLog] | None = None) -> Steps[Checkpoint]:
         """Begin a checkpoint of `logs`, or of all logs that have changed."""
-        if self._sync_failure:
-            raise SyncFailed(self._sync_failure)
-        unfinished, self._unfinished = self._unfinished, None
-        if unfinished is not None:
-            unfinished.return_work()
-            self._directories.has_changed |= unfinished.sync_root
+        if failure := self._files.sync_failure:
+            raise SyncFailed(f"{failure}; a failed sync cannot be repeated: restart this node to recover")
+        self.take_back_work()
         # Fix the list of logs now. A log that changes later can wait for the next checkpoint, because this one does not
         # trim the journal entries of that change.
         wanted = self.dirty if logs is None else set(logs)
         return (yield from self.begin_some([log for log in self.dirty if log in wanted]))
 
     def begin_some(self, logs: list[PartitionLog]) -> Steps[Checkpoint]:
-        """Begin the checkpoint of all these logs or of none. Logs that failed or were deleted are skipped.
-
-        If one cannot begin, the others become dirty again. Otherwise the next checkpoint would trim the journal without
-        having synced them."""
-        work: list[LogCheckpoint] = []
-        try:
-            for log in logs:
-                if not log.failure:
-                    yield from prepare_checkpoint(log)
-                    check_in_place(log)
-                if not log.failure:
-                    work.append(LogCheckpoint(log))
-                    self.dirty.pop(log, None)
-                yield
-        except BaseException:  # includes GeneratorExit: the node stops between two steps
-            for begun in work:
-                if self._is_current(begun.log):
-                    begun.return_changes()
-            raise
-        sync_root, self._directories.has_changed = self._directories.has_changed, False
-        return Checkpoint(
-            0,
-            work,
-            files=self._files,
-            disk=self._disk,
-            is_current=self._is_current,
-            deletions=self._directories.deletions,
-            sync_root=sync_root,
-            on_failure=self._failed,
+        """Begin the checkpoint of these logs. Logs that failed or were deleted are skipped."""
+        checkpoint = Checkpoint(
+            files=self._files, disk=self._disk, is_current=self._is_current, deletions=self._directories.deletions
         )
-
-    def _failed(self, checkpoint: Checkpoint, error: StorageError) -> None:
-        """Record the failure of a checkpoint, for the next `begin`. Runs on the checkpoint's thread."""
-        if isinstance(error, SyncFailed):
-            self._files.sync_failed(error)
-            self._sync_failure = f"{error}; a failed sync cannot be repeated: restart this node to recover"
-        else:
-            self._unfinished = checkpoint
+        self._begun.append(checkpoint)
+        for log in logs:
+            if not log.failure:
+                yield from prepare_checkpoint(log)
+                check_in_place(log)
+            if not log.failure:
+                checkpoint.work.append(LogCheckpoint(log))
+                self.dirty.pop(log, None)
+            yield
+        checkpoint.sync_root, self._directories.has_changed = self._directories.has_changed, False
+        return checkpoint

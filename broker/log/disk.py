@@ -2,7 +2,9 @@
 
 A node must serve ten thousand partitions with `ulimit -n 1024`. Therefore no log keeps a file open: when the limit is
 reached, the least recently used file is closed. A `Disk` belongs to one thread; worker threads create their own.
-Syncing a file through another descriptor has the same effect.
+
+A sync must report the writes that the system has lost, see written_file.py. So sync a file with the `Disk` that wrote
+it, or with one on the `filesystem` of its log's disk, and do so before renaming it.
 
 Each log uses a `LogDisk`, which is closed with the log. Afterwards another log may have the same paths, for example if
 the topic was created again or if the replica was moved away and back.
@@ -15,11 +17,21 @@ import threading
 import weakref
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
-from functools import wraps
+from contextlib import suppress
+from functools import partial, wraps
 from typing import Concatenate, ParamSpec, TypeVar
 
+from millstream.broker.log.written_file import WrittenFile
 from millstream.broker.platform.disk_reserve import DiskReserve
-from millstream.wal import File, Filesystem, make_directory_durably, storage_error, sync_error, write_atomically
+from millstream.wal import (
+    File,
+    Filesystem,
+    SyncFailed,
+    make_directory_durably,
+    storage_error,
+    sync_error,
+    write_atomically,
+)
 
 Buffer = bytes | bytearray | memoryview
 
@@ -55,10 +67,6 @@ def _reports(
     return decorate
 
 
-def _sync_all(file: File) -> None:
-    file.datasync()
-
-
 class NotCached(Exception):
     """A read was abandoned, because it would have waited for the disk. See cold_reads.py."""
 
@@ -84,13 +92,29 @@ class HeldFile:
 
 def _close_held(held: set[File], file: File) -> None:
     held.discard(file)
-    file.close()
+    _close_unwritten(file)
+
+
+def _close_unwritten(file: File) -> None:
+    with suppress(OSError):  # the descriptor that wrote the data gets the error, too
+        file.close()
 
 
 class Disk:
     """Files by path. Every method raises StorageError if the operating system reports an error."""
 
-    __slots__ = ("__weakref__", "_files", "_files_in", "_held", "_limit", "before_read", "filesystem", "reserve")
+    __slots__ = (
+        "__weakref__",
+        "_files",
+        "_files_in",
+        "_held",
+        "_limit",
+        "_writers",
+        "_written",
+        "before_read",
+        "filesystem",
+        "reserve",
+    )
 
     def __init__(self, filesystem: Filesystem, open_files_max: int = OPEN_FILES_DEFAULT) -> None:
         assert open_files_max > 0
@@ -105,6 +129,37 @@ class Disk:
         # Paths of the open files by directory, so that closing one partition does not search all open files.
         self._files_in: dict[str, set[str]] = {}
         self._held: set[File] = set()
+        # The files that were written, by directory and path. Read it with `_written_in`.
+        self._written: dict[str, dict[str, WrittenFile]] = {}
+        # Those of them that are attached to a file in `_files`.
+        self._writers: dict[str, WrittenFile] = {}
+
+    def _written_in(self, directory: str) -> dict[str, WrittenFile]:
+        if isinstance(self.filesystem, LogFilesystem):
+            return self.filesystem.written
+        return self._written.setdefault(directory, {})
+
+    def _attach(self, path: str, file: File) -> WrittenFile:
+        """Call it before the first write to an open file."""
+        known = self._written_in(parent_of(path))
+        written = self._writers[path] = known.get(path) or known.setdefault(path, WrittenFile())
+        written.attach(file)
+        return written
+
+    def _change(self, path: str, change: Callable[[File], object]) -> WrittenFile:
+        file = self._file(path)
+        written = self._writers.get(path) or self._attach(path, file)
+        try:
+            change(file)
+        finally:
+            written.is_unsynced = True
+        return written
+
+    def _discard(self, path: str) -> None:
+        """Close `path`, and forget its writes and their errors, because its content is removed or replaced."""
+        if (written := self._written_in(parent_of(path)).pop(path, None)) is not None:
+            written.discard()
+        self.forget(path)
 
     def _file(self, path: str, create: bool = False) -> File:
         file = self._files.get(path)
@@ -156,7 +211,12 @@ class Disk:
         try:
             if self.reserve.is_in_use and _has_records_of_clients(path):
                 self.reserve.require_room()
-            return self._file(path, True).append(buffers)
+            file = self._file(path, True)  # hot path: `_change` without its calls
+            written = self._writers.get(path) or self._attach(path, file)
+            try:
+                return file.append(buffers)
+            finally:
+                written.is_unsynced = True
         except OSError as error:
             raise storage_error(error, "write", path) from error
 
@@ -166,7 +226,7 @@ class Disk:
 
         After a failed sync, the kernel marks pages as clean although they never reached the disk. Only a new write of
         the same bytes makes them durable."""
-        self._file(path).pwrite(data, position)
+        self._change(path, lambda file: file.pwrite(data, position))
 
     def pread(self, path: str, length: int, position: int) -> bytes:
         if self.before_read is not None:
@@ -223,14 +283,16 @@ class Disk:
     @_reports("write")
     def write_new(self, path: str, buffers: Sequence[Buffer]) -> None:
         """Replace the contents of `path` without a sync. After a crash, readers must verify the file."""
-        file = self._file(path, True)
-        if file.size():
-            file.truncate(0)
-        file.append(buffers)
+        self._discard(path)
+        if self._file(path, True).size():
+            self._change(path, lambda file: file.truncate(0))
+        written = self._change(path, lambda file: file.append(buffers))
         self.forget(path)
+        if written.error is not None:
+            raise written.error
 
     def write_atomically(self, path: str, data: bytes) -> None:
-        self.forget(path)
+        self._discard(path)
         try:
             write_atomically(self.filesystem, path, data)
         except OSError as error:
@@ -242,7 +304,7 @@ class Disk:
 
     @_reports("truncate")
     def truncate(self, path: str, size_bytes: int) -> None:
-        self._file(path).truncate(size_bytes)
+        self._change(path, lambda file: file.truncate(size_bytes))
 
     @_reports("read the attributes of")
     def size(self, path: str) -> int:
@@ -279,7 +341,7 @@ class Disk:
 
     def remove(self, path: str) -> None:
         """Remove a file if it exists."""
-        self.forget(path)
+        self._discard(path)
         try:
             self.filesystem.remove(path)
         except FileNotFoundError:
@@ -288,8 +350,10 @@ class Disk:
             raise storage_error(error, "remove", path) from error
 
     def rename(self, source: str, target: str) -> None:
-        self.forget(source)
-        self.forget(target)
+        if source in self._written:
+            self.forget_directory(source)
+        self._discard(source)
+        self._discard(target)
         try:
             self.filesystem.rename(source, target)
         except OSError as error:
@@ -299,24 +363,21 @@ class Disk:
         if self.exists(source):
             self.rename(source, target)
 
-    def sync(self, path: str, how: Callable[[File], None] = _sync_all) -> bool:
-        """Make the contents of `path` durable, or the part that `how` syncs.
+    def sync(self, path: str, sync_part: Callable[[File], None] | None = None) -> bool:
+        """Make the contents of `path` durable, or the part that `sync_part` syncs.
 
-        Returns False if the file no longer exists. Do not retry after SyncFailed: the data may already be lost."""
-        open_file = self._files.get(path)
+        Returns False if the file no longer exists. After SyncFailed, every later sync of the file fails, too."""
+        if (file := self._files.get(path)) is not None and path not in self._writers:
+            self._attach(path, file)
+        written = self._written_in(parent_of(path)).get(path) or WrittenFile()
         try:
-            file = open_file or self.filesystem.open(path)
+            written.sync(partial(self.filesystem.open, path), sync_part)
         except FileNotFoundError:
             return False
         except OSError as error:
             raise storage_error(error, "open", path) from error
-        try:
-            how(file)
-        except OSError as error:
-            raise sync_error(error, "sync", path) from error
-        finally:
-            if open_file is None:
-                file.close()
+        if written.error is not None:
+            raise SyncFailed(str(storage_error(written.error, "sync", path))) from written.error
         return True
 
     def sync_directory(self, path: str) -> bool:
@@ -332,10 +393,13 @@ class Disk:
             raise sync_error(error, "sync directory", path) from error
 
     def forget(self, path: str) -> None:
-        """Close `path` if it is open, before it is renamed, removed or replaced."""
+        """Close `path` if it is open. The next sync reports it if that loses data."""
         file = self._files.pop(path, None)
         if file is not None:
-            file.close()
+            if (written := self._writers.pop(path, None)) is not None:
+                written.close(file)
+            else:
+                _close_unwritten(file)
             directory = parent_of(path)
             paths = self._files_in[directory]
             paths.remove(path)
@@ -343,9 +407,10 @@ class Disk:
                 del self._files_in[directory]
 
     def forget_directory(self, directory: str) -> None:
-        """Close the open files of a directory."""
-        for path in tuple(self._files_in.get(directory, ())):
-            self.forget(path)
+        """Close the files of a directory that is no longer used, and forget their unsynced writes."""
+        for path in (*self._files_in.get(directory, ()), *self._written_in(directory).copy()):
+            self._discard(path)
+        self._written.pop(directory, None)
 
     def close(self) -> None:
         for path in tuple(self._files):
@@ -357,10 +422,12 @@ class LogFilesystem:
 
     Open files stay usable. They belong to the log, even if its directory was renamed."""
 
-    __slots__ = ("_filesystem", "_is_closed", "_lock")
+    __slots__ = ("_filesystem", "_is_closed", "_lock", "written")
 
-    def __init__(self, filesystem: Filesystem) -> None:
+    def __init__(self, filesystem: Filesystem, written: dict[str, WrittenFile]) -> None:
         self._filesystem = filesystem
+        # The written files of the log by path. Each `Disk` on this file system uses them.
+        self.written = written
         # Held during each operation, so that `close` waits for running operations.
         self._lock = threading.Lock()
         self._is_closed = False
@@ -431,9 +498,10 @@ class LogDisk(Disk):
     __slots__ = ("_directory", "_log_filesystem")
 
     def __init__(self, disk: Disk, directory: str) -> None:
-        self._log_filesystem = LogFilesystem(disk.filesystem)
+        self._log_filesystem = LogFilesystem(disk.filesystem, disk._written_in(directory))
         super().__init__(self._log_filesystem, disk._limit)
         self._files, self._files_in, self._held = disk._files, disk._files_in, disk._held
+        self._written, self._writers = disk._written, disk._writers
         self.reserve = disk.reserve
         self._directory = directory
 
@@ -445,7 +513,7 @@ class LogDisk(Disk):
         """Stop all file access of this log, even if another log gets the same directory name."""
         self.forget_directory(self._directory)
         self._log_filesystem.close()
-        self._files, self._files_in = OrderedDict(), {}
+        self._files, self._files_in, self._written, self._writers = OrderedDict(), {}, {}, {}
 
 
 def _has_records_of_clients(path: str) -> bool:

@@ -9,7 +9,7 @@
 | `finish` | worker thread | raises the recovery point |
 | `discard_files` | worker thread | renames the files of deleted segments |
 
-If a step fails, `return_changes` leaves the changes to the next checkpoint.
+If a step fails or never runs, `return_changes` leaves the changes to the next checkpoint.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class LogCheckpoint:
             deletions.add_delayed(path + DELETED_SUFFIX, delay_ms=self.log.config.file_delete_delay_ms)
 
     def return_changes(self) -> None:
-        """Return the changes to the log after a failure, so that the next checkpoint includes them."""
+        """Return the changes to the log, so that the next checkpoint includes them."""
         log, changes = self.log, self.changes
         log.segments.return_changes(changes.files)
         if changes.leader_epochs is not None:

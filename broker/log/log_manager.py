@@ -271,6 +271,8 @@ class LogManager:
         return self._opening.partitions_that_fit()
 
     def reopen(self, topic: str, partition: int) -> None:
+        # Errors of the last attempt do not count, because recovery writes all unsynced data again.
+        self.disk.forget_directory(self._directories.path(topic, partition))
         self._opening.load(topic, partition, False)
         self._decide_later_segments()
 
@@ -480,6 +482,11 @@ class LogManager:
             checkpoint.sequence = sequence
         return checkpoint
 
+    def needs_checkpoint(self, log: PartitionLog) -> bool:
+        """Whether `log` has changes that no checkpoint has synced. No checkpoint may be running."""
+        self._checkpoints.take_back_work()
+        return log.is_dirty
+
     @property
     def need_journal(self) -> bool:
         """Whether the journal must not be trimmed: an offline log has not applied it, or a failed one is not synced."""
@@ -503,6 +510,7 @@ class LogManager:
 
         Raises StorageError if the disk fails. The next start then recovers as after a crash."""
         try:
+            self._checkpoints.take_back_work()
             for log in self.logs.values():
                 if not log.failure:
                     log.prepare_close()
@@ -512,7 +520,7 @@ class LogManager:
                 f"the shutdown was not clean, so the next start recovers as after a crash: {error}"
             ) from error
         # After a clean shutdown, the next start assumes that each log ends at its recovery point. So there is no marker
-        # if a log is offline, has failed, or has unsynced records because its last checkpoint never ran.
+        # if a log is offline, has failed, or has unsynced records.
         unsynced = any(log.failure or log.recovery_point < log.log_end_offset for log in self.logs.values())
         if not self.offline and not unsynced:
             self._closed_sizes.write(

@@ -389,12 +389,12 @@ class PartitionLog:
         if self.is_dirty:
             return
         self.is_dirty = True
-        # Load the producer state now, while its snapshot is at the log's end. Loading it later would also have to scan
-        # the batches appended in between.
-        _ = self.producer_states
         self.segments.active_changed()
         if self.on_dirty is not None:
             self.on_dirty(self)
+        # Load the producer state now, while its snapshot is at the log's end. Loading it later would also have to scan
+        # the batches appended in between.
+        _ = self.producer_states
 
     def mark_clean(self) -> bytes | None:
         """Record that a checkpoint has all changes. Returns the content of the leader epoch file if it has changed."""

@@ -107,8 +107,7 @@ class Housekeeping:
         # Whether the last checkpoint kept the journal for a partition that is offline or has failed.
         self._has_kept_journal = False
         self._retry_not_before_ms = 0
-        # Checkpoints must not overlap: if two overlapping ones failed, the next checkpoint would repeat the syncs of
-        # only one of them.
+        # Checkpoints must not overlap: each takes over the work that the previous one has not finished.
         self._checkpoint_lock = asyncio.Lock()
         # The log cleaner runs one compaction at a time.
         self._compaction_lock = asyncio.Lock()
@@ -404,7 +403,7 @@ class Housekeeping:
                 # because the caller has marked the log with the context manager `repairing`.
                 pass
         async with self._checkpoint_lock:
-            if log.is_dirty:
+            if self._logs.needs_checkpoint(log):
                 await self._sync(await self._slices.run(self._logs.begin_checkpoint_steps(0, [log])))
 
     def compact_again(self, log: PartitionLog) -> None:

@@ -84,7 +84,7 @@ def _synced(disk: Disk, names: dict[PartitionLog, tuple[str, ...]]) -> dict[Part
     for log, paths in names.items():
         try:
             for path in paths:
-                disk.sync(path)
+                Disk(log.disk.filesystem, 1).sync(path)
             disk.sync_directory(log.directory)
             outcomes[log] = None
         except StorageError as error:

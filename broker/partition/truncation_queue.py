@@ -56,7 +56,7 @@ class TruncationQueue:
             errors = await in_worker(self._run_each, [steps.prepare for _, steps in batch])
             batch = [item for item, error in zip(batch, errors, strict=True) if _may_continue(item[0], error)]
             batch = [item for item in batch if _truncate(*item)]
-            errors = await in_worker(self._run_each, [steps.sync for _, steps in batch])
+            errors = await in_worker(_sync_each, batch)
             for (partition, _), error in zip(batch, errors, strict=True):
                 if _may_continue(partition, error):
                     partition.truncation_synced()
@@ -76,6 +76,11 @@ def truncate_now(partition: Partition, steps: TruncationSteps) -> None:
         and _may_continue(partition, _run(steps.sync, disk))
     ):
         partition.truncation_synced()
+
+
+def _sync_each(batch: list[tuple[Partition, TruncationSteps]]) -> list[StorageError | None]:
+    """Like `_run_each` for the syncs. They need the file system of their log, which knows its unsynced writes."""
+    return [_run(steps.sync, Disk(partition.log.disk.filesystem, 1)) for partition, steps in batch]
 
 
 def _run(step: Callable[[Disk], None], disk: Disk) -> StorageError | None:

@@ -13,12 +13,13 @@ from __future__ import annotations
 import logging
 
 from simulation.soak import soak
+from support.log.lost_writes import run_lost_writes_seed
 from support.log.scenario import run_checkpoint_steps_seed, run_log_seed, run_synced_seed
 
 
 def run_seed(seed: int, *, lives: int, operations_max: int) -> int:
-    """Of three seeds, one changes logs while a checkpoint begins, and one has appends that only the segments have."""
-    run = (run_log_seed, run_checkpoint_steps_seed, run_synced_seed)[seed % 3]
+    """Seeds take turns: plain, changes while a checkpoint begins, appends that only the segments have, lost writes."""
+    run = (run_log_seed, run_checkpoint_steps_seed, run_synced_seed, run_lost_writes_seed)[seed % 4]
     return run(seed, lives=lives, operations_max=operations_max)
 
 

@@ -206,7 +206,7 @@ def test_closed_log_creates_no_file_where_another_log_may_be() -> None:
     """Threads that copy, sync or compact a log may still use it then."""
     filesystem = SimulatedFilesystem()
     filesystem.make_directory("log")
-    logs = [LogFilesystem(filesystem) for _ in range(ROUNDS)]
+    logs = [LogFilesystem(filesystem, {}) for _ in range(ROUNDS)]
     existed = []
 
     def create(number: int) -> None:

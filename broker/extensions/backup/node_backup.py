@@ -89,6 +89,7 @@ class NodeBackup:
         self.returned: list[str] = []
         self._target = target
         self._disk = Disk(ReadOnlyFilesystem(), 1)
+        self._target_disk = Disk(OsFilesystem(), 1)
         self._seen: set[str] = set()
         self._recovery_points: dict[tuple[str, int], int] = {}
         # The content of partition.metadata in each directory that was copied. It differs for each new directory.
@@ -152,7 +153,7 @@ class NodeBackup:
         self._metadata()
         gone = self.files.keys() - self._seen
         for name in gone:
-            os.unlink(f"{self._target}/{name}")
+            self._target_disk.remove(f"{self._target}/{name}")
             del self.files[name]
         for directory in {os.path.dirname(name) for name in gone} - {""}:
             # A directory that still has files stays.
@@ -162,7 +163,7 @@ class NodeBackup:
 
     def finish(self, processes: Sequence[int], moment_ms: int) -> Manifest:
         """Make the backup durable, and write its manifest."""
-        sync_files(self._target, self.files)
+        sync_files(self._target_disk, self._target, self.files)
         files = {name: (file.size, file.crc) for name, file in sorted(self.files.items())}
         cluster_id, node_id = self._properties.cluster_id, self._properties.node_id
         manifest = Manifest(cluster_id, node_id, time.time_ns() // 1_000_000, files, processes, moment_ms)
@@ -309,6 +310,8 @@ class NodeBackup:
     def _open_target(self, name: str, position: int) -> Iterator[_TargetFile]:
         path = f"{self._target}/{name}"
         os.makedirs(os.path.dirname(path), exist_ok=True)
+        if not position:
+            self._target_disk.write_new(path, [])
         with open(path, "ab") as file:
             file.truncate(position)
             yield _TargetFile(file)
@@ -346,9 +349,10 @@ def _damaged(path: str, file: CopiedFile) -> CorruptionError:
     )
 
 
-def sync_files(directory: str, names: Iterable[str]) -> None:
-    """Make the files and their names durable."""
-    disk = Disk(OsFilesystem(), 1)
+def sync_files(disk: Disk, directory: str, names: Iterable[str]) -> None:
+    """Make the files and their names durable.
+
+    `disk.write_new` must have created them. It then reports lost writes, also those of other descriptors."""
     folders = {directory}
     for name in names:
         disk.sync(f"{directory}/{name}")

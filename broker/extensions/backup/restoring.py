@@ -224,12 +224,14 @@ def _copy(backup: str, data: str, manifest: Manifest, metadata: str, on_copied: 
         name: name.replace(METADATA, metadata, 1) if name.startswith(f"{METADATA}/") else name
         for name in manifest.files
     }
+    disk = Disk(OsFilesystem(), 1)
     for name, target in renamed.items():
         os.makedirs(os.path.dirname(f"{data}/{target}"), exist_ok=True)
+        disk.write_new(f"{data}/{target}", [])
         shutil.copyfile(f"{backup}/{name}", f"{data}/{target}")
         shutil.copystat(f"{backup}/{name}", f"{data}/{target}")
         on_copied(manifest.files[name][0])
-    sync_files(data, renamed.values())
+    sync_files(disk, data, renamed.values())
 
 
 def _outdated(checked: Checked) -> set[str]:

@@ -257,6 +257,7 @@ def test_sync_includes_a_file_that_the_one_before_it_could_not_open() -> None:
     node.log.write_out()
     synced = node.log.synced_entry()
     assert synced is not None
+    node.log.disk.forget(node.log.active.log_path)
     node.disk.fail("open", errno.EMFILE, path_part="orders-0")
     with pytest.raises(StorageError):
         synced[1]()

@@ -32,19 +32,28 @@ class Host(StandaloneHost):
 
 
 class SyncsInWorkers(OsFilesystem):
-    """Records the files that worker threads open. They cannot open a path that contains `refused`."""
+    """Records the files that worker threads sync. They cannot sync a path that contains `refused`."""
 
     def __init__(self, refused: str = "") -> None:
         self._refused = refused
         self._loop_thread = threading.get_ident()
-        self.opened_by_workers: list[str] = []
+        self.synced_by_workers: list[str] = []
 
     def open(self, path: str, *, create: bool = False) -> OsFile:
+        before_sync = self._before_sync
+
+        class File(OsFile):
+            def datasync(self) -> None:
+                before_sync(path)
+                super().datasync()
+
+        return File(super().open(path, create=create).descriptor())
+
+    def _before_sync(self, path: str) -> None:
         if threading.get_ident() != self._loop_thread:
-            self.opened_by_workers.append(path)
+            self.synced_by_workers.append(path)
             if self._refused and self._refused in path:
                 raise OSError(errno.EIO, "Input/output error", path)
-        return super().open(path, create=create)
 
 
 @contextmanager
@@ -93,7 +102,7 @@ def test_logs_are_truncated_and_synced_by_the_worker(tmp_path: Path) -> None:
     assert [partition.log.log_end_offset for partition in partitions] == [KEPT] * COUNT
     assert [partition.durable_end_offset for partition in partitions] == [KEPT] * COUNT
     assert all(partition.is_stored for partition in partitions)
-    assert set(filesystem.opened_by_workers) >= {partition.log.active.log_path for partition in partitions}
+    assert set(filesystem.synced_by_workers) >= {partition.log.active.log_path for partition in partitions}
 
 
 def test_compacted_copy_of_a_mirror_is_copied_again_when_sealed_segments_are_truncated(tmp_path: Path) -> None:
