@@ -1,0 +1,82 @@
+"""Power cuts, failed write-backs and a full disk on real file systems. `scripts/soak power` makes many more cuts."""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing
+
+import pytest
+
+from millstream.broker.log import Disk
+from millstream.broker.platform.disk_reserve import RESERVE_BYTES_MAX, DiskReserve
+from millstream.wal import OsFilesystem, SyncFailed
+from power.loop_disk import loop_disk, missing_for
+from power.outages import WEIGHTS, outages
+
+pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(300)]
+
+
+def require(filesystem):
+    if missing := missing_for(filesystem):
+        pytest.skip(f"needs {missing}: faults of a real {filesystem} are NOT tested")
+
+
+@pytest.mark.parametrize(
+    ("filesystem", "nodes", "flush"),
+    [("ext4", 1, "commit"), ("xfs", 3, "commit"), ("xfs", 1, "interval"), ("ext4", 1, "os")],
+)
+def test_nodes_keep_what_they_promised_when_the_power_is_cut(tmp_path, filesystem, nodes, flush):
+    require(filesystem)
+    with outages(tmp_path, filesystem=filesystem, nodes=nodes, flush=flush, seed=1) as running:
+        for kind in WEIGHTS:
+            running.run_one(kind)
+        assert any(workload.acknowledged > 1 for workload in running.workloads)
+
+
+@pytest.mark.parametrize("filesystem", ["ext4", "xfs"])
+def test_power_cut_takes_exactly_what_was_not_synced(tmp_path, filesystem):
+    require(filesystem)
+    with loop_disk(tmp_path / "disk", filesystem) as disk:
+        with closing(OsFilesystem().open(f"{disk.path}/file", create=True)) as file:
+            file.write_durably([b"synced"], 0)
+            OsFilesystem().sync_directory(str(disk.path))
+            file.append([b" and more"])
+            disk.cut_power()
+        disk.reboot()
+        assert (disk.path / "file").read_bytes() == b"synced"
+
+
+@pytest.mark.parametrize("filesystem", ["ext4", "xfs"])
+def test_sync_fails_when_another_program_has_seen_the_write_back_error(tmp_path, filesystem):
+    require(filesystem)
+    with loop_disk(tmp_path / "disk", filesystem) as volume, closing(Disk(OsFilesystem(), 1)) as disk:
+        healthy, evicted, still_open = (f"{volume.path}/{name}" for name in ("healthy", "evicted", "open"))
+        disk.append(healthy, [b"x"])
+        with volume.exhausted_pool():
+            for path in (evicted, still_open):
+                disk.append(path, [b"x" * (1 << 20)])
+            for path in (evicted, still_open):
+                with open(path, "rb") as file, pytest.raises(OSError):
+                    os.fsync(file.fileno())
+
+        assert disk.sync(healthy)
+        for path in (evicted, still_open):
+            with pytest.raises(SyncFailed):
+                disk.sync(path)
+
+
+@pytest.mark.parametrize("filesystem", ["btrfs", "xfs"])
+def test_reserve_makes_room_more_than_once_when_the_disk_is_full(tmp_path, filesystem):
+    require(filesystem)
+    with loop_disk(tmp_path / "disk", filesystem) as disk:
+        reserve = DiskReserve(str(disk.path))
+        reserve.restore()
+        reserve.release_for_start()
+        assert reserve.kept_bytes == RESERVE_BYTES_MAX
+        for release in (reserve.release, reserve.release_for_start):
+            disk.fill()
+
+            release()
+
+            assert OsFilesystem().free_bytes(str(disk.path)) >= 1 << 20
+            assert reserve.kept_bytes >= RESERVE_BYTES_MAX // 2
