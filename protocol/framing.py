@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
+from io import BytesIO
 
 from millstream.protocol.errors import ProtocolError
 
@@ -23,14 +24,13 @@ def frame(*parts: bytes | bytearray | memoryview) -> bytes:
 class FrameSplitter:
     """The frame splitter of one connection. After a ProtocolError, the connection must be closed."""
 
-    __slots__ = ("_buffered_bytes", "_pieces", "_required_bytes", "frame_bytes_max")
+    __slots__ = ("_incomplete", "_required_bytes", "frame_bytes_max")
 
     def __init__(self, frame_bytes_max: int) -> None:
         self.frame_bytes_max = frame_bytes_max
-        # The received pieces of an incomplete frame. They are joined once, when the frame is complete. A frame of 50
-        # MB arrives in hundreds of pieces, and appending each to a buffer would copy it many times.
-        self._pieces: list[bytes] = []
-        self._buffered_bytes = 0
+        # The start of an incomplete frame. It grows in place and becomes `bytes` without a copy, so a frame of 50 MB is
+        # in memory only once.
+        self._incomplete: BytesIO | None = None
         self._required_bytes = SIZE_BYTES
 
     def feed(self, data: bytes) -> Iterator[memoryview]:
@@ -38,14 +38,11 @@ class FrameSplitter:
 
         The caller must exhaust the iterator before the next call.
         """
-        if self._pieces:
-            self._pieces.append(data)
-            self._buffered_bytes += len(data)
-            if self._buffered_bytes < self._required_bytes:
+        if self._incomplete is not None:
+            self._incomplete.write(data)
+            if self._incomplete.tell() < self._required_bytes:
                 return
-            data = b"".join(self._pieces)
-            self._pieces = []
-            self._buffered_bytes = 0
+            data, self._incomplete = self._incomplete.getvalue(), None
         view = memoryview(data)
         pos, end = 0, len(view)
         while end - pos >= SIZE_BYTES:
@@ -62,6 +59,6 @@ class FrameSplitter:
             self._keep(view[pos:], SIZE_BYTES)
 
     def _keep(self, rest: memoryview, required_bytes: int) -> None:
-        self._pieces = [bytes(rest)]
-        self._buffered_bytes = len(rest)
+        self._incomplete = BytesIO()
+        self._incomplete.write(rest)
         self._required_bytes = required_bytes

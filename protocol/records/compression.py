@@ -19,7 +19,8 @@ format or as one raw block (old librdkafka, Go clients). The xerial format:
 from __future__ import annotations
 
 from enum import IntEnum
-from mmap import MAP_PRIVATE, mmap
+from io import BytesIO
+from mmap import MADV_DONTNEED, MAP_PRIVATE, mmap
 from struct import Struct
 
 import cramjam
@@ -111,9 +112,9 @@ def decompress(codec: Compression, data: Buffer, *, decompressed_bytes_max: int)
     size = max(len(data), REUSED_BYTES)
     while True:
         size = min(size * _GROWTH, decompressed_bytes_max)
-        output = _new_buffer(size)
+        pages = mmap(-1, size, MAP_PRIVATE)
         try:
-            return _copy_in_pieces(output[: decompress_into(codec, data, output)])
+            return _move_in_pieces(pages, decompress_into(codec, data, memoryview(pages)))
         except BatchTooLarge:
             if size == decompressed_bytes_max:
                 raise
@@ -124,14 +125,10 @@ def borrow_buffer() -> memoryview:
     try:
         return _reused.pop()
     except IndexError:
-        return _new_buffer(REUSED_BYTES)
+        return memoryview(mmap(-1, REUSED_BYTES, MAP_PRIVATE))
 
 
 return_buffer = _reused.append
-
-
-def _new_buffer(size: int) -> memoryview:
-    return memoryview(mmap(-1, size, MAP_PRIVATE))
 
 
 def decompress_into(codec: Compression, data: Buffer, output: memoryview) -> int:
@@ -154,9 +151,13 @@ def decompress_into(codec: Compression, data: Buffer, output: memoryview) -> int
         raise invalid_record(f"malformed {codec.name.lower()} stream: {error}") from None
 
 
-def _copy_in_pieces(data: memoryview) -> bytes:
-    # For long results, `join` releases the interpreter lock if all parts are bytes.
-    return b"".join([bytes(data[at : at + _PIECE_BYTES]) for at in range(0, len(data), _PIECE_BYTES)])
+def _move_in_pieces(pages: mmap, size: int) -> bytes:
+    """The first `size` bytes of `pages`. Each piece is freed when it is copied, so the data is in memory only once."""
+    result = BytesIO(bytes(size))
+    for start in range(0, size, _PIECE_BYTES):
+        result.write(memoryview(pages)[start : min(size, start + _PIECE_BYTES)])
+        pages.madvise(MADV_DONTNEED, start, _PIECE_BYTES)
+    return result.getvalue()
 
 
 def _too_large(codec: Compression, bytes_max: int) -> BatchTooLarge:
