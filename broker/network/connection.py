@@ -32,6 +32,7 @@ from millstream.broker.network.frame_reader import FRAME_BYTES_MIN, FrameReader
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.lost_transport import LostTransport
 from millstream.broker.network.pending_response import PendingResponse
+from millstream.broker.network.produce_bursts import ProduceBursts
 from millstream.broker.network.request_budget import FREE_BYTES_MAX, RequestBudget
 from millstream.broker.network.sending import Piece, send, send_encrypted, take_responses
 from millstream.broker.platform.clock import Clock
@@ -75,6 +76,7 @@ class RequestDispatcher(Protocol):
 
     clock: Clock
     budget: RequestBudget
+    bursts: ProduceBursts
     closing_warnings: LimitedWarnings
     quotas: ClientQuotas
     # The API keys whose requests do not wait for earlier ones, encoded as at the start of a request.
@@ -297,6 +299,11 @@ class Connection(asyncio.Protocol):
         self._waiting.appendleft((data, start, end))
         self._waiting_bytes += end - start
 
+    def join_burst(self, data: bytes | bytearray) -> None:
+        """Called before the frames in `data` are received, if the node has many requests. May postpone them."""
+        if not self._is_postponed and data.startswith(_PRODUCE, 4):
+            self._is_postponed = self.dispatcher.bursts.postpones(self.start_postponed)
+
     def start_postponed(self) -> None:
         self._is_postponed = False
         self.start_waiting_requests()
@@ -436,10 +443,12 @@ class Connection(asyncio.Protocol):
         except StorageError as error:
             self._close_unreadable(error)
             return
-        if bool(self._unsent) != is_continued and not self._is_encrypted:
-            # `sendfile` bypasses the transport's buffer, so it can continue only when that buffer is empty. With a
-            # limit of 0, the transport calls `resume_writing` at that moment.
-            transport.set_write_buffer_limits(high=0 if self._unsent else UNREAD_BYTES_MAX)
+        if bool(self._unsent) != is_continued:
+            # A long response continues only when the transport's buffer is empty: `sendfile` bypasses that buffer, and
+            # with TLS it would hold megabytes for each consumer. With the lowest limit, the transport calls
+            # `resume_writing` at that moment. TLS pauses at its limit, and not above it.
+            transport.set_write_buffer_limits(high=int(self._is_encrypted) if self._unsent else UNREAD_BYTES_MAX)
+            self._reader.limit_buffers()
         # If `_client_reads` is false, the transport has paused this connection and will call `resume_writing`.
         if self._unsent and self._client_reads:
             self.pause_writing()

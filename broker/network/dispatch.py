@@ -21,6 +21,7 @@ from millstream.broker.network.connection import Connection
 from millstream.broker.network.handler_calls import HandlerCalls
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.pending_response import PendingResponse, ResponseConnection
+from millstream.broker.network.produce_bursts import ProduceBursts
 from millstream.broker.network.request_budget import RequestBudget
 from millstream.broker.network.served_apis import Api, BeginFast, Route, unsupported_version_response
 from millstream.broker.platform.clock import Clock
@@ -81,6 +82,7 @@ class Dispatcher:
         self._end_of_iteration = end_of_iteration
         self._slices = slices
         self.budget = budget or RequestBudget(loop)
+        self.bursts = ProduceBursts(loop, clock.monotonic_ms)
         self.closing_warnings = LimitedWarnings(logger, clock)
         self._routes: dict[tuple[int, int], Route] = {}
         # The fast paths, by the first four bytes of a frame: API key and version.
@@ -123,7 +125,7 @@ class Dispatcher:
     def _postpone(self, connection: Connection, data: bytes | bytearray, start: int, end: int) -> bool:
         """Leave a request for a later iteration of the event loop if this one has no time left. Returns whether it did.
 
-        Produce requests and pipelined requests of other nodes are never postponed, so they do not wait behind the
+        Produce requests and pipelined requests of other nodes are not postponed here, so they do not wait behind the
         requests of thousands of clients."""
         if (
             self._serves_postponed

@@ -18,6 +18,7 @@ import struct
 from contextlib import suppress
 from typing import Protocol
 
+from millstream.broker.network.produce_bursts import BURST_BYTES_MIN
 from millstream.broker.network.request_budget import FREE_BYTES_MAX, Account, RequestBudget
 from millstream.protocol.api_keys import ApiKey
 
@@ -50,6 +51,10 @@ class FrameReceiver(Protocol):
 
     @property
     def unanswered_requests(self) -> int: ...
+
+    def data_received(self, data: bytes, /) -> None: ...
+
+    def join_burst(self, data: bytes | bytearray, /) -> None: ...
 
     def frame_received(self, data: bytes | bytearray, start: int, end: int, /) -> None: ...
 
@@ -90,7 +95,7 @@ class FrameReader:
         self._pieces: list[bytes | bytearray] = []
         self._whole: bytearray | None = None
         self._is_buffered = False
-        # The transport, until its buffers are limited at the first large frame.
+        # The transport, until its buffers are limited at the first large request or response.
         self._unlimited: asyncio.BaseTransport | None = None
 
     def begin(self, transport: asyncio.BaseTransport) -> None:
@@ -129,7 +134,10 @@ class FrameReader:
                 break
             position = start + size
             count += 1
-            first_bytes = first_bytes or position
+            if not first_bytes:
+                first_bytes = position
+                if self._budget.held_bytes >= BURST_BYTES_MIN:
+                    connection.join_burst(data)
             connection.frame_received(data, start, position)
         if count:
             self._charge(data, count, position, first_bytes)
@@ -147,8 +155,8 @@ class FrameReader:
         only_waits = unanswered == 1 and size_bytes <= WAITING_FRAME_BYTES_MAX and data.startswith(_WAITING_KEYS, 4)
         if unanswered and not only_waits:
             self._budget.charge(self.account, count, size_bytes, first_bytes)
-        if size_bytes >= FREE_BYTES_MAX and self._unlimited is not None:
-            self._limit_buffers(self._unlimited)
+        if size_bytes >= FREE_BYTES_MAX:
+            self.limit_buffers()
 
     def get_buffer(self) -> memoryview:
         return self._budget.short_read_buffer if self._whole is None else memoryview(self._whole)[self.received_bytes :]
@@ -156,18 +164,19 @@ class FrameReader:
     def buffer_updated(self, size_bytes: int) -> None:
         self._connection.is_active = True
         if (whole := self._whole) is None:
-            self.add(bytes(self._budget.short_read_buffer[:size_bytes]))
+            self._connection.data_received(bytes(self._budget.short_read_buffer[:size_bytes]))
         else:
             self.received_bytes += size_bytes
             if self.received_bytes < len(whole):
                 return
             self.discard_frame()
+            self._connection.join_burst(whole)
             # The fast paths of produce requests need `bytes`.
             self._connection.frame_received(
                 whole if len(whole) >= LARGE_FRAME_BYTES_MIN else bytes(whole), 4, len(whole)
             )
             self._charge(whole, 1, len(whole), len(whole))
-        self._connection.pause_or_resume_reading()
+            self._connection.pause_or_resume_reading()
         self._choose_reads()
 
     # --- the budget --------------------------------------------------------------------------------------------
@@ -179,8 +188,7 @@ class FrameReader:
             return not account.charges or account.reserved_in is not None or budget.may_pipeline(account)
         if account.queued_in is not None:
             return False
-        if self._unlimited is not None:
-            self._limit_buffers(self._unlimited)
+        self.limit_buffers()
         if not account.charges or budget.may_pipeline(account, self._wanted_bytes):
             budget.reserve(account, self._wanted_bytes)
         if account.reserved_in is None:
@@ -223,16 +231,18 @@ class FrameReader:
             self._is_buffered = is_buffered
             self._connection.read_by(_BufferedReads(self, self._connection) if is_buffered else None)
 
-    def _limit_buffers(self, transport: asyncio.BaseTransport) -> None:
-        """Limit what the kernel and TLS receive while the connection does not read."""
-        self._unlimited = None
-        if transport.is_closing():
+    def limit_buffers(self) -> None:
+        """Limit what the kernel and TLS buffer for this connection, because it transfers much data."""
+        transport, self._unlimited = self._unlimited, None
+        if transport is None or transport.is_closing():
             return
         if (limit_encrypted := getattr(transport, "set_read_buffer_limits", None)) is not None:
             limit_encrypted(high=1, low=0)
         if not self._budget.lets_socket_grow(self.account) and (connected := transport.get_extra_info("socket")):
             with suppress(OSError):  # the client has reset the connection
                 connected.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, FIXED_SOCKET_BYTES)
+                if hasattr(socket, "TCP_NOTSENT_LOWAT"):
+                    connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 2 * FIXED_SOCKET_BYTES)
 
 
 class _BufferedReads(asyncio.BufferedProtocol):

@@ -39,6 +39,7 @@ class Reauthentication:
         """Begin to watch the login's expiry. `first` is the exchange of the first login."""
         self.clock = dispatcher.clock
         self.budget = dispatcher.budget
+        self.bursts = dispatcher.bursts
         self.closing_warnings = dispatcher.closing_warnings
         self.quotas = dispatcher.quotas
         self.pipelined_keys = dispatcher.pipelined_keys

@@ -93,7 +93,7 @@ class RequestBudget:
     """Decides which connections may read. With the defaults, it suits a listener for nodes.
 
     `slow_bytes_max` limits what slow senders keep without a reservation.
-    `growing_sockets_max` limits the senders of large frames whose socket buffers the kernel may enlarge."""
+    `growing_sockets_max` limits the connections with large frames whose socket buffers the kernel may enlarge."""
 
     def __init__(
         self,

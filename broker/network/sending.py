@@ -86,7 +86,12 @@ def send(transport: asyncio.Transport, pieces: Sequence[Piece]) -> Sequence[Piec
 
 def send_encrypted(transport: asyncio.Transport, pieces: Sequence[Piece]) -> Sequence[Piece]:
     """Like `send`, but sends at most `ENCRYPTED_BYTES_MAX` bytes. The rest may follow at any time."""
-    return _send_through_memory(transport, pieces, ENCRYPTED_BYTES_MAX)
+    # In short writes, because the TLS buffer of each connection keeps the size of its longest one.
+    for _ in range(ENCRYPTED_BYTES_MAX // BUFFERED_BYTES_MAX):
+        pieces = _send_through_memory(transport, pieces, BUFFERED_BYTES_MAX)
+        if not pieces or transport.get_write_buffer_size():
+            break
+    return pieces
 
 
 def _send_from_files(transport: asyncio.Transport, pieces: Sequence[Piece]) -> Sequence[Piece]:

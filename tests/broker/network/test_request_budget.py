@@ -17,6 +17,7 @@ from support.network.served import LIMITS, Client, serve, until
 
 from millstream.broker.network import RequestBudget, TlsRules
 from millstream.broker.network.frame_reader import FIXED_SOCKET_BYTES
+from millstream.broker.network.produce_bursts import BURST_MS_MAX, ProduceBursts
 from millstream.broker.network.request_budget import FREE_BYTES_MAX, READ_BYTES_MAX, STALLED_CHECKS_MAX
 from millstream.protocol import encode
 from millstream.protocol.messages.fetch import FetchRequest
@@ -304,5 +305,20 @@ def test_requests_of_any_size_arrive_whole_while_reservations_come_and_go(run):
             served.check(all(account.stalled_checks < 3 for account in served.budget._accounts))
         assert sorted(served.sizes) == sorted(size for each in sizes for size in each)
         await served.until_held(0)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(("request_ms", "is_spread"), [(BURST_MS_MAX, True), (0, False)])
+def test_small_request_passes_a_burst_only_if_that_takes_long(run, request_ms, is_spread):
+    async def scenario(served):
+        await served.hold(MB)
+        served.dispatcher.bursts = ProduceBursts(asyncio.get_running_loop(), lambda: len(served.sizes) * request_ms)
+        *producers, quiet = [await served.send() for _ in range(4)]
+        for number, client in enumerate(producers):
+            client.connection.data_received(produce(20_000 + number))
+        quiet.connection.data_received(produce(1))
+        await served.answer(5)
+        assert served.sizes[1:] == ([20_000, 1, 20_001, 20_002] if is_spread else [20_000, 20_001, 20_002, 1])
 
     run(scenario)

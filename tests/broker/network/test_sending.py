@@ -300,7 +300,7 @@ def test_long_responses_over_tls_are_encrypted_in_parts(
         wanted = served.answer(9, (3, 10))
         assert await other_reader.readexactly(len(wanted)) == wanted
         assert connection._transport is not None
-        assert connection._transport.get_write_buffer_size() < UNREAD_BYTES_MAX + 2 * ENCRYPTED_BYTES_MAX
+        assert connection._transport.get_write_buffer_size() < ENCRYPTED_BYTES_MAX
         cast("Any", writer.transport).resume_reading()
         for number, reads in enumerate(requested):
             wanted = served.answer(number, *reads)
