@@ -104,10 +104,9 @@ def read(
         if found is None and segments.disk.before_read is not None:
             segments.disk.before_read(segment.log_path, length, position)  # `sendfile` would wait for the disk, too
         found = found or _stored_end(segment, position, position + length, end_offset)
+        found = found or _first_batch_end(segment, position, length, end_offset)
         if found is not None and found[0] - position >= stored_bytes_min:
-            end, next_offset = found
-            segments.read_positions.remember(next_offset, segment, end)
-            return ReadResult(b"", next_offset, segments.stored_slices.add(segment.log_path, position, end - position))
+            return _stored(segments, segment, position, *found)
     if length < RECORD_BATCH_HEADER_SIZE:
         length = min(available, RECORD_BATCH_HEADER_SIZE)
     data = segments.disk.pread(segment.log_path, length, position)
@@ -119,6 +118,9 @@ def read(
     if not whole:
         if not at_least_one_batch:
             return ReadResult(b"", offset)
+        found = _first_batch_end(segment, position, available, end_offset) if available >= stored_bytes_min else None
+        if found is not None and found[0] - position >= stored_bytes_min:
+            return _stored(segments, segment, position, *found)
         data, whole, next_offset = _first_batch(segment, position, data)
         if next_offset > end_offset:
             return ReadResult(b"", offset)
@@ -134,6 +136,23 @@ def _locate(segments: LogSegments, offset: int) -> tuple[Segment, int]:
     segment = segments[index]
     found = segment.find_batch(offset) if segment.size_bytes else None
     return (segment, segment.size_bytes if found is None else found[0])
+
+
+def _stored(segments: LogSegments, segment: Segment, position: int, end: int, next_offset: int) -> ReadResult:
+    segments.read_positions.remember(next_offset, segment, end)
+    return ReadResult(b"", next_offset, segments.stored_slices.add(segment.log_path, position, end - position))
+
+
+def _first_batch_end(segment: Segment, position: int, max_bytes: int, end_offset: int) -> tuple[int, int] | None:
+    """Like `_stored_end`, for the batch at `position` alone. So the readers of a large batch need no copies."""
+    disk, path = segment.disk, segment.log_path
+    header = disk.pread(path, RECORD_BATCH_HEADER_SIZE, position)
+    size, next_offset = whole_batches(header, end_offset, segment, position, max_bytes)
+    if not size or position + size > disk.size(path):
+        return None
+    if disk.before_read is not None:
+        disk.before_read(path, size, position)
+    return position + size, next_offset
 
 
 def _stored_end(segment: Segment, position: int, limit: int, end_offset: int) -> tuple[int, int] | None:
