@@ -37,6 +37,10 @@ class EndOfIteration:
             self._loop.call_soon(self._end)
         self._waiting.append(callback)
 
+    def add_to_next(self, callback: Callable[[], None]) -> None:
+        """Run `callback` in the next iteration, after the event loop has polled its sockets."""
+        self._loop.call_soon(callback)
+
     def run(self, work: Callable[[A], None], argument: A) -> None:
         """Run `work`, and then immediately the callbacks that it has passed to `add`.
 

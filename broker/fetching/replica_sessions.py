@@ -18,7 +18,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Protocol
+from typing import Protocol, cast
 
 from millstream.broker.fetching.news import News
 from millstream.broker.fetching.replica_loads import ReplicaLoads
@@ -49,6 +49,8 @@ REQUESTS_APART_S_MAX = 2.0
 # While producers keep appending, the response to a follower's waiting fetch is delayed, so that it carries more
 # records. This is the longest delay, in event-loop iterations.
 ITERATIONS_GATHERED_MAX = 3
+# A batch of this size that exceeds the limit of a fetch is sent from its file, so that each follower needs no copy.
+STORED_BATCH_BYTES_MIN = 4 * 1024 * 1024
 
 FindPartition = Callable[[bytes, int], Partition]
 
@@ -155,11 +157,15 @@ class ReplicaTarget:
         if newest is not None:
             return newest
         cold = self.cold = self.cold or ColdRead()
+        stored_min = max(STORED_BATCH_BYTES_MIN, max_bytes + 1)
         found = cold.attempt(
-            log.disk, partial(read, offset, max_bytes=max_bytes, at_least_one_batch=at_least_one_batch)
+            log.disk,
+            partial(
+                read, offset, max_bytes=max_bytes, at_least_one_batch=at_least_one_batch, stored_bytes_min=stored_min
+            ),
         )
         self.cold = None
-        return found.records
+        return found.records if found.stored is None else cast("memoryview", found.stored)
 
 
 def _is_tiered(partition: Partition, offset: int) -> bool:

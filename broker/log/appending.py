@@ -8,6 +8,9 @@ pending batches to the active segment and returns the same buffers for the journ
 
     journalled_end_offset <= written_end_offset <= log_end_offset
 
+Megabytes of pending batches go to the file in parts (`write_part`), which may take several iterations. They count as
+written only with the last part. After a crash in between, recovery removes the torn end.
+
 If a write fails, everything after `journalled_end_offset` is dropped.
 """
 
@@ -46,6 +49,8 @@ from millstream.wal import CorruptionError, StorageError
 
 # Returned by `append_plain` if the caller must use `append_as_leader`.
 NOT_PLAIN = -1
+# The size of one write. While the kernel throttles writers of dirty pages, a write takes as long as the disk needs.
+PART_BYTES = 1024 * 1024
 
 
 @dataclass(slots=True)
@@ -90,6 +95,7 @@ class LogAppender:
         "_last_offset_max",
         "_log",
         "_new_files",
+        "_parts_bytes",
         "_pending",
         "_pending_batches",
         "_plain_batch_bytes_max",
@@ -126,6 +132,7 @@ class LogAppender:
         self._write_error: StorageError | None = None
         self._pending: list[Buffer] = []
         self._pending_batches: list[IndexedBatch] = []
+        self._parts_bytes = 0  # how much of `_pending` is already in the file
         self._written: list[Buffer] = []  # batches that the journal does not have yet
         self.log_end_offset = self.written_end_offset = self.journalled_end_offset = log_end_offset
         # The leader epoch of the last append as leader. Further appends in that epoch skip the update of the log's
@@ -362,6 +369,28 @@ class LogAppender:
 
     # --- writing ---------------------------------------------------------------------------------------------------
 
+    def write_part(self) -> bool:
+        """Write `PART_BYTES` of the pending batches, if more than that is left. Returns whether it did.
+
+        If the disk fails, the next `write_out` raises the error."""
+        end = self._parts_bytes + PART_BYTES
+        if sum(map(len, self._pending)) <= end:
+            return False
+        self._log.mark_dirty()
+        try:
+            if self._new_files.paths:
+                self._new_files.make_durable()
+            self._segments.active.append_part(_between(self._pending, self._parts_bytes, end))
+        except StorageError as error:
+            self._drop_unjournalled(error)
+            return False
+        self._parts_bytes = end
+        return True
+
+    def would_roll_slowly(self, size_bytes: int) -> bool:
+        """Whether a batch of this size ends the segment, so that its append would first write several parts."""
+        return size_bytes > self._segment_bytes_left and sum(map(len, self._pending)) > self._parts_bytes + PART_BYTES
+
     def write_out(self) -> list[Buffer]:
         """Write all pending batches to the active segment in one call. Returns the buffers for the journal.
 
@@ -397,7 +426,10 @@ class LogAppender:
             if count > 1 and sum(map(len, pending)) <= COPIED_BYTES_MAX * count:
                 # One copy here saves two gathering writes: one to the segment and one to the journal.
                 pending = [b"".join(pending)]
-            size_bytes = active.append(pending, self._pending_batches, self._config.index_interval_bytes)
+            rest = _between(pending, self._parts_bytes, LONG_MAX) if self._parts_bytes else pending
+            size_bytes = active.append(
+                rest, self._pending_batches, self._config.index_interval_bytes, self._parts_bytes
+            )
         except StorageError as error:
             self._drop_unjournalled(error)
             raise
@@ -405,7 +437,7 @@ class LogAppender:
         if newest.wanted_bytes:
             newest.add(self.written_end_offset, self.log_end_offset, pending, size_bytes)
         self._written += pending
-        self._pending = []
+        self._pending, self._parts_bytes = [], 0
         self._pending_batches.clear()
         self.written_end_offset = self.log_end_offset
         if active.offset_index.size_bytes() + 8 > self._config.segment_index_bytes:
@@ -434,7 +466,7 @@ class LogAppender:
         self.journalled_end_offset = self.written_end_offset
 
     def _clear_pending(self) -> None:
-        self._pending, self._written = [], []
+        self._pending, self._written, self._parts_bytes = [], [], 0
         self._pending_batches.clear()
         self.log_end_offset = self.written_end_offset
 
@@ -488,6 +520,19 @@ class LogAppender:
             self._drop_unjournalled(error)
             raise
         self._reset_segment_limits()
+
+
+def _between(buffers: Sequence[Buffer], start: int, end: int) -> list[Buffer]:
+    """The bytes from `start` to `end` of the concatenated buffers, without a copy."""
+    found: list[Buffer] = []
+    for buffer in buffers:
+        size = len(buffer)
+        if start < size:
+            found.append(buffer if start <= 0 and end >= size else memoryview(buffer)[max(0, start) : end])
+        start, end = start - size, end - size
+        if end <= 0:
+            break
+    return found
 
 
 def _bytes_left(active: Segment, pending: Sequence[IndexedBatch], config: LogConfig) -> int:

@@ -2,7 +2,7 @@
 
 | step | runs on | does |
 |---|---|---|
-| `prepare_checkpoint` | event loop | encodes producer state in advance, in small steps |
+| `prepare_checkpoint` | event loop | encodes producer state and writes large appends in advance, in small steps |
 | `check_in_place` | event loop | fails the log if its files are gone, so that the journal keeps its entries |
 | `LogCheckpoint(log)` | event loop | writes what is in memory and notes what must be synced; the log is then clean |
 | `write_new_files` to `sync_names` | worker thread | makes these changes durable |
@@ -118,10 +118,12 @@ class LogCheckpoint:
 
 
 def prepare_checkpoint(log: PartitionLog) -> Iterator[None]:
-    """Encode producer state in advance, so that creating a `LogCheckpoint` does not block the event loop for long.
+    """Encode producer state and write large appends, so that creating a `LogCheckpoint` does not take long.
 
     Works in small steps. Records may be appended between them."""
-    return log.producer_snapshots.shrink()
+    yield from log.producer_snapshots.shrink()
+    while log.appender.write_part():
+        yield
 
 
 def check_in_place(log: PartitionLog) -> None:

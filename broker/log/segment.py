@@ -164,10 +164,17 @@ class Segment:
         found = self.find_batch(offset) if offset >= self.base_offset and self.size_bytes else None
         return found is not None and found[1].max_timestamp == timestamp
 
-    def append(self, buffers: Sequence[Buffer], batches: Sequence[IndexedBatch], interval_bytes: int) -> int:
-        """Write `buffers`, which contain `batches`. Returns their size."""
+    def append_part(self, buffers: Sequence[Buffer]) -> None:
+        """Write the first bytes of the next `append`. Until then, they do not belong to the segment."""
+        self._size_bytes = self.size_bytes  # later, the size of the file would include them
+        self.disk.append(self.log_path, buffers)
+
+    def append(
+        self, buffers: Sequence[Buffer], batches: Sequence[IndexedBatch], interval_bytes: int, parts_bytes: int = 0
+    ) -> int:
+        """Write `buffers`, which contain `batches` except for `parts_bytes` of `append_part`. Returns the total."""
         position = self._size_bytes or self.size_bytes
-        size = self.disk.append(self.log_path, buffers)
+        size = parts_bytes + self.disk.append(self.log_path, buffers)
         self.index(batches, interval_bytes)
         assert self._size_bytes == position + size, (
             f"{self.log_path}: the written size differs from that of the batches"

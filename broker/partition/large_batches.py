@@ -5,6 +5,7 @@
 | a large one | after a worker thread has validated it |
 | the rest of a request with very many batches | in slices |
 | one of the first of a new log | when its directory is synced |
+| one that ends a segment with megabytes of unwritten batches | after those were written in slices |
 
 Small batches never go to a thread, which would cost many times as much as their append. Producers that are behind send
 longer requests, so they would then never catch up.
@@ -61,8 +62,11 @@ class LargeBatches:
         self._waiting_bytes = 0
         self._drainer = Drainer("large-batches", self._drain, loop=loop)
 
-    def must_append(self, partition: Partition) -> bool:
-        """Whether batches of any size must go through this queue, because the log's new directory is not synced yet."""
+    def must_append(self, partition: Partition, size_bytes: int) -> bool:
+        """Whether a batch must go through this queue, because its append would wait for the disk."""
+        return self._lacks_directory(partition) or partition.log.appender.would_roll_slowly(size_bytes)
+
+    def _lacks_directory(self, partition: Partition) -> bool:
         log = partition.log
         return bool(log.new_files.paths) and self._directory_sync.is_pending(log)
 
@@ -87,7 +91,7 @@ class LargeBatches:
             raise
         self._waiting_bytes += len(records)
         waiting = _Waiting(partition, records, required_acks, on_appended, is_large)
-        if self.must_append(partition):
+        if self._lacks_directory(partition):
             self._directory_sync.when_synced(partition.log, partial(self._begin, waiting))
         else:
             self._begin(waiting)
@@ -118,6 +122,7 @@ class LargeBatches:
         """Append the waiting batches up to the first large one."""
         while self._waiting and not self._waiting[0].is_large:
             partition, records, required_acks, *_ = waiting = self._waiting[0]
+            yield from _write_before_roll(waiting)
             outcome: AppendResult | KafkaError
             try:
                 outcome = partition.append(records, now_ms=self._clock.now_ms(), required_acks=required_acks)
@@ -137,9 +142,16 @@ class LargeBatches:
         limits = limits_of(min(len(records), config.max_message_bytes))
         try:
             validated = await in_worker(validate, records, config, AppendOrigin.CLIENT, now_ms, limits)
+            await self._slices.run(_write_before_roll(waiting))
             return partition.append(records, now_ms=now_ms, required_acks=required_acks, validated=validated)
         except Exception as error:  # noqa: BLE001 - as above
             return _refusal(waiting, error)
+
+
+def _write_before_roll(waiting: _Waiting) -> Steps[None]:
+    appender = waiting.partition.log.appender
+    while appender.would_roll_slowly(len(waiting.records)) and appender.write_part():
+        yield
 
 
 def _refusal(waiting: _Waiting, error: Exception) -> KafkaError:

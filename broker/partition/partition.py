@@ -282,6 +282,9 @@ class Partition:
             self._write_scheduled = True
             self._host.schedule_write(self)
 
+    def write_part(self) -> bool:
+        return self.log.appender.write_part()
+
     def write_out(self) -> None:
         """Write the appended records to the segment and the journal. Called at the end of an event-loop iteration."""
         self._write_scheduled = False
@@ -555,13 +558,16 @@ class Partition:
                 raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, error.message) from error
             raise
 
-    def read_as_replica(self, offset: int, *, max_bytes: int, at_least_one_batch: bool) -> ReadResult:
+    def read_as_replica(
+        self, offset: int, *, max_bytes: int, at_least_one_batch: bool, stored_bytes_min: int = NEVER_STORED
+    ) -> ReadResult:
         """Read for a follower: all records that are in the journal, committed or not. Raises KafkaError."""
         return self.log.read(
             offset,
             max_bytes=max_bytes,
             max_offset=self.log.journalled_end_offset,
             at_least_one_batch=at_least_one_batch,
+            stored_bytes_min=stored_bytes_min,
             is_catching_up=offset < self._leader().committed.progress,
         )
 

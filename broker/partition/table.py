@@ -82,10 +82,11 @@ class PartitionTable:
             logs, self.files, node_id=node_id, durability=durability, end_of_iteration=end_of_iteration
         )
         self._logs.on_named = self._open_named
-        self._group_commit = GroupCommit(durability, end_of_iteration)
+        self._group_commit = GroupCommit(durability, end_of_iteration, clock.monotonic_ms)
         # These are the bound methods of `GroupCommit`, which saves produce requests a call.
         self.schedule_write = self._group_commit.schedule_write
         self.when_durable = self._group_commit.when_durable
+        self.write_some = self._group_commit.write_some
         self.write_out = self._group_commit.write_out
         self._image = EMPTY_IMAGE
         self._by_name: dict[str, dict[int, Partition]] = {}

@@ -100,7 +100,7 @@ Append = Callable[[Partition, bytes | memoryview], None]
 class Fetcher:
     """Fetches the partitions that follow one leader.
 
-    `write_out` writes the appended records to the journal at once. `new_session` creates a session with this broker's
+    `write_out` begins to write the appended records at once. `new_session` creates a session with this broker's
     epoch. `on_lag_changed` is called when `FollowerRole.has_all` has changed. `on_forgotten` is called for a removed
     partition when no request of this fetcher can reach the leader with its fetch offset any more."""
 
@@ -430,6 +430,9 @@ class Fetcher:
         if not followed.is_current:
             return
         partition, log = followed.partition, followed.partition.log
+        if log.written_end_offset < log.log_end_offset:
+            self._loop.call_soon(self._apply_after_write, followed, data)
+            return
         start_offset = log.log_start_offset
         try:
             partition.apply_leader_offsets(high_watermark=data.high_watermark, log_start_offset=data.log_start_offset)
@@ -443,6 +446,12 @@ class Fetcher:
         if log.log_start_offset != start_offset and followed not in self._storing:
             # Report the new log start offset with another fetch. A DeleteRecords request at the leader waits for it.
             self._to_fetch[followed] = None
+
+    def _apply_after_write(self, followed: Followed, data: PartitionData) -> None:
+        """Called in each event-loop iteration while a long write continues."""
+        if self._followed.get(followed.key) is followed:
+            self._apply_leader_offsets(followed, data)
+            self._send_next()
 
     def _overlaps(self, followed: Followed, data: PartitionData) -> None:
         """Handle a response whose first batch begins before the end of this log. Raises KafkaError and StorageError."""

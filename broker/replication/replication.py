@@ -155,7 +155,7 @@ class Replication:
                 self._connect(leader_id, f"broker-{self._node_id}-fetcher-{lane.name}"),
                 new_session=self._new_session,
                 limits=lane.limits,
-                write_out=self._partitions.write_out,
+                write_out=self._partitions.write_some,
                 loop=self._loop,
                 throttle=self._throttle,
                 earlier_records=self._earlier_records,

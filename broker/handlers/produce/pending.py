@@ -93,7 +93,8 @@ class PendingProduce:
         Returns None if the batch would block the event loop for too long. `LargeBatches` then appends it later."""
         check_records(self.version, records, has_transactional_id=self.has_transactional_id)
         large_batches, is_large = self.services.large_batches, False
-        if self.services.clock.now_ms() <= now_ms + LOOP_MS_MAX and not large_batches.must_append(partition):
+        has_time = self.services.clock.now_ms() <= now_ms + LOOP_MS_MAX
+        if has_time and not large_batches.must_append(partition, len(records)):
             try:
                 result = partition.append(records, now_ms=now_ms, required_acks=self.acks)
             except BatchTooLarge:

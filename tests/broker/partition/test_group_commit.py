@@ -8,7 +8,7 @@ import pytest
 from support.groups.loop import VirtualTimeLoop
 
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
-from millstream.broker.partition.group_commit import GroupCommit
+from millstream.broker.partition.group_commit import WRITE_MS_MAX, GroupCommit
 from millstream.wal import Buffer
 
 
@@ -41,6 +41,9 @@ class Appended:
         self._on_write = on_write
         self.writes = 0
 
+    def write_part(self) -> bool:
+        return False
+
     def write_out(self) -> None:
         self.writes += 1
         self._on_write()
@@ -49,7 +52,8 @@ class Appended:
 class World:
     def __init__(self) -> None:
         self.loop, self.disk = VirtualTimeLoop(), Disk()
-        self.commit = GroupCommit(self.disk, EndOfIteration(self.loop))
+        self.now_ms = 0
+        self.commit = GroupCommit(self.disk, EndOfIteration(self.loop), lambda: self.now_ms)
         self.resumed: list[str] = []
 
     def request(self, name: str) -> None:
@@ -117,3 +121,47 @@ def test_other_requests_resume_when_one_raises(world: World) -> None:
     world.loop.settle()
     world.disk.pending[0]()
     assert world.resumed == ["second"]
+
+
+class Large(Appended):
+    """A partition with ten parts to write, each of which takes `part_ms`."""
+
+    def __init__(self, world, part_ms):
+        super().__init__()
+        self._world, self._part_ms, self.parts = world, part_ms, 0
+        world.commit.schedule_write(self)
+
+    def write_part(self):
+        if self.parts == 10:
+            return False
+        self.parts += 1
+        self._world.now_ms += self._part_ms
+        return True
+
+
+def test_slow_writes_pause_and_no_request_waits_for_the_disk_before_they_end(world):
+    large = Large(world, WRITE_MS_MAX // 2)
+    world.request("first")
+    world.commit.write_some()
+    world.request("second")
+    world.commit.write_some()
+    assert (large.parts, world.disk.pending, world.commit.waiter_count) == (2, [], 2)
+
+    world.loop.settle()
+    for on_durable in world.disk.pending:
+        on_durable()
+    assert (large.writes, world.resumed) == (1, ["first", "second"])
+
+
+def test_fast_writes_do_not_pause(world):
+    large = Large(world, 1)
+    world.commit.write_some()
+    assert large.writes == 1
+
+
+def test_write_out_finishes_the_paused_group_and_the_next(world):
+    paused = Large(world, WRITE_MS_MAX)
+    world.commit.write_some()
+    later = Large(world, WRITE_MS_MAX)
+    world.commit.write_out()
+    assert (paused.writes, later.writes) == (1, 1)
