@@ -55,13 +55,17 @@ def test_fetch_does_not_wait_when_only_whole_batches_keep_it_below_min_bytes(cli
     assert len(client.fetch(min_bytes=1500, max_wait_ms=LONG_MS)[KEY].records) == 1
 
 
-def test_response_ends_when_it_holds_too_many_records_in_memory(client) -> None:
-    client.max_bytes = 50 << 20
-    for key in KEYS:
-        write(client, key, COPIED_BYTES_MAX // 5)
-    first, second = client.fetch(min_bytes=client.max_bytes, max_wait_ms=LONG_MS), client.fetch()
-    assert [key for key in first if first[key].records] == KEYS[:5]
-    assert [key for key in second if second[key].records] == KEYS[5:]
+@pytest.mark.parametrize("uses_session", [False, True])
+def test_response_ends_when_it_holds_too_many_records_in_memory(uses_session) -> None:
+    keys = [("orders", index) for index in range(73)]
+    with scene("orders", partitions=len(keys)) as node:
+        client = Client(node, keys, version=16, uses_session=uses_session, is_committed=True)
+        client.max_bytes = 50 << 20
+        for key in keys:
+            write(client, key, COPIED_BYTES_MAX // 70)
+        first, second = client.fetch(min_bytes=client.max_bytes, max_wait_ms=LONG_MS), client.fetch()
+        assert [key for key in first if first[key].records] == keys[:70]
+        assert [key for key in second if second[key].records] == keys[70:]
 
 
 def test_fetch_gets_no_records_when_its_permission_is_revoked_during_the_wait(client) -> None:
