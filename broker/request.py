@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
@@ -58,6 +58,8 @@ class Session:
     interrupt: Callable[[], object] | None = None
     # The number under which `FetchSessions` keeps the partitions of this connection. 0 until its first fetch.
     fetch_key: int = 0
+    # The partitions that the broker has left out of the last fetch response. The next fetch reads them first.
+    passed_over: Sequence[tuple[str | bytes, int]] = ()
     # When the client first and last asked for leaders while this node was cut off.
     search_ms: tuple[int, int] | None = None
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -12,14 +12,15 @@ from typing import Protocol, TypeVar, cast
 
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.fetching.first_record import Batches, RecordSearch, shows_record
 from millstream.broker.fetching.remote_fetch import RemoteRead, read_remote
-from millstream.broker.fetching.session import Counted, FetchSession, FetchTarget, Found, is_urgent
+from millstream.broker.fetching.session import Counted, FetchSession, FetchTarget, Found, PartitionKey, is_urgent
 from millstream.broker.log import NEVER_STORED, ColdRead, NotCached
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.broker.partition.truncation import diverging_epoch
 from millstream.protocol.encoding import DETACHED_BYTES_MIN
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.fetch import AbortedTransaction, FetchPartition, PartitionData
+from millstream.protocol.messages.fetch import AbortedTransaction, PartitionData
 from millstream.protocol.records import convert_down, iterate_batches
 from millstream.wal import StorageError
 
@@ -53,8 +54,6 @@ AT_LEAST_ONE_BATCH_MIN_VERSION = 3
 # KIP-392: from this version on, a consumer may read from a follower and may be redirected to one.
 FOLLOWER_READS_MIN_VERSION = 11
 
-# Records, their aborted transactions, and the offset of the next read.
-_Records = tuple[bytes | memoryview, list[AbortedTransaction] | None, int]
 # (partition, fetch offset) -> the node id of a replica to read from instead. -1 if one may qualify as it
 # progresses, about which nobody is notified. None if none can until the partition or the choice itself changes.
 ChooseReplica = Callable[[Partition, int], int | None]
@@ -70,6 +69,10 @@ class FetchLimits:
     max_bytes: int
     max_wait_ms: int
     remote_wait_ms: int = 0
+
+    @property
+    def has_batches(self) -> bool:
+        return self.version >= RECORD_BATCH_MIN_VERSION
 
     @property
     def isolation(self) -> IsolationLevel:
@@ -108,27 +111,37 @@ class Collector:
         self._remote_records = remote_records
         self._is_committed = limits.is_committed
         # The state of the current or last `read`.
+        self.passed_over: Sequence[PartitionKey] = ()
+        self._passed_over: set[FetchTarget] = set()
         self._size_bytes = 0
         self._copied_bytes = 0
         self._missing_bytes = 0
         self._is_filled = False
-        self._remote_reads: list[RemoteRead] = []
+        self._remote_reads: dict[FetchTarget, RemoteRead] = {}
+        self._search: tuple[RecordSearch, Batches] | None = None
         self._cold: ColdRead | None = None
 
-    def read(self) -> Steps[Found | None]:
-        """Read the partitions with news. Returns None if the fetch must wait for more."""
+    def read(self, first: Sequence[PartitionKey] = ()) -> Steps[Found | None]:
+        """Read the partitions with news. Returns None if the fetch must wait for more.
+
+        `passed_over` then has the partitions that got no record for a reason that the client cannot know, such as
+        the broker's limit on memory. Pass those partitions to the next fetch as `first`."""
         limits, session = self.limits, self.session
         self._size_bytes, self._copied_bytes, self._missing_bytes = 0, 0, limits.min_bytes
         self._is_filled = False
+        self._passed_over.clear()
         found: Found = {}
         view = limits.version, self._is_committed, self._choose_replica, self._consumer.permissions()
-        for target in session.to_read(view):
+        targets = session.to_read(view)
+        for target in _beginning_with(first, targets) if first else targets:
             try:
                 data = self._read_one(target)
             except NotCached:
                 data = yield from self._read_from_disk(target)
             self._cold = None
             if data is not None:
+                if self._search is not None:
+                    data = yield from self._finish_search(target, data)
                 found[target] = data
                 if data.records and limits.version < RECORD_BATCH_MIN_VERSION:
                     yield from self._convert_within_limit(target, data)
@@ -138,7 +151,16 @@ class Collector:
                     self.must_answer = True
             yield
         if self._remote_reads:
-            yield from self._read_remote()
+            yield from self._read_remote(found)
+        if self._remote_reads or self._copied_bytes >= COPIED_BYTES_MAX:
+            # Also those whose next batch exceeds the client's limits: its own order no longer makes them the first.
+            self._passed_over.update(
+                [target for target, data in found.items() if not (data.records or data.error_code)]
+            )
+        if self._passed_over:
+            self.passed_over = [target.key for target in found if target in self._passed_over]
+        if first:
+            found = {target: found[target] for target in targets if target in found}
         return found if self.must_answer or self._missing_bytes <= 0 else None
 
     def may_have_enough(self, target: FetchTarget, partition: Partition) -> bool:
@@ -147,11 +169,11 @@ class Collector:
         if before is None or high_watermark <= before.high_watermark:
             return True
         end_offset = partition.end_offset(self.limits.isolation)
-        if end_offset > before.readable_end_offset and not before.is_full:
+        if end_offset > before.readable_end_offset:
             if before.readable_end_offset < before.high_watermark:
                 return True  # a transaction has ended, and only a read shows how much it has held back
             self._missing_bytes -= max(1, partition.committed_bytes - before.committed_bytes)
-        target.counted = Counted(partition.committed_bytes, high_watermark, end_offset, before.is_full)
+        target.counted = Counted(partition.committed_bytes, high_watermark, end_offset)
         target.watch(partition)
         return self._missing_bytes <= 0
 
@@ -169,9 +191,13 @@ class Collector:
             return None  # another request has changed or closed the session during a pause
         try:
             return self._read_partition(target, self._consumer.find(target))
-        except KafkaError as error:
+        except (KafkaError, StorageError) as error:
+            return self._failed(target, error)
+
+    def _failed(self, target: FetchTarget, error: KafkaError | StorageError) -> PartitionData:
+        if isinstance(error, KafkaError):
             code = error.code
-        except StorageError as error:
+        else:
             logger.error("cannot read %s-%d for a fetch: %s", target.topic, target.request.partition, error)
             code = ErrorCode.KAFKA_STORAGE_ERROR
         target.unwatch()
@@ -201,7 +227,7 @@ class Collector:
         if self._choose_replica is not None and (chosen := self._choose_replica(partition, offset)) is not None:
             replica, is_quiet = chosen, False
         is_counted = limits.min_bytes > 1
-        target.counted = Counted(partition.committed_bytes, high_watermark, end_offset, False) if is_counted else None
+        target.counted = Counted(partition.committed_bytes, high_watermark, end_offset) if is_counted else None
         if is_quiet and target.sent_offsets == (high_watermark, last_stable_offset, log_start_offset):
             self.session.became_quiet(target, None)
             return None
@@ -223,79 +249,135 @@ class Collector:
             # OFFSET_OUT_OF_RANGE would make the consumer reset its position.
             return data
         if offset < log.log_start_offset and self._remote_records and self._remote_records.covers(partition, offset):
-            self._remote_reads.append(RemoteRead(partition, request, data))
-        elif self._add_records(data, partition, request, end_offset) and target.counted is not None:
-            target.counted = target.counted._replace(is_full=True)
+            free_bytes, is_first = limits.max_bytes - self._size_bytes, not (self._size_bytes or self._remote_reads)
+            self._remote_reads[target] = RemoteRead(partition, request, data, free_bytes, is_first)
+        else:
+            self._add_records(data, partition, target, end_offset)
         return data
 
-    def _add_records(self, data: PartitionData, partition: Partition, request: FetchPartition, end_offset: int) -> bool:
-        """Returns whether the partition has more records below `end_offset` than this response can take."""
-        limits, offset, log = self.limits, request.fetch_offset, partition.log
-        remaining = 0 if self._is_filled else limits.max_bytes - self._size_bytes
+    def _add_records(self, data: PartitionData, partition: Partition, target: FetchTarget, end_offset: int) -> None:
+        """Read batches into `data`. If they may have no record, this sets `_search` instead.
+
+        A client that is behind does not wait for `min_bytes`: new records would not get into its response."""
+        limits, request, log = self.limits, target.request, partition.log
+        offset, remaining = request.fetch_offset, 0 if self._is_filled else limits.max_bytes - self._size_bytes
         max_bytes = request.partition_max_bytes if request.partition_max_bytes < remaining else max(0, remaining)
         at_least_one = not self._size_bytes if limits.version >= AT_LEAST_ONE_BATCH_MIN_VERSION else remaining > 0
         if data.preferred_read_replica >= 0:
             max_bytes, at_least_one = 0, False
-        if self._copied_bytes >= COPIED_BYTES_MAX and limits.version >= AT_LEAST_ONE_BATCH_MIN_VERSION:
-            max_bytes, self.must_answer = 0, True
+        elif self._copied_bytes >= COPIED_BYTES_MAX:
+            max_bytes, at_least_one, self.must_answer = 0, False, True
         if max_bytes <= 0 and not at_least_one and log.log_start_offset <= offset < end_offset:
-            return True
-        records: bytes | memoryview | None = log.read_newest(offset, end_offset, max_bytes)
-        if records is None:
-            read = partial(self._read_segments, partition, offset, end_offset, max_bytes, at_least_one)
-            records, data.aborted_transactions, next_offset = self._attempt(partition, read)
-        else:
-            next_offset = end_offset
+            self.must_answer = True
+            return
+        if (records := log.read_newest(offset, end_offset, max_bytes)) is not None:
+            data.records, size = records, len(records)
             if self._is_committed:
                 data.aborted_transactions = _aborted(partition, offset, end_offset)
-        data.records, size = records, len(records)
-        if type(records) in (bytes, memoryview):
             self._copied_bytes += size
-        is_full = next_offset < end_offset and size + self._size_bytes > 0
-        # Kafka would fill the limit with a part of the next batch, and count that for `min_bytes`.
-        self._missing_bytes -= max(size, max_bytes) if is_full else size
-        # That part would leave no space for other partitions. After a long read, it is not worth looking into each.
-        self._is_filled |= is_full and max_bytes == remaining and size >= STORED_BYTES_MIN
-        return is_full
+            self._missing_bytes -= size
+            return
+        read = partial(self._read_or_search, partition, offset, end_offset, max_bytes, at_least_one)
+        if (batches := self._attempt(partition, read)) is not None:
+            self._add_batches(data, batches)
+            if batches.next_offset < end_offset and (batches.records or self._size_bytes):
+                self.must_answer = True
+                # After a long read up to the limit of the response, it is not worth looking into each other partition.
+                self._is_filled |= max_bytes == remaining and len(batches.records) >= STORED_BYTES_MIN
+
+    def _add_batches(self, data: PartitionData, batches: Batches) -> None:
+        data.records, size = batches.records, len(batches.records)
+        if self._is_committed:
+            data.aborted_transactions = batches.aborted
+        if type(batches.records) in (bytes, memoryview):
+            self._copied_bytes += size
+        self._missing_bytes -= size
 
     def _attempt(self, partition: Partition, read: Callable[[], T]) -> T:
         self._cold = self._cold or ColdRead()
         return self._cold.attempt(partition.log.disk, read)
 
-    def _read_segments(
-        self, partition: Partition, offset: int, end_offset: int, max_bytes: int, at_least_one_batch: bool
-    ) -> _Records:
+    def _read_or_search(
+        self, partition: Partition, offset: int, end_offset: int, max_bytes: int, at_least_one: bool
+    ) -> Batches | None:
         if self.limits.version < RECORD_BATCH_MIN_VERSION:
             stored_bytes_min = NEVER_STORED  # no `sendfile`: converting to the old format needs the records in memory
         else:
             is_long = self._size_bytes >= LONG_RESPONSE_BYTES
             stored_bytes_min = LONG_RESPONSE_STORED_BYTES_MIN if is_long else STORED_BYTES_MIN
-        read = partition.read_below(offset, end_offset, max_bytes, at_least_one_batch, stored_bytes_min)
+        batches = self._read_segments(partition, offset, end_offset, max_bytes, at_least_one, stored_bytes_min)
+        if not offset < batches.next_offset < end_offset or shows_record(batches.records, offset):
+            return batches
+        read = partial(self._read_further, partition, partition.log.segments.truncations, end_offset)
+        search = RecordSearch(read, offset, end_offset, max_bytes, at_least_one, self.limits.has_batches)
+        self._search = search, batches
+        return None
+
+    def _read_segments(
+        self, partition: Partition, offset: int, end_offset: int, max_bytes: int, at_least_one: bool, stored_min: int
+    ) -> Batches:
+        if stored_min == NEVER_STORED:
+            max_bytes = min(max_bytes, COPIED_BYTES_MAX)
+        read = partition.read_below(offset, end_offset, max_bytes, at_least_one, stored_min)
         # `stored` is a range of a segment file, not bytes. The encoder passes it on unchanged, and the connection sends
         # it with `sendfile`.
         records = read.records if read.stored is None else cast("memoryview", read.stored)
-        if not self._is_committed:
-            return records, None, read.end_offset
-        return records, _aborted(partition, offset, read.end_offset) if records else [], read.end_offset
+        aborted = _aborted(partition, offset, read.end_offset) if self._is_committed and records else []
+        return Batches(records, aborted, read.end_offset)
 
-    def _read_remote(self) -> Steps[None]:
-        """Add the records that are only in object storage."""
+    def _finish_search(self, target: FetchTarget, data: PartitionData) -> Steps[PartitionData]:
+        assert self._search is not None, "the read has begun one"
+        (search, first), self._search = self._search, None
+        try:
+            batches = yield from search.complete(first)
+        except (KafkaError, StorageError) as error:
+            return self._failed(target, error)
+        self._add_batches(data, batches)
+        if search.lacks_space:
+            self._passed_over.add(target)
+        if batches.next_offset < search.end_offset and (batches.records or self._size_bytes):
+            self.must_answer = True
+        return data
+
+    def _read_further(
+        self, partition: Partition, truncations: int, end_offset: int, offset: int, max_bytes: int, at_least_one: bool
+    ) -> Steps[Batches]:
+        """A read of a search. It finds nothing if the log has lost these offsets since the search began."""
+        log = partition.log
+
+        def read() -> Batches:
+            if not partition.has_role or log.segments.truncations != truncations or offset < log.log_start_offset:
+                return Batches(b"", [], offset)
+            return self._read_segments(partition, offset, end_offset, max_bytes, at_least_one, NEVER_STORED)
+
+        return log.without_blocking(read)
+
+    def _read_remote(self, found: Found) -> Steps[None]:
+        """Add the records that are only in object storage. They take the space of partitions later in the order."""
         assert self._remote_records is not None, "it has these records"
         limits, self.must_answer = self.limits, True
         yield asyncio.ensure_future(
             read_remote(
-                self._remote_reads,
+                list(self._remote_reads.values()),
                 self._remote_records,
                 isolation=limits.isolation,
-                max_bytes=max(0, limits.max_bytes - self._size_bytes),
-                is_first=not self._size_bytes,
+                keeps_blanks=limits.has_batches,
                 max_wait_ms=limits.remote_wait_ms,
             )
         )
-        for read in self._remote_reads:
-            self.has_errors |= read.data.error_code != ErrorCode.NONE
-            if read.data.records and limits.version < RECORD_BATCH_MIN_VERSION:
-                yield from self._convert(read.data, read.request.fetch_offset)
+        size_bytes = 0
+        for target, data in found.items():
+            if (read := self._remote_reads.get(target)) is not None:
+                if data.records and limits.version < RECORD_BATCH_MIN_VERSION:
+                    yield from self._convert(data, target.request.fetch_offset)
+                if data.error_code:
+                    self.has_errors = True
+                elif read.lacks_space:
+                    self._passed_over.add(target)
+            if data.records and size_bytes and size_bytes + len(data.records) > limits.max_bytes:
+                data.records, data.aborted_transactions = b"", [] if self._is_committed else None
+            size_bytes += len(data.records or b"")
+            yield
 
     def _convert_within_limit(self, target: FetchTarget, data: PartitionData) -> Steps[None]:
         yield from self._convert(data, target.request.fetch_offset)
@@ -329,6 +411,11 @@ class Collector:
         except KafkaError as error:
             data.error_code, converted = error.code, bytearray()
         data.records = bytes(converted)
+
+
+def _beginning_with(first: Sequence[PartitionKey], targets: list[FetchTarget]) -> list[FetchTarget]:
+    places = {key: place for place, key in enumerate(first)}
+    return sorted(targets, key=lambda target: places.get(target.key, len(first)))
 
 
 def _aborted(partition: Partition, offset: int, end_offset: int) -> list[AbortedTransaction]:

@@ -67,7 +67,7 @@ class ConnectionSession(FetchSession):
             return False
         if len(self.targets) > len(named) - 2 * len(topics):
             for target in set(self.targets.values()) - named:
-                self._forget((target.topic, target.request.partition))
+                self._forget(target.key)
                 known = self._by_request[target.topic]
                 del known[target.encoded_request]
                 if not known:
@@ -140,7 +140,7 @@ class FullResponse(FetchResponse, PartlyEncoded):
         topics_start, topics_end = layout.response_topics
         out += frame[:topics_start] + layout.count(self._topic_count)
         start = 0
-        for target, data in found.items():  # they were read in the order of `parts`
+        for target, data in found.items():  # they are in the order of `parts`
             index = parts.index(target, start)
             if index > start:
                 out += b"".join(map(_encoded, parts[start:index]))

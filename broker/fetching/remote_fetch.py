@@ -11,6 +11,8 @@ import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from millstream.broker.event_loop.slices import Steps
+from millstream.broker.fetching.first_record import Batches, RecordSearch, shows_record
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction, FetchPartition, PartitionData
@@ -26,11 +28,18 @@ REMOTE_READS_MAX = 50
 
 @dataclass(slots=True)
 class RemoteRead:
-    """One partition of a fetch. `data` is its part of the response, which has no records yet."""
+    """One partition of a fetch. `data` is its part of the response, which has no records yet.
+
+    `free_bytes` is the space that the local partitions before it have left. `is_first`: none before it has records, so
+    its first batch may exceed the limits."""
 
     partition: Partition
     request: FetchPartition
     data: PartitionData
+    free_bytes: int
+    is_first: bool
+    # See `RecordSearch.lacks_space`.
+    lacks_space: bool = False
 
 
 async def read_remote(
@@ -38,19 +47,17 @@ async def read_remote(
     records: RemoteRecords,
     *,
     isolation: IsolationLevel,
-    max_bytes: int,
-    is_first: bool,
+    keeps_blanks: bool,
     max_wait_ms: int,
 ) -> None:
-    """Complete the `data` of the reads. `is_first`: the response has no other records, so the first read may exceed
-    `max_bytes`."""
-    max_bytes = min(max_bytes, REMOTE_BYTES_MAX)
+    """Complete the `data` of the reads, as far as the limits allow."""
     reading: dict[asyncio.Task[None], RemoteRead] = {}
+    planned_bytes = 0
     for read in reads[:REMOTE_READS_MAX]:
-        size = min(max_bytes, read.request.partition_max_bytes)
-        if size > 0 or is_first:
-            reading[asyncio.ensure_future(_read(read, records, isolation, size, is_first))] = read
-        max_bytes, is_first = max_bytes - size, False
+        size = max(0, min(min(read.free_bytes, REMOTE_BYTES_MAX) - planned_bytes, read.request.partition_max_bytes))
+        if size or read.is_first:
+            reading[asyncio.ensure_future(_read(read, records, isolation, size, keeps_blanks))] = read
+        planned_bytes += size
     if not reading:
         return
     try:
@@ -64,21 +71,41 @@ async def read_remote(
 
 
 async def _read(
-    read: RemoteRead, records: RemoteRecords, isolation: IsolationLevel, max_bytes: int, at_least_one_batch: bool
+    read: RemoteRead, records: RemoteRecords, isolation: IsolationLevel, max_bytes: int, keeps_blanks: bool
 ) -> None:
-    found = await records.read(
-        read.partition,
-        read.request.fetch_offset,
-        max_bytes=max_bytes,
-        isolation=isolation,
-        at_least_one_batch=at_least_one_batch,
-    )
-    read.data.records = found.records
-    if isolation is IsolationLevel.READ_COMMITTED:
-        read.data.aborted_transactions = [
-            AbortedTransaction(producer_id=aborted.producer_id, first_offset=aborted.first_offset)
-            for aborted in found.aborted
+    async def batches_at(offset: int, size_bytes: int, at_least_one_batch: bool) -> Batches:
+        found = await records.read(
+            read.partition, offset, max_bytes=size_bytes, isolation=isolation, at_least_one_batch=at_least_one_batch
+        )
+        aborted = [
+            AbortedTransaction(producer_id=each.producer_id, first_offset=each.first_offset) for each in found.aborted
         ]
+        return Batches(found.records, aborted, found.end_offset)
+
+    def read_further(offset: int, size_bytes: int, at_least_one_batch: bool) -> Steps[Batches]:
+        reading = asyncio.ensure_future(batches_at(offset, size_bytes, at_least_one_batch))
+        yield reading
+        return reading.result()
+
+    offset, end_offset = read.request.fetch_offset, read.partition.end_offset(isolation)
+    batches = await batches_at(offset, max_bytes, read.is_first)
+    if batches.records and not shows_record(batches.records, offset):
+        search = RecordSearch(read_further, offset, end_offset, max_bytes, read.is_first, keeps_blanks)
+        batches = await _awaited(search.complete(batches))
+        read.lacks_space = search.lacks_space
+    read.data.records = batches.records
+    if isolation is IsolationLevel.READ_COMMITTED:
+        read.data.aborted_transactions = batches.aborted
+
+
+async def _awaited(steps: Steps[Batches]) -> Batches:
+    """Unlike `Slices.run`, this passes a cancellation on to the read that it waits for."""
+    try:
+        while True:
+            await (next(steps) or asyncio.sleep(0))
+    except StopIteration as end:
+        batches: Batches = end.value
+        return batches
 
 
 def _report(read: RemoteRead, error: BaseException | None) -> None:

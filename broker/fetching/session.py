@@ -44,8 +44,6 @@ class Counted(NamedTuple):
     committed_bytes: int
     high_watermark: int
     readable_end_offset: int
-    # Whether more records would not fit into the response.
-    is_full: bool
 
 
 class FetchTarget:
@@ -78,6 +76,10 @@ class FetchTarget:
         self.sent_offsets: tuple[int, int, int] | None = None
         # For `ConnectionSession`: the bytes of `request`, and those of the response while the partition is quiet.
         self.encoded_request = self.encoded = b""
+
+    @property
+    def key(self) -> PartitionKey:
+        return self.topic, self.request.partition
 
     @property
     def partition(self) -> Partition | None:

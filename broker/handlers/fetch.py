@@ -21,7 +21,11 @@ their rack.
 Unlike Kafka:
 - from v3 on, a response has only whole batches. Kafka fills it up to its limit with a part of the next batch, which
   clients throw away.
-- a response ends after 4 MB of records that are too short to be sent directly from their files.
+- a response ends after 4 MB of records that are too short to be sent directly from their files. The next fetch
+  of the connection begins with the partitions that were left out.
+- a fetch does not wait for `min_bytes` if a partition has more records than the response can take.
+- a fetch that finds only markers or batches that compaction has emptied goes on to the next record, past up to
+  1 MB of markers. These batches count as a part of the first batch, which may exceed the limits.
 - only a registered broker may fetch as a follower, on the listener for brokers, because its requests acknowledge
   records.
 """
@@ -145,7 +149,7 @@ def _fetch(
 
 def _answer(services: Services, context: RequestContext, collector: Collector) -> Steps[FetchResponse | None]:
     """Read, and build the response. None if the fetch must wait."""
-    found = yield from collector.read()
+    found = yield from collector.read(context.session.passed_over)
     if found is None:
         return None
     if services.quotas.are_set:
@@ -153,6 +157,7 @@ def _answer(services: Services, context: RequestContext, collector: Collector) -
         if throttle_ms := services.quotas.fetch_throttle_ms(context.session, size_bytes):
             session_id = services.fetch_sessions.throttled(collector.session)
             return FetchResponse(throttle_time_ms=throttle_ms, session_id=session_id)
+    context.session.passed_over = collector.passed_over
     response = yield from collector.session.respond(found)
     if collector.has_errors and context.api_version >= CURRENT_LEADER_MIN_VERSION:
         yield from _add_leader_hints(services, context, response)

@@ -56,7 +56,14 @@ from millstream.broker.log.segment_source import OpenSegment, SegmentSource, clo
 from millstream.broker.log.stored_slices import NEVER_STORED, StoredSlice
 from millstream.broker.log.synced_entries import SegmentSync
 from millstream.broker.log.truncation import EarlierRecords, FullTruncation, Truncation
-from millstream.broker.log.validation import AppendOrigin, InvalidRecords, Validated, limits_of, validate
+from millstream.broker.log.validation import (
+    AppendOrigin,
+    InvalidRecords,
+    Validated,
+    limits_of,
+    stored_outlines,
+    validate,
+)
 from millstream.protocol import TopicIdPartition
 
 __all__ = [
@@ -135,6 +142,7 @@ __all__ = [
     "remove_paths",
     "replay_batches",
     "rescue_segments",
+    "stored_outlines",
     "swapping_all",
     "until_cached",
     "validate",

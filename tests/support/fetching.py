@@ -66,6 +66,9 @@ class Model:
     def open(self):
         return self.transactions(None)[0]
 
+    def has_data(self, records):
+        return any(self.batches[at][2] is None for at, _ in records)
+
     def read(self, offset, is_committed, max_bytes, is_first):
         if not self.start <= offset <= len(self.batches):
             return Part(ErrorCode.OFFSET_OUT_OF_RANGE)
@@ -73,7 +76,7 @@ class Model:
         records = []
         for at in range(offset, stable if is_committed else self.high_watermark):
             max_bytes -= self.batches[at][0]
-            if max_bytes < 0 and (records or not is_first):
+            if max_bytes < 0 and (not is_first or self.has_data(records)):
                 break
             records.append((at, self.batches[at][0]))
         aborted = [
@@ -197,6 +200,8 @@ class Client:
         self.max_bytes = self.partition_max_bytes = 1 << 20
         self.connection = Session(LISTENER, "127.0.0.1", "client")
         self.pending, self.answers, self.known = None, [], {}
+        # The partitions of which the last response had only markers, for lack of space. They are read first.
+        self._passed_over = []
         self._session, self._sent, self._ids, self._epochs = (0, 0 if uses_session else -1), {}, {}, {}
 
     def request(self, **fields):
@@ -256,12 +261,17 @@ class Client:
     def stop_waiting(self):
         self.pending.node_is_stopping()
 
-    def receive(self):
-        """Returns the parts of the response, and moves on as a consumer does."""
-        response, self.pending, parts = self.answers.pop(), None, {}
+    def take_response(self):
+        response, self.pending = self.answers.pop(), None
         assert not response.error_code
         if self.uses_session:
             self._session = response.session_id, self._session[1] + 1
+        return response
+
+    def receive(self):
+        """Returns the parts of the response, and moves on as a consumer does."""
+        response, parts = self.take_response(), {}
+        order, passed_over = self._order(), set()
         names = {topic_id: name for name, topic_id in self._ids.items()}
         for topic in response.responses:
             for data in topic.partitions:
@@ -277,7 +287,15 @@ class Client:
                     del self.offsets[key]
                 if records:
                     self.offsets[key] = records[-1][0] + 1
+                    is_behind = self.offsets[key] < offsets[self.is_committed]
+                    if is_behind and all(each.is_control for _, each in iterate_batches(data.records)):
+                        passed_over.add(key)
+        self._passed_over = [(key, self._ids[key[0]]) for key in order if key in passed_over]
         return parts
+
+    def _order(self):
+        first = [key for key, topic_id in self._passed_over if self.version < 13 or self._ids[key[0]] == topic_id]
+        return [key for key in dict.fromkeys([*first, *self.offsets]) if key in self.offsets]
 
     def fetch(self, request=None, **fields):
         self.send(request, **fields)
@@ -285,12 +303,13 @@ class Client:
 
     def expected(self):
         parts, size = {}, 0
-        for key, offset in self.offsets.items():
+        for key in self._order():
+            offset = self.offsets[key]
             max_bytes, error = min(self.max_bytes - size, self.partition_max_bytes), self._expected_error(key)
             part = Part(error) if error else self.node.models[key].read(offset, self.is_committed, max_bytes, not size)
             parts[key] = part if self.version >= 5 else part._replace(start=-1)
             size += sum(batch_size for _, batch_size in part.records)
-        return parts
+        return {key: parts[key] for key in self.offsets}
 
     def _expected_error(self, key):
         node, model, epoch = self.node, self.node.models[key], self._epochs[key]

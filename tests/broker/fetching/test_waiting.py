@@ -87,3 +87,13 @@ def test_other_partitions_wait_for_the_next_fetch_when_a_long_read_fills_the_res
         write(client, key, size_bytes)
     assert [key for key, part in client.fetch().items() if part.records] == [KEYS[0]]
     assert {key for key, part in client.fetch().items() if part.records} == {KEYS[0], KEY}
+
+
+def test_fetch_waits_for_min_bytes_only_when_it_has_caught_up(client) -> None:
+    client.partition_max_bytes = 1500
+    for _ in range(3):
+        write(client, KEY, 1000)
+    for offset in range(2):
+        assert client.fetch(min_bytes=100_000, max_wait_ms=LONG_MS)[KEY].records[0][0] == offset
+    client.send(min_bytes=100_000, max_wait_ms=LONG_MS)
+    assert not client.answers
