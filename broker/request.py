@@ -94,6 +94,8 @@ class RequestContext:
     api_version: int
     correlation_id: int
     session: Session
+    # An async handler calls this when only the commit of its records is left. The next such request may then start.
+    on_appended: Callable[[], None] | None = None
 
 
 class CloseConnection(Exception):
@@ -167,3 +169,7 @@ class Deferred:
             deliver(self._response)
         else:
             self._deliver = deliver
+
+
+# Stands for the response to a request whose handler has called `RequestContext.on_appended`.
+APPENDED = Deferred()

@@ -7,10 +7,11 @@ the timeout expires. So it may be executed twice, and must be idempotent.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
-from millstream.broker.network import Address, PeerConnection, PeerConnector, PeerUnreachable
+from millstream.broker.network import Address, ConnectionPool, PeerConnection, PeerConnector, PeerUnreachable
 from millstream.broker.request import RequestContext
 from millstream.protocol import Message, Request, Response, decode, encode
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -63,18 +64,22 @@ class ControllerChannel:
         self._leadership = leadership
         self._address_of = address_of
         self._serve_here = serve_here
-        self._peer: PeerConnection | None = None
+        # The connection for this node's own requests, and those for the requests of its clients.
+        self._connections: tuple[PeerConnection, ConnectionPool] | None = None
         self._peer_id = -1
 
-    async def send(self, request: Request, response_type: type[R], *, version: int, timeout_ms: float) -> R:
+    async def send(
+        self, request: Request, response_type: type[R], *, version: int, timeout_ms: float, client: Hashable = None
+    ) -> R:
         """Returns the response of the active controller. Raises KafkaError REQUEST_TIMED_OUT if none answered in time.
 
-        After a response with the error NOT_CONTROLLER, the request goes to the next controller.
+        After a response with the error NOT_CONTROLLER, the request goes to the next controller. `client` identifies
+        the sender of a forwarded request, which must not hold up those of this node or of other clients.
         """
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 while True:
-                    response = await self._attempt(request, response_type, version, timeout_ms)
+                    response = await self._attempt(request, response_type, version, timeout_ms, client)
                     if response is not None:
                         return response
                     await self._wait_for_leadership_change()
@@ -82,8 +87,8 @@ class ControllerChannel:
             raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, "no controller answered in time") from None
 
     def close(self) -> None:
-        if self._peer is not None:
-            self._peer.close()
+        for connection in self._connections or ():
+            connection.close()
 
     async def _wait_for_leadership_change(self) -> None:
         """Return when another node leads. If a leader is known but not ready or not reachable, wait only RETRY_S."""
@@ -97,7 +102,9 @@ class ControllerChannel:
         except TimeoutError:
             return
 
-    async def _attempt(self, request: Request, response_type: type[R], version: int, timeout_ms: float) -> R | None:
+    async def _attempt(
+        self, request: Request, response_type: type[R], version: int, timeout_ms: float, client: Hashable
+    ) -> R | None:
         leader_id = self._leadership.leader_id
         if leader_id is None:
             return None
@@ -105,7 +112,7 @@ class ControllerChannel:
             answer: Any = await self._serve_here(request, version)
             assert isinstance(answer, response_type)
         else:
-            answer = await self._request(leader_id, request, response_type, version, timeout_ms)
+            answer = await self._request(leader_id, request, response_type, version, timeout_ms, client)
             if answer is None:
                 return None
         if getattr(answer, "error_code", 0) == ErrorCode.NOT_CONTROLLER:
@@ -113,14 +120,24 @@ class ControllerChannel:
         return answer  # type: ignore[no-any-return]
 
     async def _request(
-        self, leader_id: int, request: Request, response_type: type[R], version: int, timeout_ms: float
+        self,
+        leader_id: int,
+        request: Request,
+        response_type: type[R],
+        version: int,
+        timeout_ms: float,
+        client: Hashable,
     ) -> R | None:
         """Send a request to the controller on another node.
 
         Returns None if it is unreachable, or if another node becomes the leader before it has answered."""
-        peer = self._connection(leader_id)
-        sending = self._loop.create_task(
-            peer.send(request, response_type, version=version, timeout_ms=timeout_ms), name="ask-controller"
+        peer, pool = self._connections_to(leader_id)
+        if client is None:
+            send = partial(peer.send, timeout_ms=timeout_ms)
+        else:  # the short timeout of one client must not close a connection that others may share
+            send = partial(pool.send, timeout_ms=max(timeout_ms, TIMEOUT_MS_DEFAULT), waits_for=client)
+        sending: asyncio.Task[R] = self._loop.create_task(
+            send(request, response_type, version=version), name="ask-controller"
         )
         changed = self._loop.create_task(self._leadership.leader_changed(), name="watch-controller")
         try:
@@ -132,15 +149,16 @@ class ControllerChannel:
             sending.cancel()
             changed.cancel()
 
-    def _connection(self, leader_id: int) -> PeerConnection:
-        if self._peer is None or self._peer_id != leader_id:
-            if self._peer is not None:
-                self._peer.close()
-            self._peer = self._connector.connection(
+    def _connections_to(self, leader_id: int) -> tuple[PeerConnection, ConnectionPool]:
+        def connect() -> PeerConnection:
+            return self._connector.connection(
                 lambda: self._address_of(leader_id), client_id=f"broker-{self._node_id}", node_id=leader_id
             )
-            self._peer_id = leader_id
-        return self._peer
+
+        if self._connections is None or self._peer_id != leader_id:
+            self.close()
+            self._connections, self._peer_id = (connect(), ConnectionPool(connect)), leader_id
+        return self._connections
 
 
 class Applied(Protocol):
@@ -170,7 +188,10 @@ class Forwarder:
             api_version=context.api_version,
             request_data=encode(request, context.api_version),
         )
-        answer = await self._channel.send(forwarded, ForwardResponse, version=FORWARD_VERSION, timeout_ms=timeout_ms)
+        client = context.session.client_host, context.session.client_port
+        answer = await self._channel.send(
+            forwarded, ForwardResponse, version=FORWARD_VERSION, timeout_ms=timeout_ms, client=client
+        )
         if answer.error_code or answer.response_data is None:
             raise KafkaError(ErrorCode(answer.error_code or ErrorCode.UNKNOWN_SERVER_ERROR))
         try:

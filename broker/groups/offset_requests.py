@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Set
 
 from millstream.broker.config.definition import LONG_MAX
@@ -42,10 +43,12 @@ class GroupOffsets:
     def __init__(self, runtime: GroupRuntime) -> None:
         self._runtime = runtime
 
-    async def commit(
+    def commit(
         self, context: RequestContext, request: OffsetCommitRequest | TxnOffsetCommitRequest
-    ) -> Mapping[TopicPartition, ErrorCode]:
-        """Commit offsets, and return an error code for each partition. Raises KafkaError to reject the whole request.
+    ) -> asyncio.Future[Mapping[TopicPartition, ErrorCode] | KafkaError]:
+        """Append offsets now. When they are committed, the future has an error code for each partition, or one error.
+
+        Raises KafkaError if the request is rejected at once.
 
         The caller has checked that the partitions exist, and has filled in the topic names. If the request also has a
         topic's id, the id is stored with the offsets. They then do not apply to a topic that is recreated under the
@@ -60,8 +63,7 @@ class GroupOffsets:
                 decision.producer = TransactionalProducer(request.producer_id, request.producer_epoch)
             decision.reply(reply, _commit(request, shard.broker_config().offset_metadata_max_bytes, decision))
 
-        codes: Mapping[TopicPartition, ErrorCode] = await self._runtime.ask_about(request.group_id, rule)
-        return codes
+        return self._runtime.ask_nowait(self._runtime.partition_of(request.group_id), rule)
 
     async def fetch(
         self, request: OffsetFetchRequestGroup, *, require_stable: bool = False

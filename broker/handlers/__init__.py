@@ -259,6 +259,18 @@ APIS = api_versions.with_apis(
     Api(PrivateApiKey.RAFT_MESSAGES, *CONTROLLER_VERSIONS[PrivateApiKey.RAFT_MESSAGES], node_requests.probe_of_broker),
 )
 
+# The APIs, and versions of APIs, with which brokers ask coordinators on behalf of many clients. These requests do not
+# wait for earlier ones of their connection.
+COORDINATOR_REQUESTS: tuple[int | tuple[int, int], ...] = (
+    (ApiKey.ADD_PARTITIONS_TO_TXN, 4),
+    (ApiKey.ADD_PARTITIONS_TO_TXN, 5),
+    ApiKey.INITIALIZE_SHARE_GROUP_STATE,
+    ApiKey.READ_SHARE_GROUP_STATE,
+    ApiKey.WRITE_SHARE_GROUP_STATE,
+    ApiKey.DELETE_SHARE_GROUP_STATE,
+    ApiKey.READ_SHARE_GROUP_STATE_SUMMARY,
+)
+
 # The admin requests that brokers forward to the controller.
 FORWARDABLE: dict[int, Api] = {key: _api(key, _handler_of) for key in ADMIN}
 

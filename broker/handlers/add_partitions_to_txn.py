@@ -8,6 +8,7 @@ transaction version 1, the producer adds partitions itself, and the leader only 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Mapping, Sequence
 
 from millstream.broker.coordination import TransactionalProducer
@@ -32,6 +33,8 @@ from millstream.protocol.messages.transactions import (
 BATCHED_MIN_VERSION = 4
 # After this many transactions of one request, the event loop serves other requests.
 TRANSACTIONS_AT_ONCE = 50
+# How many transactions of one request may wait for their commit at the same time.
+UNCOMMITTED_TRANSACTIONS_MAX = 500
 
 
 async def handle(
@@ -39,15 +42,9 @@ async def handle(
 ) -> AddPartitionsToTxnResponse:
     if context.api_version >= BATCHED_MIN_VERSION:
         require(services, context, CLUSTER_ACTION)
-        response = AddPartitionsToTxnResponse()
-        for count, transaction in enumerate(request.transactions, 1):
-            results = await _handle_transaction(services, context, transaction)
-            response.results_by_transaction.append(
-                AddPartitionsToTxnResult(transactional_id=transaction.transactional_id, topic_results=results)
-            )
-            if not count % TRANSACTIONS_AT_ONCE:
-                await asyncio.sleep(0)  # serve other requests
-        return response
+        return AddPartitionsToTxnResponse(
+            results_by_transaction=await _handle_together(services, context, request.transactions)
+        )
     transaction = AddPartitionsToTxnTransaction(
         transactional_id=request.v3_and_below_transactional_id,
         producer_id=request.v3_and_below_producer_id,
@@ -56,6 +53,27 @@ async def handle(
     )
     results = await _handle_transaction(services, context, transaction)
     return AddPartitionsToTxnResponse(results_by_topic_v3_and_below=results)
+
+
+async def _handle_together(
+    services: Services, context: RequestContext, transactions: Sequence[AddPartitionsToTxnTransaction]
+) -> list[AddPartitionsToTxnResult]:
+    async def result_of(transaction: AddPartitionsToTxnTransaction) -> AddPartitionsToTxnResult:
+        topics = await _handle_transaction(services, context, transaction)
+        return AddPartitionsToTxnResult(transactional_id=transaction.transactional_id, topic_results=topics)
+
+    if len(transactions) == 1:
+        return [await result_of(transactions[0])]
+    results = []
+    waiting: deque[asyncio.Task[AddPartitionsToTxnResult]] = deque()
+    async with asyncio.TaskGroup() as tasks:
+        for count, transaction in enumerate(transactions, 1):
+            if len(waiting) == UNCOMMITTED_TRANSACTIONS_MAX:
+                results.append(await waiting.popleft())
+            waiting.append(tasks.create_task(result_of(transaction)))
+            if not count % TRANSACTIONS_AT_ONCE:
+                await asyncio.sleep(0)  # serve other requests
+    return results + [task.result() for task in waiting]
 
 
 async def _handle_transaction(
@@ -80,7 +98,7 @@ async def _handle_transaction(
                 codes.keys(),
                 client_version=V1 if is_from_client else V2,
                 # Only a client's request waits for the previous transaction to complete. A broker's connection is
-                # shared, so waiting there would delay other transactions.
+                # shared, so waiting there would delay the responses for other transactions.
                 may_wait=is_from_client,
             )
             codes = dict.fromkeys(codes, ErrorCode.NONE)

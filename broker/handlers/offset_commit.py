@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from copy import copy
+from functools import partial
 from typing import Any, TypeAlias
 
 from millstream.broker.event_loop.slices import Steps
@@ -46,7 +47,7 @@ Committed: TypeAlias = tuple[Any, Any]
 async def handle(services: Services, context: RequestContext, request: OffsetCommitRequest) -> OffsetCommitResponse:
     commit = Commit(services, context, request, uses_topic_ids=context.api_version >= TOPIC_ID_MIN_VERSION)
     await services.slices.run(commit.check(check(services, context, GROUP_PERMISSION, request.group_id)))
-    await commit.run()
+    await commit.run(context.on_appended)
     response = OffsetCommitResponse()
     response.topics = await services.slices.run(commit.answer(OffsetCommitResponseTopic, OffsetCommitResponsePartition))
     return response
@@ -107,22 +108,29 @@ class Commit:
             yield
         return bool(self._accepted)
 
-    async def run(self) -> None:
-        accepted = list(self._accepted.values())
+    async def run(self, on_appended: Callable[[], None] | None = None) -> None:
+        """Append all offsets, call `on_appended`, and wait until they are committed."""
+        services, accepted, replies = self._services, list(self._accepted.values()), []
         for start in range(0, len(accepted), PARTITIONS_AT_ONCE):
             some = accepted[start : start + PARTITIONS_AT_ONCE]
             part = copy(self._request)
             part.topics = _by_topic(some)
             try:
-                codes = await self._services.groups.offsets.commit(self._context, part)
+                reply = await services.slices.run_short(partial(services.groups.offsets.commit, self._context, part))
+                replies.append((some, reply))
             except KafkaError as error:
                 self.refuse(error, some)
+        if on_appended is not None:
+            on_appended()
+        for number, (some, reply) in enumerate(replies):
+            if number:
+                await asyncio.sleep(0)  # serve other requests, also if one commit has completed all parts
+            codes = await reply
+            if isinstance(codes, KafkaError):
+                self.refuse(codes, some)
             else:
                 for topic, partition in some:
                     self._codes[self._key(topic, partition)] = codes[topic.name, partition.partition_index]
-            if start:
-                # Let other requests run between two parts. The `commit` above does not yield if it refuses a part.
-                await asyncio.sleep(0)
 
     def refuse(self, error: KafkaError, partitions: Iterable[Committed] | None = None) -> None:
         """Set the error of `partitions`. Without `partitions`, all accepted partitions get it."""

@@ -26,9 +26,6 @@ from millstream.protocol.messages.transactions import (
 )
 
 END_ANY_TRANSACTION = Permission(Resource.CLUSTER, Operation.CLUSTER_ACTION, or_on_cluster=Operation.ALTER)
-# The most markers (one per partition) that are written at once. Larger requests are split, so that they do not block
-# the event loop.
-PARTITIONS_AT_ONCE = 200
 
 
 async def handle(
@@ -44,9 +41,7 @@ async def handle(
     refusal = check(services, context, END_ANY_TRANSACTION)
     if refusal:
         return await services.slices.run(_answer(request, [refusal] * len(markers)))
-    codes: list[ErrorCode] = []
-    for start in range(0, len(markers), PARTITIONS_AT_ONCE):
-        codes += await services.transactions.marker_writer.write_all(markers[start : start + PARTITIONS_AT_ONCE])
+    codes = await services.transactions.marker_writer.write_all(markers)
     return await services.slices.run(_answer(request, codes))
 
 

@@ -5,6 +5,7 @@ This package knows nothing of partitions, groups or files. It passes requests to
 
 from millstream.broker.network.client_quotas import NODE_SOFTWARE, ClientQuotas
 from millstream.broker.network.connection import Connection
+from millstream.broker.network.connection_pool import ConnectionPool
 from millstream.broker.network.dispatch import Dispatcher
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.listener import Listener, ListenerLimits, OpenConnections
@@ -26,6 +27,7 @@ __all__ = [
     "BeginFast",
     "ClientQuotas",
     "Connection",
+    "ConnectionPool",
     "Dispatcher",
     "Encoder",
     "LimitedWarnings",

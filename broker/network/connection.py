@@ -1,9 +1,9 @@
 """A client connection. It receives requests and sends the responses in the same order.
 
-Order: Kafka serves one request of a connection at a time, and clients rely on it. This class does the same, with one
-exception. Consecutive produce requests start at once, in socket order, and wait for durability together. Pipelined
-produce requests therefore stay in order, and one group commit covers all of them. On a listener for metadata, the
-requests of other nodes do not wait either (`pipelined_keys`), but those of admin clients do.
+Order: Kafka serves one request of a connection at a time, and clients rely on it. This class does the same, with two
+exceptions. Consecutive produce requests start at once, in socket order, and wait for durability together. So they stay
+in order, and one group commit covers all of them. Consecutive offset commits do the same. And the independent requests
+of other nodes do not wait at all (`pipelined_keys`).
 
 A client may close its connection without waiting for responses. As in Kafka, its complete requests are still served.
 Only those that wait for records are abandoned. Until then, the connection counts in all limits.
@@ -36,7 +36,7 @@ from millstream.broker.network.produce_bursts import ProduceBursts
 from millstream.broker.network.request_budget import FREE_BYTES_MAX, RequestBudget
 from millstream.broker.network.sending import Piece, send, send_encrypted, take_responses
 from millstream.broker.platform.clock import Clock
-from millstream.broker.request import Session
+from millstream.broker.request import APPENDED, Session
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
@@ -54,6 +54,7 @@ UNREAD_BYTES_MAX = 4 * 1024 * 1024
 LINGER_S_MAX = 30.0
 
 _PRODUCE = b"\0\0"
+_OFFSET_COMMIT = b"\0\x08"
 # The encoding of a null client id in a request header: the size -1. Other ids are their size, then UTF-8.
 _NULL_CLIENT_ID = b"\xff\xff"
 
@@ -289,6 +290,8 @@ class Connection(asyncio.Protocol):
             return True
         if data.startswith(_PRODUCE, start):
             return self._in_flight[-1].deferred is not None
+        if data.startswith(_OFFSET_COMMIT, start):
+            return self._in_flight[-1].deferred is APPENDED
         return data.startswith(self.dispatcher.pipelined_keys, start)
 
     def postpone(self, data: bytes | bytearray, start: int, end: int) -> None:

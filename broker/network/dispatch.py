@@ -65,16 +65,19 @@ class Dispatcher:
         slices: Slices,
         quotas: ClientQuotas | None = None,
         budget: RequestBudget | None = None,
-        pipelined: Iterable[int] = (),
+        pipelined: Iterable[int | tuple[int, int]] = (),
     ) -> None:
         """Create a dispatcher.
 
-        Requests with an API key in `pipelined` do not wait for earlier ones. Responses still leave in order.
+        Requests whose API key, or key and version, is in `pipelined` do not wait for earlier ones. Responses still
+        leave in order.
 
         This is for the APIs of other nodes, which only pipeline independent requests."""
         self.clock = clock
         self.quotas = quotas or ClientQuotas(clock)
-        self.pipelined_keys = tuple([key.to_bytes(2) for key in pipelined])
+        self.pipelined_keys = tuple(
+            [key.to_bytes(2) if isinstance(key, int) else struct.pack(">hh", *key) for key in pipelined]
+        )
         self._apis: Mapping[int, Api] = {}
         self._has_fast_paths = True
         self._serves_postponed = False

@@ -73,7 +73,11 @@ class HandlerCalls:
     async def _answer_awaited(
         self, result: Coroutine[Any, Any, object], pending: PendingResponse, route: Route, context: RequestContext
     ) -> None:
-        response = await result
+        context.on_appended = pending.appended
+        try:
+            response = await result
+        finally:
+            context.on_appended = None  # a `Deferred` may keep the context, which would make a reference cycle
         if isinstance(response, Deferred):
             pending.deferred = response
             response.deliver_to(partial(self._answer_deferred, pending, route, context))

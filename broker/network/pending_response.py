@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.network.client_quotas import ClientQuotas
-from millstream.broker.request import CloseConnection, Deferred, EncodedResponse, PartlyEncoded, Session
+from millstream.broker.request import APPENDED, CloseConnection, Deferred, EncodedResponse, PartlyEncoded, Session
 from millstream.protocol.encoding import Detached, SlicedEncoder
 from millstream.protocol.encoding import Encoder as MessageEncoder
 
@@ -67,6 +67,11 @@ class PendingResponse:
         self.frame: bytes | bytearray | list[bytes | memoryview] | None = None
         # Set if the handler returned a Deferred. The next produce request may then start before this one is answered.
         self.deferred: Deferred | None = None
+
+    def appended(self) -> None:
+        """See `RequestContext.on_appended`."""
+        self.deferred = APPENDED
+        self.connection.start_waiting_requests()
 
     def respond(self, response: object) -> None:
         """Encode the response. None sends nothing, and CloseConnection closes the connection."""

@@ -31,7 +31,7 @@ from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.event_loop.ticker import Ticker, tick_ms_of
 from millstream.broker.handler_support import Services
-from millstream.broker.handlers import APIS, CONTROLLER_APIS, NODE_APIS
+from millstream.broker.handlers import APIS, CONTROLLER_APIS, COORDINATOR_REQUESTS, NODE_APIS
 from millstream.broker.health.clocks import clock_findings
 from millstream.broker.health.disk import Disk
 from millstream.broker.health.node import NodeHealth, NodeState
@@ -424,7 +424,9 @@ class Node:
         )
         self._partition_services.log_checks.use(self._housekeeping)
         apis = self._optional.add_apis(APIS, self._core, self._services, self._housekeeping)
-        self._dispatcher = dispatcher(apis, quotas=self._services.quotas, budget=request_budget(self._core))
+        self._dispatcher = dispatcher(
+            apis, quotas=self._services.quotas, budget=request_budget(self._core), pipelined=COORDINATOR_REQUESTS
+        )
         metadata_apis = CONTROLLER_APIS if self._dynamic_config.static.is_controller else NODE_APIS
         self._metadata_dispatcher = dispatcher(metadata_apis, pipelined=NODE_APIS.keys())
         self._optional.add_admin_port(apis, self._dispatcher, self._services, self._listeners)

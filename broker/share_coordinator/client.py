@@ -6,11 +6,11 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
-from millstream.broker.coordination import partition_for
 from millstream.broker.metadata import NO_LEADER, SHARE_GROUP_STATE, MetadataPublisher
-from millstream.broker.network import PeerConnection, PeerUnreachable
+from millstream.broker.network import ConnectionPool, PeerConnection, PeerUnreachable
 from millstream.broker.share_coordinator.coordinator import STATE_APIS, ShareCoordinator
 from millstream.broker.share_coordinator.records import NO_START_OFFSET, SharePartitionId
 from millstream.protocol import Request, TopicIdPartition
@@ -23,9 +23,6 @@ logger = logging.getLogger(__name__)
 RETRIES_S = (0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 0.8, 1.0, 1.0, 1.0)
 # A request times out this much later than the coordinator's wait for its commit (share.coordinator.write.timeout.ms).
 RESPONSE_MARGIN_MS = 5_000
-# The number of connections to each node for each API. Several are needed, because a broker serves one request of a
-# connection at a time, and each request waits for a commit.
-CONNECTIONS = 8
 # Share partitions whose coordinators are looked up in one event-loop iteration.
 PARTITIONS_PER_STEP = 200
 _RETRIABLE = frozenset(
@@ -68,13 +65,13 @@ class ShareStateClient:
         self._ensure_topic = ensure_topic
         self._connect = connect
         self._timeout_ms = write_timeout_ms + RESPONSE_MARGIN_MS
-        self._peers: dict[tuple[int, type[Request], int], PeerConnection] = {}
+        self._pools: dict[int, ConnectionPool] = {}
         # The last error from creating `__share_group_state`. It is kept so that retries do not log it again.
         self._creation_error: ErrorCode | None = None
 
     def close(self) -> None:
-        for peer in self._peers.values():
-            peer.close()
+        for pool in self._pools.values():
+            pool.close()
 
     # --- for the group coordinator -----------------------------------------------------------------------------
 
@@ -218,14 +215,17 @@ class ShareStateClient:
             response: Any = await self.coordinator.answer(request)
         else:
             key = SharePartitionId(group_id, *next(iter(partitions))).coordinator_key
-            connection = partition_for(key, CONNECTIONS)
-            peer = self._peers.get((node_id, kind, connection))
-            if peer is None:
-                peer = self._peers[node_id, kind, connection] = self._connect(node_id, "share-state")
+            pool = self._pools.get(node_id)
+            if pool is None:
+                pool = self._pools[node_id] = ConnectionPool(partial(self._connect, node_id, "share-state"))
             version = kind.__schema__.versions[1]
             try:
-                response = await peer.send(
-                    request, STATE_APIS[kind].response, version=version, timeout_ms=self._timeout_ms
+                response = await pool.send(
+                    request,
+                    STATE_APIS[kind].response,
+                    version=version,
+                    timeout_ms=self._timeout_ms,
+                    waits_for=self.coordinator.partition_of(key),
                 )
             except PeerUnreachable:
                 return _failed(kind, partitions)

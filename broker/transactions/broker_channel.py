@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
+from functools import partial
 
-from millstream.broker.network import PeerConnection
+from millstream.broker.network import ConnectionPool, PeerConnection
 from millstream.broker.transactions.markers import Lane
-from millstream.protocol import Request, Response
 from millstream.protocol.messages.transactions import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
@@ -15,6 +14,7 @@ from millstream.protocol.messages.transactions import (
     WriteTxnMarkersResponse,
 )
 
+CLIENT_ID = "transactions"
 # The newest versions that this node sends. Older nodes get older ones.
 WRITE_TXN_MARKERS_VERSION = 2
 ADD_PARTITIONS_VERSION = 5
@@ -22,8 +22,6 @@ ADD_PARTITIONS_VERSION = 5
 # looks up the partition's leader again.
 MARKERS_TIMEOUT_MS = 30_000
 VERIFICATION_TIMEOUT_MS = 5_000
-
-R = TypeVar("R", bound=Response)
 
 
 class BrokerChannel:
@@ -33,41 +31,37 @@ class BrokerChannel:
 
     def __init__(self, connect: Callable[[int, str], PeerConnection]) -> None:
         self._connect = connect
-        self._peers: dict[tuple[int, str], PeerConnection] = {}
+        self._marker_peers: dict[tuple[int, Lane], PeerConnection] = {}
+        self._coordinators: dict[int, ConnectionPool] = {}
 
     async def write_markers(self, node_id: int, lane: Lane, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse:
         """Send WriteTxnMarkers to a broker. Raises PeerUnreachable."""
-        return await self._send(
-            node_id,
-            lane.value,
-            request,
-            WriteTxnMarkersResponse,
-            version=WRITE_TXN_MARKERS_VERSION,
-            timeout_ms=MARKERS_TIMEOUT_MS,
+        peer = self._marker_peers.get((node_id, lane))
+        if peer is None:
+            peer = self._marker_peers[node_id, lane] = self._connect(node_id, CLIENT_ID)
+        return await peer.send(
+            request, WriteTxnMarkersResponse, version=WRITE_TXN_MARKERS_VERSION, timeout_ms=MARKERS_TIMEOUT_MS
         )
 
-    async def add_partitions(self, node_id: int, request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnResponse:
-        """Add partitions to transactions, or verify them. Raises PeerUnreachable."""
-        return await self._send(
-            node_id,
-            "partitions",
+    async def add_partitions(
+        self, node_id: int, coordinator: int, request: AddPartitionsToTxnRequest
+    ) -> AddPartitionsToTxnResponse:
+        """Add partitions to a transaction, or verify them. `coordinator` is its partition of `__transaction_state`.
+
+        Raises PeerUnreachable."""
+        pool = self._coordinators.get(node_id)
+        if pool is None:
+            pool = self._coordinators[node_id] = ConnectionPool(partial(self._connect, node_id, CLIENT_ID))
+        return await pool.send(
             request,
             AddPartitionsToTxnResponse,
             version=ADD_PARTITIONS_VERSION,
             timeout_ms=VERIFICATION_TIMEOUT_MS,
+            waits_for=coordinator,
         )
 
-    async def _send(
-        self, node_id: int, use: str, request: Request, response_type: type[R], *, version: int, timeout_ms: float
-    ) -> R:
-        """Send a request to a broker, and return its response.
-
-        Each `use` has its own connection, because a broker serves one request of a connection at a time."""
-        peer = self._peers.get((node_id, use))
-        if peer is None:
-            peer = self._peers[node_id, use] = self._connect(node_id, "transactions")
-        return await peer.send(request, response_type, version=version, timeout_ms=timeout_ms)
-
     def close(self) -> None:
-        for peer in self._peers.values():
+        for peer in self._marker_peers.values():
             peer.close()
+        for pool in self._coordinators.values():
+            pool.close()

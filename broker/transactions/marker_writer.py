@@ -22,6 +22,8 @@ from millstream.protocol.records import ControlType, end_transaction_marker
 # of the request. A marker that takes longer gets REQUEST_TIMED_OUT. It is usually committed later, and the sender
 # repeats it until then.
 COMMIT_TIMEOUT_S = 1.0
+# The most partitions that get their marker in one event-loop iteration.
+PARTITIONS_AT_ONCE = 200
 # The group coordinator's errors while it is loading or moving.
 _COORDINATOR_ERRORS = (
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
@@ -42,7 +44,7 @@ class MarkerWriter:
     async def write_all(self, markers: Sequence[tuple[WritableTxnMarker, TopicPartition]]) -> Sequence[ErrorCode]:
         """Append markers, wait for their commit, and return the result for each partition.
 
-        All appends happen before the wait, so that one commit covers them."""
+        All appends happen before the wait, so that they wait for the replicas together."""
         codes = [ErrorCode.REQUEST_TIMED_OUT] * len(markers)
         missing = set(range(len(markers)))
         all_written = asyncio.get_running_loop().create_future()
@@ -55,11 +57,9 @@ class MarkerWriter:
 
         for place, (marker, partition) in enumerate(markers):
             self._write(marker, self._batch(marker), partition, partial(written, place))
-        if all_written.done():
-            # Nothing to wait for, for example because every marker was refused. Still let the event loop serve other
-            # clients.
-            await asyncio.sleep(0)
-        else:
+            if not (place + 1) % PARTITIONS_AT_ONCE:
+                await asyncio.sleep(0)  # serve other requests
+        if missing:
             await asyncio.wait([all_written], timeout=COMMIT_TIMEOUT_S)
         return tuple(codes)
 

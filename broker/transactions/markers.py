@@ -28,7 +28,7 @@ from functools import partial
 from millstream.broker.event_loop.background import Drainer
 from millstream.broker.metadata import NO_LEADER, MetadataPublisher
 from millstream.broker.network import PeerUnreachable
-from millstream.broker.transactions.marker_writer import MarkerWriter
+from millstream.broker.transactions.marker_writer import PARTITIONS_AT_ONCE, MarkerWriter
 from millstream.broker.transactions.shard import PreparedTransaction
 from millstream.broker.transactions.transaction import TransactionState
 from millstream.protocol import TopicPartition
@@ -46,8 +46,6 @@ logger = logging.getLogger(__name__)
 RETRY_S = 0.1
 # The most markers in one WriteTxnMarkers request. Any others wait for the next request.
 MARKERS_PER_REQUEST = 1000
-# The most local partitions that get their marker in one event-loop iteration.
-PARTITIONS_AT_ONCE = 200
 _FENCED = (ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.TRANSACTION_COORDINATOR_FENCED)
 
 

@@ -261,7 +261,11 @@ class TransactionVerifier:
             topics=list(by_topic.values()),
         )
         try:
-            response = await self._channel.add_partitions(leader, AddPartitionsToTxnRequest(transactions=[transaction]))
+            response = await self._channel.add_partitions(
+                leader,
+                self._transactions.partition_of(transactional_id),
+                AddPartitionsToTxnRequest(transactions=[transaction]),
+            )
         except PeerUnreachable:
             return codes
         for result in response.results_by_transaction:

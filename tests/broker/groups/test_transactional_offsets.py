@@ -51,7 +51,7 @@ def add(
         group_instance_id=instance,
         topics=[TxnOffsetCommitRequestTopic(name="orders", partitions=[committed])],
     )
-    return world.ask(world.coordinator.offsets.commit(world.context(4), request))
+    return world.ask(world.commit_request(request, 4))
 
 
 def add_error(world: GroupWorld, offset: int, **options: Any) -> ErrorCode:

@@ -39,7 +39,7 @@ class Controller:
         self.sessions.append(context.session)
         return UnregisterBrokerResponse()
 
-    async def send(self, request: Any, response_type: type, *, version: int, timeout_ms: float) -> Any:
+    async def send(self, request: Any, response_type: type, *, version: int, timeout_ms: float, client: object) -> Any:
         api = Api(ApiKey.UNREGISTER_BROKER, 0, 0, self.handle)
         context = RequestContext(0, version, 1, Session("CONTROLLER", "10.0.0.1", "other-node", self.sender))
         return await forward.handle(self.services, context, request, apis={ApiKey.UNREGISTER_BROKER: api})

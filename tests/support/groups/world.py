@@ -284,11 +284,17 @@ class GroupWorld:
 
         async def commit() -> Mapping[tuple[str, int], ErrorCode]:
             try:
-                return await self.coordinator.offsets.commit(self.context(version), request)
+                return await self.commit_request(request, version)
             except KafkaError as error:
                 return {(topic, index): error.code for index in partitions}
 
         return self.ask(commit())
+
+    async def commit_request(self, request, version: int) -> Mapping[tuple[str, int], ErrorCode]:
+        codes = await self.coordinator.offsets.commit(self.context(version), request)
+        if isinstance(codes, KafkaError):
+            raise codes
+        return codes
 
     def committed(self, group: str = "g") -> dict[tuple[str, int], int]:
         """All offsets of a group, as returned by OffsetFetch."""
