@@ -27,8 +27,11 @@ class TransactionSettings:
     )
     max_transactional_ids: int = integer(
         500000,
-        "How many transactional ids a broker coordinates, used or not. Each takes about 0.6 KB of memory. Producers "
-        "with other ids are refused. If clients use a new id for each start, lower transactional.id.expiration.ms.",
+        "How many transactional ids a broker coordinates, used or not. Each takes about 0.6 KB of memory. At the "
+        "limit, a new id replaces the one that has been idle longest, as if that had expired. Its transaction must "
+        "have been complete for 2 ms times this limit, and for at least 5 s; new producers wait until then. An id "
+        "without a transaction must also be older than transaction.max.timeout.ms. If all are in use, new ids are "
+        "refused.",
         unit="transactional ids",
         minimum=1,
     )

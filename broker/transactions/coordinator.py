@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -30,6 +30,7 @@ from millstream.broker.transactions.marker_writer import MarkerWriter
 from millstream.broker.transactions.markers import MarkerSender, SendToBroker
 from millstream.broker.transactions.records import TransactionRecord
 from millstream.broker.transactions.shard import (
+    SPACE_NEEDED,
     PreparedTransaction,
     TransactionDecision,
     TransactionShard,
@@ -53,6 +54,14 @@ class DescribedTransaction:
 
     transaction: Transaction
     partitions: frozenset[TopicPartition]
+
+
+@dataclass(frozen=True, slots=True)
+class _Obtained:
+    """What a rule has asked for with `DataNeeded`."""
+
+    producer_id: int | None = None
+    has_space: bool = False
 
 
 class TransactionCoordinator:
@@ -98,6 +107,7 @@ class TransactionCoordinator:
     def _new_shard(self, index: int, leader_epoch: int) -> TransactionShard:
         return TransactionShard(
             self._config,
+            index,
             leader_epoch,
             limits=self._limits,
             transaction_version=lambda: finalized(self._publisher.image)[TRANSACTION_VERSION],
@@ -142,8 +152,8 @@ class TransactionCoordinator:
             expected = TransactionalProducer(request.producer_id, request.producer_epoch)
         return await self._ask_with_producer_id(
             transactional_id,
-            lambda new_producer_id, shard, decision, reply: shard.init_producer(
-                transactional_id, timeout_ms, expected, new_producer_id, decision, reply
+            lambda obtained, shard, decision, reply: shard.init_producer(
+                transactional_id, timeout_ms, expected, obtained.producer_id, obtained.has_space, decision, reply
             ),
         )
 
@@ -197,24 +207,48 @@ class TransactionCoordinator:
         """EndTxn of V2 clients. Returns the producer id and epoch for the next transaction."""
         return await self._ask_with_producer_id(
             transactional_id,
-            lambda new_producer_id, shard, decision, reply: shard.end_and_bump(
-                transactional_id, producer, committed, new_producer_id, decision, reply
+            lambda obtained, shard, decision, reply: shard.end_and_bump(
+                transactional_id, producer, committed, obtained.producer_id, decision, reply
             ),
         )
 
     async def _ask_with_producer_id(
         self,
         transactional_id: str,
-        rule: Callable[[int | None, TransactionShard, TransactionDecision, Reply], None],
+        rule: Callable[[_Obtained, TransactionShard, TransactionDecision, Reply], None],
     ) -> TransactionalProducer:
-        """Run a rule with None as the new producer id. If it replies that it needs one, get an id and run it again."""
+        """Run a rule. If it replies that it needs a producer id or space for its id, get that and run it again."""
 
-        async def obtain(_: int | None, needed: DataNeeded) -> int | None:
-            return await self._next_producer_id()
+        async def obtain(obtained: _Obtained, needed: DataNeeded) -> _Obtained:
+            if needed is SPACE_NEEDED:
+                await self._make_space(transactional_id)
+                return replace(obtained, has_space=True)
+            return replace(obtained, producer_id=await self._next_producer_id())
 
         index = self._checked_partition_of(transactional_id)
-        producer: TransactionalProducer = await self._runtime.ask_with(index, None, rule, obtain)
+        producer: TransactionalProducer = await self._runtime.ask_with(index, _Obtained(), rule, obtain)
         return producer
+
+    async def _make_space(self, transactional_id: str) -> None:
+        """Forget the oldest idle id for a new one. Raises KafkaError if there is none."""
+        if self._limits.is_full and not await self._forget_oldest_idle_id():
+            raise self._limits.refusal_of(transactional_id)
+        # A failover or concurrent requests can take a broker above the limit. It returns there by forgetting two ids.
+        if self._limits.is_full:
+            await self._forget_oldest_idle_id()
+
+    async def _forget_oldest_idle_id(self) -> bool:
+        if (found := self._limits.oldest_idle_id()) is None:
+            return False
+        index, oldest = found
+        # Without a pause before the rule, because the producer of this id could begin a transaction.
+        error = await self._runtime.ask_nowait(
+            index, lambda shard, decision, reply: shard.forget(oldest, decision, reply)
+        )
+        if error is not None:
+            raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"cannot forget an idle transactional id: {error}")
+        self._limits.report_forgotten(oldest)
+        return True
 
     async def _ask(self, transactional_id: str, rule: Rule) -> Any:
         return await self._runtime.ask(self._checked_partition_of(transactional_id), rule)

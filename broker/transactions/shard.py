@@ -22,6 +22,9 @@ TransactionDecision: TypeAlias = Decision[TransactionRecord]
 # Internal reply to InitProducerId and EndTxn: the caller must get a new producer id from the controller, and call the
 # same method again with it.
 PRODUCER_ID_NEEDED = DataNeeded()
+# Internal reply to InitProducerId: the caller must forget an idle transactional id, and call again with `has_space`.
+SPACE_NEEDED = DataNeeded()
+_COMPLETE = (TransactionState.COMPLETE_COMMIT, TransactionState.COMPLETE_ABORT)
 _EXPIRATION_TIMER: TimerKey = ("expiration",)
 _TIMEOUT = "timeout"
 _COMPLETION = "completion"
@@ -54,6 +57,7 @@ class TransactionShard:
     def __init__(
         self,
         config: BrokerConfig,
+        index: int,
         coordinator_epoch: int,
         *,
         limits: TransactionLimits,
@@ -61,8 +65,11 @@ class TransactionShard:
         send_markers: Callable[[PreparedTransaction], None],
         clock: ExpiryClock,
     ) -> None:
+        self.index = index
         self.transactions: dict[str, Transaction] = {}
         self.open_partition_count = 0
+        self.complete: dict[str, Transaction] = {}
+        self.empty: dict[str, Transaction] = {}
         self._limits = limits
         self._config = config
         self._coordinator_epoch = coordinator_epoch
@@ -86,11 +93,17 @@ class TransactionShard:
     def replay(self, record: TransactionRecord, offset: int, producer: TransactionalProducer) -> None:
         before = self.transactions.get(record.transactional_id)
         self.open_partition_count -= 0 if before is None else len(before.partitions)
+        self.complete.pop(record.transactional_id, None)
+        self.empty.pop(record.transactional_id, None)
         if record.transaction is None:
             self.transactions.pop(record.transactional_id, None)
         else:
             self.transactions[record.transactional_id] = record.transaction
             self.open_partition_count += len(record.transaction.partitions)
+            if record.transaction.state in _COMPLETE:
+                self.complete[record.transactional_id] = record.transaction
+            elif record.transaction.state is TransactionState.EMPTY:
+                self.empty[record.transactional_id] = record.transaction
 
     def replay_marker(self, producer: TransactionalProducer, control_type: ControlType) -> None:
         """Does nothing: the coordinator's own records do not belong to transactions."""
@@ -148,6 +161,12 @@ class TransactionShard:
             if rules.is_expired(transaction, now_ms, expiration_ms, self._clock.dated_by_node)
         ]
 
+    def forget(self, transactional_id: str, decision: TransactionDecision, reply: Reply) -> None:
+        """Delete an idle id before it expires."""
+        assert transactional_id in self.complete or transactional_id in self.empty, "its transaction would never end"
+        decision.records.append(TransactionRecord(transactional_id, None))
+        decision.reply(reply, None)
+
     # --- requests of producers -----------------------------------------------------------------------------------
 
     def init_producer(
@@ -156,15 +175,19 @@ class TransactionShard:
         timeout_ms: int,
         expected: TransactionalProducer | None,
         new_producer_id: int | None,
+        has_space: bool,
         decision: TransactionDecision,
         reply: Reply,
     ) -> None:
         """Handle InitProducerId.
 
-        Responds with producer id and epoch, or with PRODUCER_ID_NEEDED if `new_producer_id` is None and needed."""
+        Responds with producer id and epoch, with PRODUCER_ID_NEEDED if `new_producer_id` is None and needed, or with
+        SPACE_NEEDED."""
         transaction = self.transactions.get(transactional_id)
         if transaction is None:
-            self._limits.check_new_id(transactional_id)
+            if not has_space and self._limits.is_full:
+                decision.reply(reply, SPACE_NEEDED)
+                return
         else:
             rules.check_init(transaction, expected)
             if transaction.state is TransactionState.ONGOING:
