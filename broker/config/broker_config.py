@@ -41,6 +41,7 @@ from millstream.broker.config.listener_security import (
     warn_of_ignored_settings,
     warn_of_open_listeners,
     warn_of_repeated_options,
+    warn_of_unlisted_suites,
     warn_of_unverified_tokens,
     without_listener,
 )
@@ -356,6 +357,7 @@ def _resolve_listeners(values: dict[str, Any], static: Mapping[str, str]) -> lis
         security = security_of(name, protocols[name], static)
         check_logins(security)
         warnings += warn_of_unverified_tokens(security) + warn_of_repeated_options(security)
+        warnings += warn_of_unlisted_suites(security)
     if "broker" not in values["process_roles"]:
         listeners = ()
     _resolve_inter_broker_listener(values, listeners)

@@ -28,7 +28,7 @@ from millstream.broker.config.kafka_compat_settings import (
 )
 from millstream.broker.config.listeners import Listener
 from millstream.broker.config.principal_rules import KerberosRules, PrincipalRules
-from millstream.broker.config.security_settings import SecuritySettings
+from millstream.broker.config.security_settings import TLS_1_3_SUITES, SecuritySettings, suites_by_version
 from millstream.protocol.config_numbers import ConfigType
 
 LISTENER_PREFIX = "listener.name."
@@ -241,6 +241,19 @@ def warn_of_repeated_options(security: ListenerSecurity) -> list[str]:
         f"{', '.join(module.repeated)}: the last one is used"
         for mechanism, module in security.login_modules.items()
         if module.repeated
+    ]
+
+
+def warn_of_unlisted_suites(security: ListenerSecurity) -> list[str]:
+    """A warning if ssl.cipher.suites leaves out suites of TLS 1.3. Python's ssl module cannot turn them off."""
+    older, newer = suites_by_version(security.settings.ssl_cipher_suites)
+    is_limited = (older or newer) and not any(name.startswith("DEFAULT") for name in older)
+    unlisted = sorted(TLS_1_3_SUITES - set(newer))
+    if not (security.uses_tls and is_limited and unlisted and "TLSv1.3" in security.settings.ssl_enabled_protocols):
+        return []
+    return [
+        f"ssl.cipher.suites cannot limit TLS 1.3, so the listener {security.name} also accepts {', '.join(unlisted)}: "
+        + ("add them to the list" if newer else "add them to the list, or set ssl.enabled.protocols=TLSv1.2")
     ]
 
 

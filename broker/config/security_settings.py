@@ -170,7 +170,8 @@ class SecuritySettings:
     )
     ssl_cipher_suites: tuple[str, ...] = listing(
         (),
-        "The cipher suites of TLS 1.2, by Java's or OpenSSL's names. By default those that OpenSSL considers secure. "
+        "The cipher suites, by Java's or OpenSSL's names. By default those that OpenSSL considers secure. Without a "
+        "suite of TLS 1.2, that version is off. TLS 1.3 always has all of its suites. "
         "DEFAULT@SECLEVEL=0 also allows certificates with SHA-1 and short keys.",
         update=UpdateMode.CLUSTER_WIDE,
     )
@@ -179,6 +180,16 @@ class SecuritySettings:
         "Whether this node checks the host name in the certificates of other nodes. An empty value disables the check.",
         update=UpdateMode.CLUSTER_WIDE,
     )
+
+
+TLS_1_3_SUITES = frozenset({"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"})
+
+
+def suites_by_version(listed: tuple[str, ...]) -> tuple[list[str], list[str]]:
+    """The names in ssl.cipher.suites: those for TLS 1.2, and those for TLS 1.3."""
+    names = [name for item in listed for name in item.split(":") if name]
+    newer = [name for name in names if name.startswith(("TLS_AES_", "TLS_CHACHA20_"))]
+    return [name for name in names if name not in newer], newer
 
 
 STANDARD_AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"

@@ -173,9 +173,13 @@ class NodeSecurity:
         from millstream.broker.node.token_keys import TokenKeySource
         from millstream.broker.security.oauthbearer import OAuthServer
 
+        def options() -> Mapping[str, str]:
+            module = self._config().security_of(security.name).login_modules.get("OAUTHBEARER")
+            return {} if module is None else module.options
+
         source = self._token_keys.get(security.name)
         if source is None:
-            source = self._token_keys[security.name] = TokenKeySource(security.settings, loop=self._loop)
+            source = self._token_keys[security.name] = TokenKeySource(security.settings, options, loop=self._loop)
         return partial(OAuthServer, source.keys.identify)
 
     def security_of_brokers(self) -> ClientSecurity:

@@ -4,33 +4,47 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 
-from millstream.broker.blocking_http import FAILURES, HttpClient, ResponseTooLarge
+from millstream.broker.blocking_http import FAILURES, ResponseTooLarge
 from millstream.broker.config import ConfigError, SecuritySettings
-from millstream.broker.event_loop.background import in_worker
+from millstream.broker.event_loop.background import growing_pause_s, in_worker
 from millstream.broker.installation import how_to_install_extra
+from millstream.broker.security.identity_provider import advice_for, provider_client, retried
 from millstream.broker.security.oauthbearer import TokenKeys, TokenRules
 
 logger = logging.getLogger(__name__)
 
-FETCH_TIMEOUT_S = 10.0
 DOCUMENT_BYTES_MAX = 1024 * 1024
 # The shortest time between two key downloads that tokens with an unknown key id cause. Anybody can send such a token,
 # and must not be able to flood the identity provider that way.
-UNKNOWN_KEY_REFRESH_S = 60.0
+UNKNOWN_KEY_REFRESH_S = 10.0
+# The pauses after failed downloads, as in Kafka.
+RETRY_PAUSE_S_MIN, RETRY_PAUSE_S_MAX = 0.1, 10.0
+
+_FAILURES = (*FAILURES, ConfigError)
 
 
 class TokenKeySource:
-    """The keys at sasl.oauthbearer.jwks.endpoint.url, for one listener."""
+    """The keys at sasl.oauthbearer.jwks.endpoint.url, for one listener.
 
-    def __init__(self, settings: SecuritySettings, *, loop: asyncio.AbstractEventLoop) -> None:
+    `options` returns those of the listener's login module. Its stores are read again for each download."""
+
+    def __init__(
+        self,
+        settings: SecuritySettings,
+        options: Callable[[], Mapping[str, str]] = dict,
+        *,
+        loop: asyncio.AbstractEventLoop,
+    ) -> None:
         """Fetches the keys. Raises ConfigError if that fails."""
         assert settings.sasl_oauthbearer_jwks_endpoint_url is not None, "checked with the configuration"
         self._url = settings.sasl_oauthbearer_jwks_endpoint_url
         self._refresh_s = settings.sasl_oauthbearer_jwks_endpoint_refresh_ms / 1000
         self._loop = loop
-        self._not_before_s = 0.0
-        self._task: asyncio.Task[None] | None = None
+        self._options = options
+        self._has_unknown_key = asyncio.Event()
         rules = TokenRules(
             audience=settings.sasl_oauthbearer_expected_audience,
             any_audience=settings.sasl_oauthbearer_allow_unverified_audience,
@@ -39,44 +53,49 @@ class TokenKeySource:
             scope_claim=settings.sasl_oauthbearer_scope_claim_name,
             skew_s=settings.sasl_oauthbearer_clock_skew_seconds,
         )
-        self.keys = TokenKeys(rules, self._refresh_soon)
+        self.keys = TokenKeys(rules, self._has_unknown_key.set)
         try:
-            self.keys.load(_fetch(self._url))
+            self.keys.load(retried(lambda: _fetch(self._url, options())))
         except ImportError:
             raise ConfigError(f"OAUTHBEARER needs PyJWT: {how_to_install_extra('oauth')}", key=None) from None
-        except FAILURES as error:
+        except _FAILURES as error:
             key = "sasl.oauthbearer.jwks.endpoint.url"
-            raise ConfigError(f"{key}: no keys from {self._url}: {error}", key=key) from None
-        self._schedule()
-
-    def _schedule(self) -> None:
-        self._due = self._loop.call_later(self._refresh_s, self._refresh)
+            raise ConfigError(f"{key}: no keys from {self._url}: {error}{advice_for(error)}", key=key) from None
+        self._task = loop.create_task(self._keep_current(), name="token-keys")
 
     def close(self) -> None:
-        self._due.cancel()
-        if self._task is not None:
-            self._task.cancel()
+        self._task.cancel()
 
-    def _refresh_soon(self) -> None:
-        if self._loop.time() >= self._not_before_s:
-            self._due.cancel()
-            self._refresh()
+    async def _keep_current(self) -> None:
+        not_before_s = 0.0
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._refresh_s):
+                    await self._has_unknown_key.wait()
+                    await asyncio.sleep(max(0.0, not_before_s - self._loop.time()))
+                    not_before_s = self._loop.time() + UNKNOWN_KEY_REFRESH_S
+            await self._refresh()
 
-    def _refresh(self) -> None:
-        self._not_before_s = self._loop.time() + UNKNOWN_KEY_REFRESH_S
-        self._schedule()
-        self._task = self._loop.create_task(self._load(), name="token-keys")
+    async def _refresh(self) -> None:
+        """Download the keys until that succeeds, because the former ones may have been withdrawn."""
+        failures = 0
+        while True:
+            self._has_unknown_key.clear()
+            try:
+                self.keys.load(await in_worker(_fetch, self._url, self._options()))
+                break
+            except _FAILURES as error:
+                if not failures:
+                    logger.warning("the keys for OAUTHBEARER stay as they are: %s: %s", self._url, error)
+            failures += 1
+            await asyncio.sleep(growing_pause_s(failures, RETRY_PAUSE_S_MIN, RETRY_PAUSE_S_MAX))
+        if failures:
+            logger.info("the keys for OAUTHBEARER are current again")
 
-    async def _load(self) -> None:
-        try:
-            self.keys.load(await in_worker(_fetch, self._url))
-        except FAILURES as error:
-            logger.warning("the keys for OAUTHBEARER stay as they are: %s: %s", self._url, error)
 
-
-def _fetch(url: str) -> bytes:
-    """Download the document with the keys. Raises one of FAILURES."""
-    client = HttpClient(timeout_s=FETCH_TIMEOUT_S, uses_proxy=True, follows_redirects=True)
+def _fetch(url: str, options: Mapping[str, str]) -> bytes:
+    """Download the document with the keys. Raises one of FAILURES, or ConfigError."""
+    client = provider_client(url, options, follows_redirects=True)
     with client.request("GET", url) as response:
         response.require_success()
         try:

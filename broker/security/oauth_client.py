@@ -3,7 +3,7 @@
 | setting | |
 |---|---|
 | `sasl.oauthbearer.token.endpoint.url` | an https address, or `file:///…` with a token that another program renews |
-| `sasl.jaas.config` | `clientId`, `clientSecret` and `scope`, and `extension_NAME` for what the broker wants to know |
+| `sasl.jaas.config` | `clientId`, `clientSecret`, `scope`, `ssl.*` for the provider, `extension_NAME` for the broker |
 """
 
 from __future__ import annotations
@@ -13,28 +13,29 @@ import re
 import threading
 import time
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from urllib.parse import urlencode, urlsplit
 
-from millstream.broker.blocking_http import FAILURES, HttpClient
+from millstream.broker.blocking_http import FAILURES
 from millstream.broker.config import ConfigError
+from millstream.broker.security.identity_provider import advice_for, provider_client, retried
 from millstream.broker.security.login import LoginFailed
 
 URL = "sasl.oauthbearer.token.endpoint.url"
-TIMEOUT_S = 10.0
 # The size limit for the answer with a token. Tokens have a few kilobytes.
 ANSWER_BYTES_MAX = 64 * 1024
 # A token is renewed after this fraction of its lifetime.
 RENEWED_AFTER = 0.8
+# The pause after a failed renewal, while the former token is still valid.
+RENEWAL_PAUSE_S = 10.0
 _TOKEN = re.compile(r"[A-Za-z0-9\-_.~+/=]+")
 _EXTENSION = "extension_"
-_CLIENT = HttpClient(timeout_s=TIMEOUT_S, uses_proxy=True)
 
 
 class TokenSource:
     """Returns a valid token. Several threads may log in at the same time."""
 
-    def __init__(self, url: str, options: Mapping[str, str]) -> None:
+    def __init__(self, url: str, options: Mapping[str, str], clock_s: Callable[[], float] = time.monotonic) -> None:
         """Check the settings of the source. `options` are those of the JAAS string. Raises ConfigError."""
         scheme = urlsplit(url).scheme
         if scheme not in ("https", "http", "file"):
@@ -47,20 +48,29 @@ class TokenSource:
         self._url, self._is_file = url, scheme == "file"
         self._options = options
         self._lock = threading.Lock()
-        self._token, self._renewed_at_s = "", 0.0
+        self._client = provider_client(url, options)
+        self._clock_s = clock_s
+        self._token, self._renewed_at_s, self._expires_at_s = "", 0.0, 0.0
 
     def token(self) -> str:
         """A valid token, which is fetched if necessary. Blocks. Raises LoginFailed."""
         with self._lock:
-            if time.monotonic() >= self._renewed_at_s:
-                try:
-                    self._token, valid_s = self._fetch()
-                except (*FAILURES, LookupError, TypeError) as error:  # report only the reason: the answer may be secret
-                    place = urlsplit(self._url).hostname or "its file"
-                    reason = getattr(error, "reason", None) or getattr(error, "strerror", None) or "no valid answer"
-                    raise LoginFailed(f"there is no token from {place}: {reason}") from None
-                self._renewed_at_s = time.monotonic() + RENEWED_AFTER * valid_s
+            if self._clock_s() >= self._renewed_at_s:
+                self._renew()
             return self._token
+
+    def _renew(self) -> None:
+        try:
+            self._token, valid_s = retried(self._fetch)
+        except (*FAILURES, LookupError, TypeError) as error:  # report only the reason: the answer may be secret
+            if self._clock_s() < self._expires_at_s:
+                self._renewed_at_s = min(self._clock_s() + RENEWAL_PAUSE_S, self._expires_at_s)
+                return
+            place = urlsplit(self._url).hostname or "its file"
+            reason = getattr(error, "reason", None) or getattr(error, "strerror", None) or "no valid answer"
+            raise LoginFailed(f"there is no token from {place}: {reason}{advice_for(error)}") from None
+        now_s = self._clock_s()
+        self._renewed_at_s, self._expires_at_s = now_s + RENEWED_AFTER * valid_s, now_s + valid_s
 
     def _fetch(self) -> tuple[str, float]:
         """The token, and for how long it is valid."""
@@ -76,13 +86,13 @@ class TokenSource:
                 "Content-Type": "application/x-www-form-urlencoded",
             }
             found = json.loads(self._read("POST", headers, urlencode(form).encode()))
-            token, valid_s = str(found["access_token"]), float(found.get("expires_in", 0))
+            token, valid_s = str(found["access_token"]), float(found.get("expires_in") or 0)
         if not _TOKEN.fullmatch(token):
             raise ValueError("not a token")
         return token, valid_s
 
     def _read(self, method: str, headers: Mapping[str, str] | None = None, body: bytes | None = None) -> str:
-        with _CLIENT.request(method, self._url, headers=headers, body=body) as response:
+        with self._client.request(method, self._url, headers=headers, body=body) as response:
             response.require_success()
             return response.read(ANSWER_BYTES_MAX).decode()
 

@@ -180,7 +180,7 @@ class TokenKeys:
             key,
             algorithms=[algorithm],
             audience=list(rules.audience) or None,
-            issuer=rules.issuer or None,
+            issuer=[rules.issuer] if rules.issuer else None,  # PyJWT 2.10.0 would accept any part of a text
             leeway=rules.skew_s,
             options={
                 "require": ["exp", "iat", rules.user_claim],
@@ -204,6 +204,7 @@ def _keys_for(algorithm: str, described: list[dict[str, Any]]) -> list[PyJWK]:
             and each.get("alg", algorithm) == algorithm
             and each.get("use") != "enc"
         ):
-            with contextlib.suppress(PyJWTError):
+            # RFC 7517, section 5: a key that cannot be read does not make the others unusable.
+            with contextlib.suppress(PyJWTError, KeyError, TypeError, ValueError):
                 keys.append(PyJWK(each, algorithm))
     return keys

@@ -6,10 +6,11 @@ import os
 import re
 import ssl
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 from millstream.broker.config import ConfigError, SecuritySettings
+from millstream.broker.config.security_settings import suites_by_version
 from millstream.broker.security.der import alternative_names_of, subject_of, validity_of
 from millstream.broker.security.key_stores import KeyStore, StoreError, pem_text, read_store
 
@@ -55,8 +56,12 @@ def server_context(settings: SecuritySettings) -> tuple[ssl.SSLContext, bytes]:
 def following_context(current: Callable[[], ssl.SSLContext]) -> ssl.SSLContext:
     """A context that uses the `current` certificate for each new connection. Clients need no certificate."""
 
-    def choose(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, context: ssl.SSLContext) -> None:
-        connection.context = current()
+    def choose(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, context: ssl.SSLContext) -> int | None:
+        connection.context = chosen = current()
+        # This handshake began with the former versions, so it must not go on if one of them is now too old.
+        may_be_too_old = context.minimum_version < chosen.minimum_version
+        context.minimum_version, context.maximum_version = chosen.minimum_version, chosen.maximum_version
+        return ssl.ALERT_DESCRIPTION_PROTOCOL_VERSION if may_be_too_old else None
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     # Set the TLS versions on this context, because OpenSSL negotiates the version before it calls `choose`.
@@ -98,15 +103,19 @@ def client_context(settings: SecuritySettings) -> ssl.SSLContext:
 def _set_versions(context: ssl.SSLContext, settings: SecuritySettings) -> None:
     versions = [_VERSIONS[name] for name in settings.ssl_enabled_protocols]
     context.minimum_version, context.maximum_version = min(versions), max(versions)
-    # TLS 1.3 has its own suites. All of them are strong, and they cannot be chosen.
-    suites = [openssl_name(name) for name in settings.ssl_cipher_suites if "_WITH_" in name or "_" not in name]
-    if suites:
-        try:
-            context.set_ciphers(":".join(suites))
-        except ssl.SSLError:
-            raise ConfigError(
-                "ssl.cipher.suites has no suite that this system knows", key="ssl.cipher.suites"
-            ) from None
+    older, newer = suites_by_version(settings.ssl_cipher_suites)
+    if not older and not newer:
+        return
+    with suppress(ssl.SSLError):  # raised if the list has no usable suite of TLS 1.2
+        context.set_ciphers(":".join(map(openssl_name, older)))
+        return
+    if not newer or ssl.TLSVersion.TLSv1_3 not in versions:
+        raise ConfigError(
+            f"ssl.cipher.suites has no suite that this system knows for {', '.join(settings.ssl_enabled_protocols)}. "
+            "For OpenSSL's default suites, leave it empty",
+            key="ssl.cipher.suites",
+        )
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
 
 
 def openssl_name(suite: str) -> str:

@@ -7,12 +7,10 @@ import socket
 import ssl
 import subprocess
 import sys
-import threading
-from contextlib import contextmanager, suppress
-from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 import trustme
+from support.network.canned_http import answer, serving
 
 from millstream.broker.blocking_http import FAILURES, REDIRECTS_MAX, HttpClient, ResponseTooLarge, reason_of
 from millstream.broker.client.errors import ClientError
@@ -31,40 +29,11 @@ LOGIN = {"clientId": "mirror", "clientSecret": "secret"}
 CHUNKS = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhe\r\n3\r\nllo\r\n0\r\n\r\n"
 
 
-def answer(content=b"{}", status="200 OK", header="Server: test"):
-    return f"HTTP/1.1 {status}\r\n{header}\r\nContent-Length: {len(content)}\r\n\r\n".encode() + content
-
-
 def redirect(url, status=302):
     return answer(status=f"{status} Moved", header=f"Location: {url}")
 
 
 FRAMINGS = {"length": answer(b"hello"), "chunks": CHUNKS, "until closed": b"HTTP/1.0 200 OK\r\n\r\nhello"}
-
-
-class Handler(BaseHTTPRequestHandler):
-    def respond(self):
-        self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        self.server.requests.append(self)
-        with suppress(OSError):
-            self.wfile.write(self.server.answers.pop(0))
-
-    do_GET = do_POST = do_CONNECT = respond
-
-
-@contextmanager
-def serving(*answers, tls=None):
-    """A server that sends these bytes, one answer for each request."""
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.answers, server.requests = list(answers), []
-        server.url = f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
-        if tls:
-            server.socket = tls.wrap_socket(server.socket, server_side=True)
-        threading.Thread(target=server.serve_forever, args=(0.005,), daemon=True).start()
-        try:
-            yield server
-        finally:
-            server.shutdown()
 
 
 @pytest.fixture(autouse=True)

@@ -281,7 +281,7 @@ ACTIONS: Mapping[str, Mapping[str, str]] = {
         "--delete": "delete",
     },
     "groups": {
-        "--list": "list --list",
+        "--list": "list --list",  # `group_filters` chooses between names and a table
         "--describe": "describe",
         "--delete": "delete",
         "--delete-offsets": "delete-offsets",

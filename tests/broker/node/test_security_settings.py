@@ -15,10 +15,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
 from support.network.served import until
 
-from millstream.broker.config import BrokerConfig
+from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.node.token_keys import TokenKeySource
 from millstream.broker.security.login import LoginFailed
-from millstream.broker.security.tls import client_context, server_context
+from millstream.broker.security.tls import client_context, following_context, server_context
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 
@@ -101,3 +101,65 @@ def test_certificate_of_another_host_is_accepted_only_without_identification(tmp
     with pytest.raises(ssl.SSLCertVerificationError):
         handshake(tmp_path, "other", {})
     assert handshake(tmp_path, "other", {"ssl.endpoint.identification.algorithm": ""})
+
+
+NEWER, GCM, CBC = "TLS_AES_256_GCM_SHA384", "ECDHE-ECDSA-AES256-GCM-SHA384", "ECDHE-ECDSA-AES128-SHA256"
+
+
+def listener_with(tmp_path, suites):
+    trustme.CA().issue_cert("node").private_key_and_cert_chain_pem.write_to_path(keys := str(tmp_path / "node.pem"))
+    return server_context(settings_of({"ssl.keystore.location": keys, "ssl.cipher.suites": suites}))[0]
+
+
+def accepted_suites(listener):
+    accepted = []
+    for suite in (CBC, GCM, NEWER):
+        version = "TLSv1.3" if suite == NEWER else "TLSv1.2"
+        context = client_context(
+            settings_of(
+                {
+                    "ssl.cipher.suites": suite,
+                    "ssl.enabled.protocols": version,
+                    "ssl.truststore.certificates": trustme.CA().cert_pem.bytes().decode(),
+                }
+            )
+        )
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+        client, server = context.wrap_bio(back, there), listener.wrap_bio(there, back, server_side=True)
+        for side in (client, server) * 3:
+            with suppress(ssl.SSLError):
+                side.do_handshake()
+        accepted += [suite] if server.version() else []
+    return accepted
+
+
+@pytest.mark.parametrize(
+    ("suites", "accepted"),
+    [
+        ("", [CBC, GCM, NEWER]),
+        (NEWER, [NEWER]),
+        (f"{NEWER},TLS_EMPTY_RENEGOTIATION_INFO_SCSV", [NEWER]),
+        (f"{NEWER},TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", [GCM, NEWER]),
+        (f"{NEWER}:{GCM}", [GCM, NEWER]),
+    ],
+)
+def test_listener_and_admin_port_accept_only_the_listed_suites_of_tls_1_2(tmp_path, suites, accepted):
+    listeners = [listener_with(tmp_path, "")]
+    admin_port = following_context(lambda: listeners[-1])
+    listeners.append(listener_with(tmp_path, suites))
+
+    assert accepted_suites(listeners[-1]) == accepted_suites(admin_port) == accepted
+
+
+@pytest.mark.parametrize(("suites", "versions"), [(NEWER, "TLSv1.2"), ("TLS_STRONG", "TLSv1.2,TLSv1.3")])
+def test_list_without_a_usable_suite_is_refused(suites, versions):
+    with pytest.raises(ConfigError, match="has no suite"):
+        client_context(settings_of({"ssl.cipher.suites": suites, "ssl.enabled.protocols": versions}))
+
+
+@pytest.mark.parametrize(("suites", "warns"), [(NEWER, True), (GCM, True), ("", False), ("DEFAULT@SECLEVEL=0", False)])
+def test_start_warns_of_suites_that_cannot_be_turned_off(suites, warns):
+    config = BrokerConfig.from_properties({"listeners": "SSL://127.0.0.1:0", "ssl.cipher.suites": suites})
+
+    assert ("also accepts TLS_AES_128_GCM_SHA256" in "".join(config.warnings)) == warns

@@ -67,8 +67,9 @@ def test_token_names_the_user(rules: dict[str, Any]) -> None:
         ({"scope": 5}, {}),
         ({"aud": "other"}, {"audience": ("kafka",)}),
         ({"aud": None}, {"audience": ("kafka",)}),
-        ({"iss": "https://other"}, {"issuer": "https://id"}),
-        ({"iss": None}, {"issuer": "https://id"}),
+        ({"iss": "https://other"}, {"issuer": "https://id", "any_audience": True}),
+        ({"iss": "https://i"}, {"issuer": "https://id", "any_audience": True}),
+        ({"iss": None}, {"issuer": "https://id", "any_audience": True}),
         ({"kid": "two"}, {}),
         ({"key": ec.generate_private_key(ec.SECP256R1())}, {}),
     ],
@@ -210,3 +211,10 @@ def test_client_cannot_act_as_another_user() -> None:
 def test_document_without_keys_is_refused(document: bytes, reason: str) -> None:
     with pytest.raises(ValueError, match=reason):
         keys().load(document)
+
+
+@pytest.mark.parametrize("broken", [{"kty": "RSA", "n": "AA", "e": "AA"}, {"kty": "RSA", "n": None, "e": 1}])
+def test_key_that_cannot_be_read_leaves_the_others_usable(broken):
+    document = json.dumps({"keys": [broken, *json.loads(JWKS)["keys"]]}).encode()
+
+    assert keys(document, issuer="https://id", any_audience=True).identify(token()).user == "alice"

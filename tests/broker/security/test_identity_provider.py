@@ -1,0 +1,110 @@
+"""Keys and tokens come from a provider that fails at times, or has a certificate of a private authority."""
+
+import asyncio
+import json
+import ssl
+from contextlib import closing
+
+import jwt
+import pytest
+import trustme
+from cryptography.hazmat.primitives.asymmetric import ec
+from jwt.algorithms import ECAlgorithm
+from support.network.canned_http import answer, serving
+from support.network.served import until
+
+from millstream.broker.config import BrokerConfig, ConfigError
+from millstream.broker.node.token_keys import UNKNOWN_KEY_REFRESH_S, TokenKeySource
+from millstream.broker.security.login import LoginFailed
+from millstream.broker.security.oauth_client import TokenSource
+
+KEYS = {name: ec.generate_private_key(ec.SECP256R1()) for name in ("old", "new")}
+LOGIN = {"clientId": "mirror", "clientSecret": "secret"}
+TOKEN = answer(b'{"access_token": "a", "expires_in": 100}')
+BUSY = answer(status="503 Service Unavailable")
+
+
+@pytest.fixture(autouse=True)
+def without_proxy(monkeypatch):
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+
+
+def published(name):
+    return answer(json.dumps({"keys": [ECAlgorithm.to_jwk(KEYS[name].public_key(), True) | {"kid": name}]}).encode())
+
+
+def keys_of(server, options=dict):
+    config = BrokerConfig.from_properties({"sasl.oauthbearer.jwks.endpoint.url": server.url})
+    return closing(TokenKeySource(config.security_of("PLAINTEXT").settings, options, loop=asyncio.get_running_loop()))
+
+
+def accepts(source, name):
+    try:
+        source.keys.identify(jwt.encode({"sub": "a", "iat": 1, "exp": 2**33}, KEYS[name], "ES256", {"kid": name}))
+    except LoginFailed:
+        return False
+    return True
+
+
+@pytest.mark.parametrize("failure", [BUSY, b"", answer(b"<html>")], ids=["busy", "closed", "no keys"])
+def test_failed_download_is_repeated_without_a_further_login(failure):
+    async def scenario():
+        with serving(BUSY, published("old"), failure, published("new")) as server, keys_of(server) as source:
+            assert not accepts(source, "new")
+            await until(lambda: not accepts(source, "old"))
+            assert accepts(source, "new")
+
+    asyncio.run(scenario())
+
+
+def test_unknown_keys_cause_one_download_in_each_interval():
+    async def scenario():
+        loop = asyncio.get_running_loop()
+        with serving(published("old"), published("new"), published("old")) as server, keys_of(server) as source:
+            started_s, real_time = loop.time(), loop.time
+            await until(lambda: accepts(source, "new"))
+            loop.time = lambda: started_s
+            for _ in range(50):
+                assert not accepts(source, "old")
+                await asyncio.to_thread(int)
+            assert len(server.requests) == 2
+            loop.time = lambda: real_time() + UNKNOWN_KEY_REFRESH_S
+            await until(lambda: not accepts(source, "new"))
+
+    asyncio.run(scenario())
+
+
+def test_private_authority_is_trusted_only_when_the_login_module_names_it(tmp_path):
+    authority, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(tls)
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    options = {"ssl.truststore.location": str(tmp_path / "ca.pem"), "ssl.truststore.type": "PEM"}
+
+    async def download():
+        with pytest.raises(ConfigError, match=r"add ssl\.truststore\.location"):
+            keys_of(server)
+        with keys_of(server, lambda: options) as source:
+            assert accepts(source, "old")
+
+    with serving(published("old"), TOKEN, tls=tls) as server:
+        asyncio.run(download())
+        with pytest.raises(LoginFailed, match=r"add ssl\.truststore\.location"):
+            TokenSource(server.url, LOGIN).token()
+        assert TokenSource(server.url, LOGIN | options).token() == "a"
+
+
+def test_request_for_a_token_is_repeated_when_the_provider_is_busy():
+    with serving(answer(status="429 Too Many Requests"), b"", TOKEN) as server:
+        assert TokenSource(server.url, LOGIN).token() == "a"
+
+
+def test_token_is_used_until_it_expires_when_its_renewal_fails():
+    now_s = 0
+    with serving(TOKEN, *[answer(status="404 Not Found")] * 2) as server:
+        source = TokenSource(server.url, LOGIN, lambda: now_s)
+        source.token()
+        now_s = 95
+        assert (source.token(), source.token(), len(server.requests)) == ("a", "a", 2)
+        now_s = 100
+        with pytest.raises(LoginFailed, match="Not Found"):
+            source.token()
