@@ -284,3 +284,21 @@ def test_disk_keeps_its_segments_while_the_store_lacks_the_copies(caplog):
     world.poll_until(lambda: copies(leader).end_offset == 9, within_s=60, what="the new segments are copied")
     assert keys(leader) == [b"%d" % number for number in range(10)]
     world.close()
+
+
+@pytest.mark.exhaustive
+def test_objects_of_other_tools_stay_and_hold_up_no_deletion():
+    cluster = start()
+    world, leader = cluster.world, leader_of(cluster)
+    folder = f"{leader.image.topics_by_name[TOPIC].topic_id.hex()}/0"
+    leftover = f"{folder}/{0:010d}-{0:020d}-{'ab' * 16}.log"
+    foreign = dict.fromkeys([folder, f"{folder}/", f"{leftover}.bak"], b"")
+    world.object_store.objects |= {leftover: b"x", **foreign}
+
+    write(cluster, 0, 3)
+    world.poll_until(lambda: leftover not in world.object_store.objects, within_s=60, what="the leftover is deleted")
+    run(cluster, delete_topic(cluster))
+    world.poll_until(lambda: not leader.image.remote_logs, within_s=60, what="the topic is forgotten")
+
+    assert world.object_store.objects == foreign
+    world.close()

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from millstream.broker.config import ConfigError
 from millstream.broker.extensions.tiering.cloud_options import (
@@ -27,6 +28,11 @@ DELETES_AT_ONCE = 10
 # How many large objects are written at the same time, at most. There are fewer on a slow link.
 UPLOADS_MAX = 64
 
+# The parts of a provider's error document that say why. Others can repeat the request with its session token.
+_REASON = re.compile(r"<(?:Code|Message)>([^<\n]{1,300})")
+# S3 and Google have the first code, and Azure the second one. Both come with the status 404, as for a missing object.
+_NO_BUCKET = re.compile("NoSuchBucket|ContainerNotFound")
+
 
 class CloudStore:
     def __init__(self, url: str, options: Mapping[str, str]) -> None:
@@ -45,7 +51,7 @@ class CloudStore:
         self._upload_limit = LoadLimit(lambda: self._uploads_max)
 
     async def put(self, key: str, parts: AsyncIterator[bytes]) -> None:
-        with self._translated(key):
+        with self._translated(key, may_be_missing=False):
             first, second = await anext(parts, b""), await anext(parts, None)
             if second is None:
                 await self._put(key, first)  # one part needs one request, while a multipart upload takes three or more
@@ -69,7 +75,7 @@ class CloudStore:
             return bytes(await self._obstore.get_range_async(self._store, key, start=start, end=end))
 
     async def list(self, prefix: str) -> list[str]:
-        with self._translated(prefix):
+        with self._translated(prefix, may_be_missing=False):
             keys: list[str] = []
             async for some in self._obstore.list(self._store, prefix):
                 keys += [entry["path"] for entry in some]
@@ -92,16 +98,28 @@ class CloudStore:
                 size: int = (await self._obstore.head_async(self._store, key))["size"]
                 return size
         except ObjectMissing:
+            # The response to HEAD has no content, so only a GET shows whether the whole bucket is missing.
+            with suppress(ObjectMissing):
+                await self.get_range(key, 0, 1)
             return None
 
     @contextmanager
-    def _translated(self, key: str) -> Iterator[None]:
+    def _translated(self, key: str, *, may_be_missing: bool = True) -> Iterator[None]:
         try:
             yield
-        except (self._obstore.exceptions.NotFoundError, FileNotFoundError) as error:
-            raise ObjectMissing(f"{key} does not exist") from error
         except self._errors as error:
-            raise ObjectStoreError(f"{key}: {first_line(error)}") from error
+            reason = _reason(error)
+            if _NO_BUCKET.search(reason):
+                raise ObjectStoreError(f"the bucket of rsm.config.url does not exist: {reason}") from error
+            if may_be_missing and isinstance(error, (self._obstore.exceptions.NotFoundError, FileNotFoundError)):
+                raise ObjectMissing(f"{key} does not exist") from error
+            raise ObjectStoreError(f"{key}: {reason}") from error
+
+
+def _reason(error: BaseException) -> str:
+    """The library's message in one line, with the code and the message of the provider."""
+    given = _REASON.findall(str(error).partition("Debug source:")[0])[:2]
+    return ": ".join([first_line(error).partition("<")[0].rstrip(": \ufeff"), *given])
 
 
 async def _chain(first: bytes, second: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:

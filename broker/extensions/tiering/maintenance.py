@@ -16,6 +16,7 @@ from millstream.broker.extensions.tiering.object_store import (
     ObjectStore,
     ObjectStoreError,
     epoch_of_key,
+    list_own,
     object_keys,
     partition_prefix,
     segment_id_of_key,
@@ -135,7 +136,7 @@ class RemoteLogMaintenance:
         broker may itself have lost the leadership."""
         partition = self.leadership.partition
         self._next_search_ms = self._after(LEFTOVERS_AGAIN_CHECKS)
-        keys = await self._store.list(partition_prefix(partition.topic_id, partition.index))
+        keys = await list_own(self._store, partition_prefix(partition.topic_id, partition.index))
         remote_log = self._remote_log()
         known = {segment.segment_id for segment in (*remote_log.segments, *remote_log.copying, *remote_log.deleting)}
         leftovers = [
@@ -280,7 +281,7 @@ class DeletedTopics:
         self._has_failed = False
 
     async def _remove(self, topic_id: bytes) -> None:
-        keys = await self._store.list(topic_prefix(topic_id))
+        keys = await list_own(self._store, topic_prefix(topic_id))
         if keys:
             await self._store.delete(keys)
             self._empty_checks.pop(topic_id, None)

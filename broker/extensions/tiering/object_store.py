@@ -5,6 +5,7 @@ Objects are never changed. Calls may be cancelled, and an object then exists com
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Sequence
 from typing import Protocol
 
@@ -82,6 +83,8 @@ async def get_object(store: ObjectStore, key: str) -> bytes:
 
 LOG = ".log"
 INDEXES = ".indexes"
+# A folder also has the temporary files of uploads that were interrupted.
+_OWN_KEY = re.compile(r"[0-9a-f]{32}/[0-9]+/[0-9]{10}-[0-9]{20}-[0-9a-f]{32}\.(log|indexes)(\.tmp)?")
 
 
 class SegmentIndexes(msgspec.Struct, frozen=True):
@@ -122,6 +125,11 @@ def object_key(topic_id: bytes, partition: int, segment: RemoteSegment, suffix: 
 
 def object_keys(topic_id: bytes, partition: int, segment: RemoteSegment) -> list[str]:
     return [object_key(topic_id, partition, segment, suffix) for suffix in (LOG, INDEXES)]
+
+
+async def list_own(store: ObjectStore, prefix: str) -> list[str]:
+    """The keys below `prefix` that brokers have written. Other tools add objects, such as markers of folders."""
+    return [key for key in await store.list(prefix) if _OWN_KEY.fullmatch(key)]
 
 
 def epoch_of_key(key: str) -> int:

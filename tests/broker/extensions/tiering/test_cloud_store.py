@@ -8,11 +8,18 @@ from pathlib import Path
 
 import certifi
 import pytest
+from support.network.canned_http import answer, serving
 
 from millstream.broker.config import ConfigError
 from millstream.broker.extensions.tiering.cloud_options import CLIENT_OPTIONS, UPLOAD_PART_BYTES
 from millstream.broker.extensions.tiering.cloud_store import CloudStore, open_object_store
-from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectStore, ObjectStoreError, get_object
+from millstream.broker.extensions.tiering.object_store import (
+    ObjectMissing,
+    ObjectStore,
+    ObjectStoreError,
+    get_object,
+    list_own,
+)
 
 
 async def parts_of(*parts: bytes) -> AsyncIterator[bytes]:
@@ -111,3 +118,47 @@ def test_upload_that_got_no_answer_in_time_is_repeated() -> None:
 
 
 CONTENT = b"records"
+
+
+CALLS = {
+    "put": lambda store: store.put("a", parts_of(b"x")),
+    "get": lambda store: store.get_range("a", 0, 1),
+    "head": lambda store: store.head("a"),
+    "list": lambda store: store.list("a"),
+    "delete": lambda store: store.delete(["a"]),
+}
+
+
+def call_s3(call, status, code):
+    """Make a call to a server that answers with this error, in the form that S3 documents."""
+    document = f'<?xml version="1.0"?>\n<Error><Code>{code}</Code><Token-0>session</Token-0></Error>'
+    with serving(*[answer(document.encode(), status, "Connection: close")] * 2) as server:
+        options = S3 | {"endpoint": server.url, "access_key_id": "a", "secret_access_key": "b"}
+        return asyncio.run(CALLS[call](CloudStore("s3://records", options)))
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_missing_bucket_is_not_taken_for_a_missing_object(call):
+    with pytest.raises(ObjectStoreError, match=r"the bucket of rsm\.config\.url does not exist") as raised:
+        call_s3(call, "404 Not Found", "NoSuchBucket")
+    assert raised.type is not ObjectMissing
+
+
+def test_missing_object_is_no_failure_of_the_store():
+    assert call_s3("head", "404 Not Found", "NoSuchKey") is None
+
+
+@pytest.mark.parametrize(("status", "code"), [("403 Forbidden", "ExpiredToken"), ("404 Not Found", "NoSuchUpload")])
+def test_error_has_the_reason_of_the_provider_and_no_other_details(status, code):
+    with pytest.raises(ObjectStoreError, match=f"{status}: {code}$"):
+        call_s3("put", status, code)
+
+
+def test_only_objects_of_brokers_are_listed_as_their_own(tmp_path):
+    folder = f"{'ab' * 16}/0"
+    log = f"{folder}/{0:010d}-{0:020d}-{'cd' * 16}.log"
+    (tmp_path / folder).mkdir(parents=True)
+    for key in (log, f"{log}.tmp", f"{log}.bak", f"{folder}/.DS_Store", f"{folder}_$folder$"):
+        (tmp_path / key).touch()
+
+    assert sorted(asyncio.run(list_own(open_object_store(tmp_path.as_uri(), {}), "ab" * 16))) == [log, f"{log}.tmp"]
