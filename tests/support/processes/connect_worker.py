@@ -27,6 +27,7 @@ class ConnectWorker:
         self.connectors: dict[str, Any] = {}
         self.requests: list[str] = []
         self.is_silent = False
+        self.plugin_status = 200
         self.refusals: list[tuple[int, str]] = []
         self._ends = threading.Event()
         worker = self
@@ -85,7 +86,8 @@ class ConnectWorker:
         if path == ["connector-plugins"]:
             return 200, [{"class": "org.example.FileSink", "type": "sink", "version": "1"}]
         if path[0] == "connector-plugins":
-            return 200, [{"name": "file", "required": True, "importance": "HIGH", "documentation": "Where to write."}]
+            file = {"name": "file", "required": True, "importance": "HIGH", "documentation": "Where to write."}
+            return self.plugin_status, [file, {"name": "pin", "type": "PASSWORD"}]
         if path == ["connectors"] and method == "POST":
             if "file" not in sent["config"]:
                 return 400, {"message": INVALID}
@@ -101,6 +103,8 @@ class ConnectWorker:
             return 200, found["status" if path[2:] == ["status"] else "info"]
         self.requests.append(f"{method} {target}")
         if path[2:] == ["config"]:
+            if sent.get("file") == "":
+                return 400, {"message": f"Invalid settings: {sent}"}
             found["info"]["config"] = sent
         elif not path[2:]:
             del self.connectors[path[1]]

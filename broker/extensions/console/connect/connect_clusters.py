@@ -1,14 +1,14 @@
 """Reads and controls the connectors of Kafka Connect through its REST interface.
 
 The setting `connect.url` has the URLs of the workers. A user and password in a URL are sent only to that worker, and
-never appear in an error or on a page. A slow or unreachable worker delays a page by at most `TIMEOUT_S`.
+never appear in an error or on a page. A page waits for at most `TIMEOUT_S` for each answer of a worker.
 """
 
 from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any
@@ -16,6 +16,7 @@ from urllib.parse import quote
 
 from millstream.broker.extensions.console.confirmation import require_name
 from millstream.broker.extensions.console.connect.connect_worker import HIDDEN, T, Worker, WorkerError, masked
+from millstream.broker.extensions.console.connect.connector_secrets import Declared, PluginSecrets, Secrets
 from millstream.broker.extensions.console.connect.connector_settings import read_settings
 from millstream.broker.network.http import HttpError
 
@@ -23,10 +24,6 @@ TIMEOUT_S = 3.0
 # The timeout of requests that change a connector. It is longer, because Connect answers a restart only after the tasks
 # have reached their new state.
 CHANGE_TIMEOUT_S = 15.0
-# Matches the names of connector settings whose values the pages hide, such as the password of a database.
-_SECRET_NAME = re.compile(
-    r"password|passwd|pwd|passphrase|secret|token|credential|jaas|user\.info|(access|api)[._-]?key|private|\.key$", re.I
-)
 # Characters that the console refuses in the name of a new connector. Connect would create the connector, but since
 # Kafka 4.0 it refuses URLs with most of these characters. For braces, it reports an error after the creation.
 _UNUSABLE_IN_NAME = re.compile(r"[/\\%{}\x00-\x1f\x7f-\x9f\ud800-\udfff]")
@@ -64,6 +61,7 @@ class ConnectorView:
     trace: str
     tasks: list[TaskView]
     settings: dict[str, str]
+    secrets_note: str
 
     @property
     def failed(self) -> int:
@@ -117,16 +115,20 @@ class ConnectClusters:
     def __init__(self, addresses: str | None) -> None:
         workers = [Worker(text.strip()) for text in (addresses or "").split(",") if text.strip()]
         self._workers = {worker.name: worker for worker in workers}
+        self._plugins = {worker.name: PluginSecrets(worker) for worker in workers}
 
     async def read(self, timeout_s: float = TIMEOUT_S) -> ConnectView:
         """All connectors, sorted by name within their cluster."""
         view = ConnectView(list(self._workers))
         answers = await self._ask_all("/connectors?expand=status&expand=info", dict, view.notes, timeout_s)
+        declarations = await asyncio.gather(
+            *(self._plugins[name].declared(map(_config, found.values()), timeout_s) for name, found in answers.items())
+        )
 
         def connectors() -> list[ConnectorView]:
             return [
-                _connector(cluster, name, each)
-                for cluster, found in answers.items()
+                _connector(cluster, name, each, declared)
+                for (cluster, found), declared in zip(answers.items(), declarations, strict=True)
                 for name, each in sorted(found.items())
             ]
 
@@ -151,7 +153,8 @@ class ConnectClusters:
 
     async def find(self, cluster: str, name: str) -> ConnectorView:
         """The connector with this name. Raises HttpError."""
-        return _connector(cluster, name, await self._read(cluster, name))
+        found = await self._read(cluster, name)
+        return _connector(cluster, name, found, await self._plugins[cluster].declared([_config(found)], TIMEOUT_S))
 
     async def _read(self, cluster: str, name: str) -> dict[str, Any]:
         """The configuration (`info`) and the `status` of a connector, as Kafka Connect sends them. Raises HttpError."""
@@ -203,9 +206,10 @@ class ConnectClusters:
             method, target = ACTIONS[action]
             await self._send(cluster, method, f"{path}/{target}")
         elif action == "settings":
-            info = (await self._read(cluster, name))["info"]
-            settings = _with_secrets(read_settings(form.get("settings", "")), info.get("config") or {})
-            await self._send(cluster, "PUT", f"{path}/config", {**settings, "name": name})
+            present = _config(await self._read(cluster, name))
+            secrets = Secrets.of(present, await self._plugins[cluster].declared([present], TIMEOUT_S))
+            settings = _with_secrets(read_settings(form.get("settings", "")), present)
+            await self._send(cluster, "PUT", f"{path}/config", {**settings, "name": name}, secrets.hidden_in)
         elif action == "delete":
             await self._send(cluster, "DELETE", path)
         elif action != "restart":
@@ -218,10 +222,17 @@ class ConnectClusters:
         else:
             raise HttpError(HTTPStatus.BAD_REQUEST, "task must be the number of a task, such as 0")
 
-    async def _send(self, cluster: str, method: str, path: str, body: Mapping[str, object] | None = None) -> None:
+    async def _send(
+        self,
+        cluster: str,
+        method: str,
+        path: str,
+        body: Mapping[str, object] | None = None,
+        hide: Callable[[str], str] | None = None,
+    ) -> None:
         worker = self._worker(cluster)
         try:
-            await worker.send(method, path, CHANGE_TIMEOUT_S, body)
+            await worker.send(method, path, CHANGE_TIMEOUT_S, body, hide)
         except WorkerError as error:
             if not error.status:
                 error = WorkerError(f"{error}. See whether the change was made before you repeat it")
@@ -258,34 +269,32 @@ def _path(name: str, collection: str = "connectors") -> str:
     return f"/{collection}/{quote(name, safe='')}"
 
 
-def _connector(cluster: str, name: str, found: Mapping[str, Any]) -> ConnectorView:
+def _config(found: Mapping[str, Any]) -> Mapping[str, Any]:
+    return (found.get("info") or {}).get("config") or {}
+
+
+def _connector(cluster: str, name: str, found: Mapping[str, Any], declared: Declared) -> ConnectorView:
     status, info = found.get("status") or {}, found.get("info") or {}
     state = status.get("connector") or {}
-    settings = info.get("config") or {}
+    settings = _config(found)
+    secrets = Secrets.of(settings, declared)
     return ConnectorView(
         cluster=cluster,
         name=name,
         kind=str(status.get("type") or info.get("type") or ""),
         state=str(state.get("state") or ("UNKNOWN" if status else "STARTING")),
         worker=str(state.get("worker_id") or ""),
-        trace=masked(str(state.get("trace") or "")),
-        tasks=list(_tasks(status.get("tasks") or ())),
-        settings={key: _setting(key, value) for key, value in sorted(settings.items())},
+        trace=secrets.hidden_in(str(state.get("trace") or "")),
+        tasks=list(_tasks(status.get("tasks") or (), secrets)),
+        settings={key: secrets.shown(key, value) for key, value in sorted(settings.items())},
+        secrets_note=secrets.note,
     )
 
 
-def _tasks(tasks: Sequence[Mapping[str, Any]]) -> Iterable[TaskView]:
+def _tasks(tasks: Sequence[Mapping[str, Any]], secrets: Secrets) -> Iterable[TaskView]:
     for task in tasks:
-        trace = masked(str(task.get("trace") or ""))
+        trace = secrets.hidden_in(str(task.get("trace") or ""))
         yield TaskView(int(task["id"]), str(task.get("state")), str(task.get("worker_id") or ""), trace)
-
-
-def _setting(name: str, value: object) -> str:
-    """The value of a connector setting as the page shows it, with secrets hidden.
-
-    A placeholder such as `${file:…}` is shown, because it only refers to a secret that is stored elsewhere."""
-    text = "" if value is None else str(value)
-    return HIDDEN if _SECRET_NAME.search(name) and text and not text.startswith("${") else masked(text)
 
 
 def _with_secrets(typed: Mapping[str, str], present: Mapping[str, Any]) -> dict[str, str]:
@@ -295,7 +304,7 @@ def _with_secrets(typed: Mapping[str, str], present: Mapping[str, Any]) -> dict[
     settings = {}
     for name, value in typed.items():
         known = present.get(name)
-        if known is not None and value == _setting(name, known):
+        if known is not None and value in (HIDDEN, masked(str(known))):
             settings[name] = str(known)
         elif HIDDEN in value:
             reason = f"type the whole value of {name}, with its password. The page shows {HIDDEN} instead of it"

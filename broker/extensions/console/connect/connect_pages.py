@@ -114,7 +114,7 @@ def connector_page(view: ConnectorView, *, can_change: bool) -> Html:
             data_refresh=REFRESH_S,
         ),
         element("h2", "Settings"),
-        element("p", "Passwords and keys are hidden.", class_="quiet"),
+        element("p", view.secrets_note, class_="quiet"),
         table(("Setting", "Value"), [(element("code", name), value) for name, value in view.settings.items()]),
         *(_changes(view, path) if can_change else ()),
         section="connect",

@@ -7,7 +7,7 @@ import json
 import re
 import ssl
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any, TypeVar
 from urllib.parse import unquote, urlsplit
@@ -23,7 +23,7 @@ _REBALANCE_EXPECTED = "because a rebalance is expected"
 _LOGIN_IN_ADDRESS = re.compile(r"((?<=//)[^\s/?#]+|(?<=:thin:|:oci8:)[^\s@]+|(?<=:oci:)[^\s@]+)(?=@)")
 # Matches secret parameters of a URL, such as `password=...` in a JDBC URL.
 _SECRET_PARAMETER = re.compile(
-    r"((?:password|passwd|pwd|secret|token|accountkey|accesskey)=)(?:\"[^\"]*\"|[^&;\s]+)", re.I
+    r"((?:password|passwd|pwd|secret|token|accountkey|accesskey|api[_-]?key|\bsig)=)(?:\"[^\"]*\"|[^&;\s]+)", re.I
 )
 HIDDEN = "(hidden)"
 # Match the parts of Connect's error messages that are removed for display: a pointer to a REST endpoint with the same
@@ -88,8 +88,17 @@ class Worker:
             raise WorkerError("did not answer like Kafka Connect. See connect.url")
         return answer
 
-    async def send(self, method: str, path: str, timeout_s: float, body: Mapping[str, object] | None = None) -> Any:
-        """Send one request. Returns the decoded JSON response, or None if it is empty. Raises WorkerError."""
+    async def send(
+        self,
+        method: str,
+        path: str,
+        timeout_s: float,
+        body: Mapping[str, object] | None = None,
+        hide: Callable[[str], str] | None = None,
+    ) -> Any:
+        """Send one request. Returns the decoded JSON response, or None if it is empty. Raises WorkerError.
+
+        `hide` removes the secrets of `body` from a refusal."""
         sent = b"" if body is None else json.dumps(body).encode()
         try:
             async with asyncio.timeout(timeout_s), self._requests:
@@ -105,7 +114,7 @@ class Worker:
             answer = None
         if not HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
             message = answer.get("message") if isinstance(answer, dict) else None
-            reason = _plain(masked(str(message or f"status {status}")))
+            reason = _plain((hide or masked)(str(message or f"status {status}")))
             if status == HTTPStatus.UNAUTHORIZED:
                 reason = "it needs a login. Set connect.url=http://USER:PASSWORD@HOST:8083"
             if status == HTTPStatus.INTERNAL_SERVER_ERROR and _REBALANCE_EXPECTED in reason:

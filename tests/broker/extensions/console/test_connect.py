@@ -271,3 +271,45 @@ def test_address_is_checked_at_the_start_and_never_shown() -> None:
 def test_connector_can_have_the_name_of_a_page_of_topics(console: ConsoleClient) -> None:
     for name in ("events", "download"):
         assert console.refusal(f"/connect/worker/{name}") == (404, "connect.url does not name worker")
+
+
+SECRETS = {
+    "pin": "hunter2",
+    "value.converter.pin": "hunter3",
+    "transforms.lock.pin": "${hunter4",
+    "keyfile": '{"private_key": "hunter5"}',
+    "headers": "Authorization: Bearer hunter6",
+}
+ORDINARY = {"file": "orders.txt", "value.converter": "C", "transforms.lock.type": "T$Value", "secret": "${env:A}"}
+
+
+def test_declared_secrets_are_hidden_in_settings_traces_and_refusals_and_survive_a_change(worker):
+    worker.add("a", "RUNNING", "FAILED", **SECRETS, **ORDINARY)
+    worker.connectors["a"]["status"]["tasks"][0]["trace"] = "cannot log in with hunter2"
+    clusters = ConnectClusters(worker.url)
+
+    view = asyncio.run(clusters.find(worker.address, "a"))
+    form = {"action": "settings", "settings": settings_text(view.settings)}
+    asyncio.run(clusters.change(worker.address, "a", form))
+    refused = refusal(clusters.change(worker.address, "a", form | {"settings": form["settings"] + "\nfile="}))
+
+    assert "Invalid settings" in refused
+    assert "hunter" not in f"{view} {asyncio.run(clusters.read())} {refused}"
+    assert ORDINARY.items() <= view.settings.items()
+    assert SECRETS.items() <= worker.connectors["a"]["info"]["config"].items()
+
+
+@pytest.mark.parametrize(
+    ("status", "shown", "note"), [(404, "x", "that look secret"), (500, "(hidden)", "all are hidden")]
+)
+def test_page_says_what_it_hides_while_the_declarations_are_missing(worker, status, shown, note):
+    worker.add("a", "RUNNING", file="x", password="hunter2")
+    worker.plugin_status = status
+    clusters = ConnectClusters(worker.url)
+
+    view = asyncio.run(clusters.find(worker.address, "a"))
+
+    assert (view.settings["file"], view.settings["password"]) == (shown, "(hidden)")
+    assert note in str(connector_page(view, can_change=False))
+    worker.plugin_status = 200
+    assert asyncio.run(clusters.find(worker.address, "a")).secrets_note == "Passwords and keys are hidden."
