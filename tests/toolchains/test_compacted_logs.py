@@ -26,15 +26,19 @@ def bootstrap(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def offsets(bootstrap):
-    """Writes the log. Returns the offsets of its records, when librdkafka reads just these."""
+    return write_log(bootstrap, TOPIC, transactions=["committed", "aborted"])
+
+
+def write_log(bootstrap, topic, *, transactions):
+    """Returns the offsets of the records, when librdkafka reads just these."""
     configs = {"cleanup.policy": "compact", "segment.bytes": str(SEGMENT_BYTES), "min.cleanable.dirty.ratio": "0.01"}
-    create_topic(bootstrap, TOPIC, configs=configs)
+    create_topic(bootstrap, topic, configs=configs)
     plain, transactional = producer(bootstrap, linger_ms=100), producer(bootstrap, transactional_id="writer")
     transactional.init_transactions(DEADLINE_S)
     latest = {}
 
     def write(client, *keys, size_bytes=1):
-        reports = deliver(client, TOPIC, [{"key": key, "value": b"x" * size_bytes} for key in keys])
+        reports = deliver(client, topic, [{"key": key, "value": b"x" * size_bytes} for key in keys])
         latest.update({report.key(): report.offset() for report in reports})
 
     def begin_segment():
@@ -43,26 +47,34 @@ def offsets(bootstrap):
     for keys in (["replaced"], ["kept", "replaced"]):
         begin_segment()
         write(plain, *keys)
-    for key, end in ("committed", transactional.commit_transaction), ("aborted", transactional.abort_transaction):
+    for key in transactions:
         begin_segment()
         transactional.begin_transaction()
         write(transactional, key)
-        end(DEADLINE_S)
+        (transactional.abort_transaction if key == "aborted" else transactional.commit_transaction)(DEADLINE_S)
     begin_segment()
     write(plain, "replaced")
     begin_segment()
-    del latest[b"aborted"]
+    latest.pop(b"aborted", None)
 
     def stored():
-        return [each.offset() for each in read_partition(bootstrap, TOPIC, isolation_level="read_uncommitted")]
+        return [each.offset() for each in read_partition(bootstrap, topic, isolation_level="read_uncommitted")]
 
     wait_until(lambda: stored() == sorted(latest.values()), "the log is compacted")
     return sorted(latest.values())
 
 
-@pytest.mark.parametrize("client", ["java", "kafkajs", "platformatic", "franz-go", "rskafka"], indirect=True)
+@pytest.mark.parametrize("client", ["java", "kafkajs", "platformatic", "franz-go"], indirect=True)
 def test_client_reads_all_records(client, offsets):
     read = client.ask("read", topic=TOPIC, partition=0, offset=0, count=len(offsets))
+    assert [record["offset"] for record in read] == offsets
+
+
+@pytest.mark.parametrize("client", ["rskafka"], indirect=True)
+def test_client_without_transactions_reads_all_records(client, topic):
+    """rskafka 0.6 cannot decode a transaction marker of any broker."""
+    offsets = write_log(client.bootstrap, topic, transactions=[])
+    read = client.ask("read", topic=topic, partition=0, offset=0, count=len(offsets))
     assert [record["offset"] for record in read] == offsets
 
 
