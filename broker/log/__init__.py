@@ -6,19 +6,19 @@ defines what the logs write to the node's journal.
 
 from millstream.broker.log import journal_entries
 from millstream.broker.log.appending import NOT_PLAIN, AppendResult
+from millstream.broker.log.batch_files import verified_batches
 from millstream.broker.log.checkpoint_files import (
+    ALL_TABLES,
     BOOT_ID,
     CREATION_ID_END,
     CREATION_IDS,
     MAY_LACK_RECORDS,
     RECOVERY_POINTS,
     find_partitions,
-    read_by_topic_id,
-    read_checkpoint,
-    write_by_topic_id,
-    write_checkpoint,
+    read_recovery_points,
 )
-from millstream.broker.log.checkpoint_files import FORMAT_VERSION as CHECKPOINT_VERSION
+from millstream.broker.log.checkpoint_format import FORMAT_VERSION as CHECKPOINT_VERSION
+from millstream.broker.log.checkpoint_format import read_by_topic_id, write_by_topic_id, write_checkpoint
 from millstream.broker.log.checkpointing import Checkpoint
 from millstream.broker.log.cold_reads import ColdRead, awaited, until_cached
 from millstream.broker.log.compaction_swap import swapping_all
@@ -49,7 +49,7 @@ from millstream.broker.log.producer_state import LateTransaction, ProducerStates
 from millstream.broker.log.reading import ReadResult, TimestampOffset, whole_batches
 from millstream.broker.log.rescue import rescue_segments
 from millstream.broker.log.retention import apply_retention, dated_segment, read_retention_timestamps
-from millstream.broker.log.segment import Damage, Segment, offsets_text, verified_batches
+from millstream.broker.log.segment import Damage, Segment, offsets_text
 from millstream.broker.log.segment_check import STEP_BYTES, check_segment, is_damaged_at
 from millstream.broker.log.segment_repair import DamageFilling, NewSegment, looks_compacted
 from millstream.broker.log.segment_source import OpenSegment, SegmentSource, closed_segments
@@ -67,6 +67,7 @@ from millstream.broker.log.validation import (
 from millstream.protocol import TopicIdPartition
 
 __all__ = [
+    "ALL_TABLES",
     "BOOT_ID",
     "CHECKPOINT_VERSION",
     "CREATION_IDS",
@@ -137,7 +138,7 @@ __all__ = [
     "parse_directory_name",
     "partition_files",
     "read_by_topic_id",
-    "read_checkpoint",
+    "read_recovery_points",
     "read_retention_timestamps",
     "remove_paths",
     "replay_batches",

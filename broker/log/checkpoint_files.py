@@ -1,12 +1,8 @@
-"""Kafka's checkpoint files: text files with one offset for each partition, replaced atomically.
+"""The checkpoint of a node: a few numbers for each log, which decide what a start skips and what it deletes.
 
-    0                          format version
-    2                          number of lines that follow
-    orders 0 1200              topic, partition, offset
-    orders 1 77
-
-A file that cannot be parsed raises CorruptionError. Its offsets decide what recovery may skip, so a guess could lose
-data. The caller then recovers from the start, which is slow but correct.
+`logs-checkpoint` has all tables under one checksum, and is replaced atomically. Most tables also have a file of their
+own in Kafka's format, which is written first. A start relies on those only if `logs-checkpoint` is damaged, or does not
+exist because `metadata.version` still allows earlier releases. checkpoint_format.py has both formats.
 """
 
 from __future__ import annotations
@@ -14,7 +10,19 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Container, Iterable, Mapping
+from contextlib import suppress
 
+from millstream.broker.log.checkpoint_format import (
+    Table,
+    by_hex_id,
+    by_topic_id,
+    decode_tables,
+    encode_tables,
+    read_by_topic_id,
+    read_checkpoint,
+    write_by_topic_id,
+    write_checkpoint,
+)
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.log_checkpoint import LogCheckpoint
 from millstream.broker.log.own_files import classify_names
@@ -26,13 +34,17 @@ from millstream.wal import CorruptionError, Filesystem, StorageError
 
 logger = logging.getLogger(__name__)
 
+ALL_TABLES = "logs-checkpoint"
+# The checksum of the leader epochs of each log, from its start to its recovery point. It has no file of its own.
+EPOCH_CHECKSUMS = "leader-epoch-checksums"
 RECOVERY_POINTS = "recovery-point-offset-checkpoint"
 LOG_START_OFFSETS = "log-start-offset-checkpoint"
 CLEANER_OFFSETS = "cleaner-offset-checkpoint"
 # This file has the offset below which a log is known to have no producer state. A log without idempotent producers then
 # needs neither snapshot files nor a scan. Kafka has no such file.
 EMPTY_PRODUCER_STATES = "empty-producer-state-checkpoint"
-# This file has the size of each log at a clean shutdown, in bytes; see `ClosedSizes`. Kafka has no such file.
+# This file has the size of each log at a clean shutdown, in bytes. A start compares them to detect missing or
+# truncated segments, and removes the file before it changes any log. Kafka has no such file.
 CLOSED_SIZES = "closed-size-checkpoint"
 # This file has the creation id of each partition directory: a random number that tells it apart from earlier
 # directories of the same partition (partition_directory.py). Kafka has no such file.
@@ -47,57 +59,13 @@ BOOT_ID = "boot-id"
 # a run with flush=os or flush=interval.
 MAY_LACK_RECORDS = "may-lack-records"
 
-FORMAT_VERSION = 0
 
-
-def write_checkpoint(disk: Disk, path: str, offsets: Mapping[TopicPartition, int]) -> None:
-    lines = [f"{FORMAT_VERSION}\n{len(offsets)}\n"]
-    lines += [f"{topic} {partition} {offset}\n" for (topic, partition), offset in offsets.items()]
-    disk.write_atomically(path, "".join(lines).encode())
-
-
-def read_checkpoint(disk: Disk, path: str) -> dict[TopicPartition, int]:
-    """Returns the offsets in the file, or an empty dict if it does not exist. Raises CorruptionError if it is
-    damaged."""
-    if not disk.exists(path):
-        return {}
-    return decode_checkpoint(disk.read_all(path), path)
-
-
-def write_by_topic_id(disk: Disk, path: str, values: Mapping[TopicIdPartition, int]) -> None:
-    """Write a checkpoint file with topic ids (hex) instead of names.
-
-    A topic that is created again does not get the values of its predecessor."""
-    write_checkpoint(
-        disk, path, {(topic_id.hex(), partition): value for (topic_id, partition), value in values.items()}
-    )
-
-
-def read_by_topic_id(disk: Disk, path: str) -> dict[TopicIdPartition, int]:
-    """Returns the values in a file of `write_by_topic_id`.
-
-    Raises CorruptionError if the file is damaged, or has topic names instead of topic ids."""
-    values = read_checkpoint(disk, path)
-    try:
-        return {(bytes.fromhex(topic_id), partition): value for (topic_id, partition), value in values.items()}
-    except ValueError as error:
-        raise CorruptionError(f"{path} has no topic ids: {error}") from error
-
-
-def decode_checkpoint(data: bytes, path: str) -> dict[TopicPartition, int]:
-    """Returns the offsets in the contents of a checkpoint file.
-
-    Raises CorruptionError if `data` is not a checkpoint file."""
-    try:
-        lines = data.decode().splitlines()
-        version, count = int(lines[0]), int(lines[1])
-        entries = [line.split(" ") for line in lines[2:]]
-        offsets = {(topic, int(partition)): int(offset) for topic, partition, offset in entries}
-    except (ValueError, IndexError) as error:
-        raise CorruptionError(f"{path} is not a checkpoint file: {error}") from error
-    if version != FORMAT_VERSION or count != len(offsets):
-        raise CorruptionError(f"{path} says version {version}, {count} lines; it has {len(offsets)}")
-    return offsets
+def read_recovery_points(disk: Disk, data_directory: str) -> Table:
+    """Returns the recovery points that a start would use. Raises StorageError."""
+    path = f"{data_directory}/{ALL_TABLES}"
+    with suppress(CorruptionError):
+        return decode_tables(disk.read_if_exists(path) or b"", path)[RECOVERY_POINTS]
+    return read_checkpoint(disk, f"{data_directory}/{RECOVERY_POINTS}")
 
 
 def find_partitions(filesystem: Filesystem, data_directory: str) -> dict[str, TopicPartition]:
@@ -108,47 +76,10 @@ def find_partitions(filesystem: Filesystem, data_directory: str) -> dict[str, To
     if not found.unreadable:
         return found.partitions
     try:
-        known = read_checkpoint(Disk(filesystem, 1), f"{data_directory}/{RECOVERY_POINTS}")
+        known = read_recovery_points(Disk(filesystem, 1), data_directory)
     except StorageError:
         return found.partitions | found.unreadable
     return found.partitions | {name: key for name, key in found.unreadable.items() if key in known}
-
-
-class ClosedSizes:
-    """Segment sizes of each log at a clean shutdown. The next start uses them to detect missing or truncated segments.
-
-    The file is written together with the clean shutdown marker. A start compares the sizes and then removes the file
-    before it changes any log. Entries of offline logs stay: without the clean shutdown marker, the next start would
-    otherwise serve them with missing records."""
-
-    def __init__(self, disk: Disk, data_directory: str) -> None:
-        self._disk = disk
-        self._path = f"{data_directory}/{CLOSED_SIZES}"
-        self._bytes: dict[TopicPartition, int] = {}
-
-    def read(self) -> None:
-        try:
-            self._bytes = read_checkpoint(self._disk, self._path)
-        except CorruptionError as error:
-            logger.warning("%s; the end of every log is verified instead", error)
-
-    def get(self, key: TopicPartition) -> int | None:
-        """Returns the size of a log at the last clean shutdown, or None if it is not known."""
-        return self._bytes.get(key)
-
-    def forget(self, key: TopicPartition) -> None:
-        self._bytes.pop(key, None)
-
-    def forget_all_but(self, offline: Container[TopicPartition]) -> None:
-        """Keep only the entries of offline logs. Durable after the next sync of the data directory."""
-        self._bytes = {key: size for key, size in self._bytes.items() if key in offline}
-        if self._bytes:
-            write_checkpoint(self._disk, self._path, self._bytes)
-        else:
-            self._disk.remove(self._path)
-
-    def write(self, sizes: dict[TopicPartition, int]) -> None:
-        write_checkpoint(self._disk, self._path, sizes)
 
 
 class CheckpointFiles:
@@ -163,6 +94,10 @@ class CheckpointFiles:
         self.log_starts: dict[TopicPartition, int] = {}
         self.empty_until: dict[TopicPartition, int] = {}
         self.cleaned_until: dict[TopicPartition, int] = {}
+        self.epoch_checksums: dict[TopicPartition, int] = {}
+        self.closed_sizes: dict[TopicPartition, int] = {}
+        # Whether the files that earlier releases do not know are written.
+        self.has_checksums = False
         # For each partition: the creation id (a random number that identifies one directory) of the directory to which
         # the checkpointed offsets and the journal's entries belong.
         self.creation_ids: dict[TopicIdPartition, int] = {}
@@ -177,7 +112,7 @@ class CheckpointFiles:
         self.sync_failure = ""
         # Deleted partitions that are still listed in the files.
         self._outdated: set[TopicPartition] = set()
-        # Whether a write failed, so that the files are older than the contents in memory.
+        # Whether a file may differ from the contents in memory, as after a failed write.
         self._unwritten = False
 
     def _files(self) -> list[tuple[str, dict[TopicPartition, int]]]:
@@ -198,17 +133,60 @@ class CheckpointFiles:
             self.sync_failure = str(error) or type(error).__name__
             logger.error("a sync of the segments has failed: %s", self.sync_failure)
 
+    def _tables(self) -> dict[str, Table]:
+        return dict(self._files()) | {EPOCH_CHECKSUMS: self.epoch_checksums, CLOSED_SIZES: self.closed_sizes}
+
     def read(self, disk: Disk) -> None:
-        for name, offsets in self._files():
-            try:
-                offsets.update(read_checkpoint(disk, f"{self.directory}/{name}"))
-            except CorruptionError as error:
-                logger.warning("%s; all logs are verified from their start instead", error)
+        tables = {name: self._read_one(disk, name) for name in (*dict(self._files()), CLOSED_SIZES, CREATION_IDS)}
+        if (checked := self._read_all(disk)) is not None:
+            if not disk.exists(f"{self.directory}/{CLOSED_SIZES}"):
+                checked[CLOSED_SIZES] = {}
+            for name in (name for name, table in tables.items() if table != checked[name]):
+                logger.warning("%s/%s is not used, because it differs from %s", self.directory, name, ALL_TABLES)
+                self._unwritten = True
+            tables = checked
+        for name, table in self._tables().items():
+            table.update(tables.get(name, {}))
+        self.creation_ids = by_topic_id(tables[CREATION_IDS], CREATION_IDS)
+        self._written_creation_ids = {} if self._unwritten else dict(self.creation_ids)
+
+    def _read_one(self, disk: Disk, name: str) -> Table:
+        path = f"{self.directory}/{name}"
         try:
-            self._written_creation_ids = read_by_topic_id(disk, f"{self.directory}/{CREATION_IDS}")
+            return by_hex_id(read_by_topic_id(disk, path)) if name == CREATION_IDS else read_checkpoint(disk, path)
         except CorruptionError as error:
-            logger.warning("%s; partitions that were put back from a copy cannot be recognised", error)
-        self.creation_ids = dict(self._written_creation_ids)
+            logger.warning("%s; the logs are opened without it", error)
+            return {}
+
+    def _read_all(self, disk: Disk) -> dict[str, Table] | None:
+        path = f"{self.directory}/{ALL_TABLES}"
+        if (data := disk.read_if_exists(path)) is None:
+            return None
+        self.has_checksums = True
+        try:
+            return decode_tables(data, path)
+        except CorruptionError as error:
+            logger.warning("%s; the other checkpoint files are used instead", error)
+            return None
+
+    def _write_all(self, disk: Disk) -> None:
+        if self.has_checksums:
+            tables = self._tables() | {CREATION_IDS: by_hex_id(self.creation_ids)}
+            disk.write_atomically(f"{self.directory}/{ALL_TABLES}", encode_tables(tables))
+
+    def set_closed_sizes(self, disk: Disk, sizes: Table) -> None:
+        """Record the sizes of the logs at a clean shutdown. Durable after the next sync of the data directory."""
+        with self.lock:
+            self.closed_sizes = sizes
+            if sizes:
+                write_checkpoint(disk, f"{self.directory}/{CLOSED_SIZES}", sizes)
+                self._write_all(disk)
+            else:
+                disk.remove(f"{self.directory}/{CLOSED_SIZES}")  # this also works on a full disk
+
+    def keep_closed_sizes(self, disk: Disk, offline: Container[TopicPartition]) -> None:
+        """Keep only the sizes of offline logs. Without them, the next start would serve these with missing records."""
+        self.set_closed_sizes(disk, {key: size for key, size in self.closed_sizes.items() if key in offline})
 
     def write(self, disk: Disk) -> None:
         """Write all files. The caller holds the lock."""
@@ -220,6 +198,7 @@ class CheckpointFiles:
             # Do not create a file without entries, such as the cleaner's on a node without compacted topics.
             if offsets or disk.exists(f"{self.directory}/{name}"):
                 write_checkpoint(disk, f"{self.directory}/{name}", offsets)
+        self._write_all(disk)
         self._unwritten = False
         self._outdated.clear()
 
@@ -237,6 +216,7 @@ class CheckpointFiles:
                 creation_id = self._begun_creation_ids.pop(key, None)
                 self._apply_creation_id(key, self._changed_creation_ids.pop(key, creation_id))
             self._write_creation_ids(disk)
+            self._write_all(disk)
 
     def checkpoint_began(self) -> None:
         """Set aside the creation ids that have changed so far, for the checkpoint that begins now to write.
@@ -266,7 +246,7 @@ class CheckpointFiles:
 
     def _forget(self, key: TopicPartition) -> None:
         self._outdated.add(key)
-        for _, offsets in self._files():
+        for offsets in self._tables().values():
             offsets.pop(key, None)
 
     def forget_all_but(self, known: set[TopicPartition]) -> None:
@@ -309,9 +289,11 @@ class CheckpointFiles:
         with self.lock:
             if log.is_closed:
                 return  # the entries under this name may belong to a new log by now
-            self._lower(disk, CLEANER_OFFSETS, self.cleaned_until, key, recovery_point)
-            self._lower(disk, RECOVERY_POINTS, self.recovery_points, key, recovery_point)
-            self._lower(disk, LOG_START_OFFSETS, self.log_starts, key, log_start)
+            self._lower(
+                disk,
+                key,
+                {CLEANER_OFFSETS: recovery_point, RECOVERY_POINTS: recovery_point, LOG_START_OFFSETS: log_start},
+            )
 
     def restarted(self, disk: Disk, log: RecoverableLog) -> None:
         """Durably record the new start offset of a log that has deleted all its records.
@@ -321,29 +303,36 @@ class CheckpointFiles:
         key = (log.topic, log.partition)
         with self.lock:
             if not log.is_closed and self.log_starts.get(key, 0) < log.log_start_offset:
-                self._set(disk, LOG_START_OFFSETS, self.log_starts, key, log.log_start_offset)
+                self._set(disk, key, {LOG_START_OFFSETS: log.log_start_offset})
 
     def forget_cleaned(self, disk: Disk, log: PartitionLog) -> None:
         """Durably set the cleaner's offset of a log to 0."""
         with self.lock:
             if not log.is_closed:
-                self._lower(disk, CLEANER_OFFSETS, self.cleaned_until, (log.topic, log.partition), 0)
+                self._lower(disk, (log.topic, log.partition), {CLEANER_OFFSETS: 0})
 
-    def _lower(self, disk: Disk, name: str, offsets: dict[TopicPartition, int], key: TopicPartition, to: int) -> None:
-        if offsets.get(key, 0) > to:
-            self._set(disk, name, offsets, key, to)
+    def _lower(self, disk: Disk, key: TopicPartition, limits: Mapping[str, int]) -> None:
+        tables = self._tables()
+        if lowered := {name: limit for name, limit in limits.items() if tables[name].get(key, 0) > limit}:
+            self._set(disk, key, lowered)
 
-    def _set(self, disk: Disk, name: str, offsets: dict[TopicPartition, int], key: TopicPartition, to: int) -> None:
-        before = offsets.get(key, 0)
-        offsets[key] = to
+    def _set(self, disk: Disk, key: TopicPartition, offsets: Mapping[str, int]) -> None:
+        """Durably change offsets of one log. The files of their tables are written in this order."""
+        if self._unwritten:
+            self.write(disk)
+        tables = self._tables()
+        before = {name: tables[name].get(key, 0) for name in offsets}
+        self.epoch_checksums.pop(key, None)
         try:
-            if self._unwritten:
-                self.write(disk)
-            else:
-                write_checkpoint(disk, f"{self.directory}/{name}", offsets)
+            for name, offset in offsets.items():
+                tables[name][key] = offset
+                write_checkpoint(disk, f"{self.directory}/{name}", tables[name])
+            self._write_all(disk)
         except StorageError:
             # Undo the change in memory. Otherwise a retry would find the value already set, and skip the write.
-            offsets[key] = before
+            for name, offset in before.items():
+                tables[name][key] = offset
+            self._unwritten = True
             raise
 
     def record_synced(self, checkpoint: LogCheckpoint) -> None:
@@ -352,6 +341,14 @@ class CheckpointFiles:
         key = (log.topic, log.partition)
         self.log_starts[key] = checkpoint.finish()
         self.recovery_points[key] = log.recovery_point
+        is_as_begun = (self.log_starts[key], self.recovery_points[key]) == (
+            changes.log_start_offset,
+            changes.end_offset,
+        )
+        if is_as_begun and changes.leader_epochs_crc is not None:
+            self.epoch_checksums[key] = changes.leader_epochs_crc
+        else:
+            self.epoch_checksums.pop(key, None)
         if changes.empty_until >= 0:
             self.empty_until[key] = changes.empty_until
         else:

@@ -20,6 +20,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from millstream.broker.log.batch_files import scan_headers, verified_batches
 from millstream.broker.log.compaction_rules import BYTES_PER_ENTRY, CleanedTransactions, CleaningRules, clean_batch
 from millstream.broker.log.compaction_swap import (
     CLEANED_SUFFIX,
@@ -30,12 +31,7 @@ from millstream.broker.log.compaction_swap import (
 )
 from millstream.broker.log.compaction_trigger import Cleanable
 from millstream.broker.log.disk import Buffer, Disk
-from millstream.broker.log.segment import (
-    RELATIVE_OFFSET_MAX,
-    Segment,
-    scan_headers,
-    verified_batches,
-)
+from millstream.broker.log.segment import RELATIVE_OFFSET_MAX, Segment
 from millstream.broker.log.segment_check import DamageFound, ExpectedSegment, SegmentCheck
 from millstream.broker.log.validation import stored_outlines
 from millstream.broker.platform.clock import Dated

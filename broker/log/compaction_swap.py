@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
+from millstream.broker.log.batch_files import scan_headers
 from millstream.broker.log.disk import Disk, parent_of
 from millstream.broker.log.indexes import AbortedTransaction, encode_aborted
 from millstream.broker.log.own_files import partition_files
@@ -33,7 +34,6 @@ from millstream.broker.log.segment import (
     TRANSACTION_INDEX_SUFFIX,
     Segment,
     build_indexes,
-    scan_headers,
 )
 
 CLEANED_SUFFIX = ".cleaned"
@@ -54,7 +54,7 @@ def complete_cleaned(
     # The name of the `.log` file must be durable before those of its indexes: indexes without it count as leftovers.
     disk.sync_directory(parent_of(path))
     headers = scan_headers(disk, path, 0, disk.size(path))
-    offsets, times, _ = build_indexes(headers, first.base_offset, index_interval_bytes)
+    offsets, times = build_indexes(headers, first.base_offset, index_interval_bytes)
     contents = {INDEX_SUFFIX: offsets, TIME_INDEX_SUFFIX: times}
     if aborted or disk.exists(first.stem + TRANSACTION_INDEX_SUFFIX):
         contents[TRANSACTION_INDEX_SUFFIX] = encode_aborted(aborted)

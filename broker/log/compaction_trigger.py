@@ -53,6 +53,8 @@ def cleanable(
     unstable = log.producer_states.first_unstable_offset(high_watermark)
     if unstable is not None:
         limit = min(limit, unstable)
+    if high_watermark < log.producer_snapshots.loaded_at:
+        limit = 0  # any transaction may have its marker above the high watermark
     clean_bytes = dirty_bytes = 0
     end_offset = log.segments[0].base_offset
     overdue = False

@@ -317,7 +317,9 @@ class Disk:
 
     @_reports("write")
     def set_modified_ms(self, path: str, modified_ms: int) -> None:
-        self.filesystem.set_modified_ms(path, modified_ms)
+        """Does nothing if only the owner of the file may do it. Records without timestamps then expire later."""
+        with suppress(PermissionError):
+            self.filesystem.set_modified_ms(path, modified_ms)
 
     def exists(self, path: str) -> bool:
         return path in self._files or self.filesystem.exists(path)

@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterator
 from struct import Struct
 from typing import Any
 
-from millstream.broker.log.checkpoint_files import decode_checkpoint
+from millstream.broker.log.checkpoint_files import ALL_TABLES
+from millstream.broker.log.checkpoint_format import decode_checkpoint, decode_tables
 from millstream.broker.log.indexes import OFFSET_ENTRY, TIME_ENTRY, TRANSACTION_ENTRY, AbortedTransaction
 from millstream.broker.log.journal_entries import KINDS, decode
 from millstream.broker.log.leader_epochs import FILE_NAME as LEADER_EPOCHS_FILE
@@ -18,6 +19,7 @@ from millstream.broker.log.leader_epochs import LeaderEpochs
 from millstream.broker.log.own_files import METADATA_FILE
 from millstream.broker.log.partition_directory import decode_metadata
 from millstream.broker.log.producer_snapshot_format import read_snapshot
+from millstream.broker.log.segment_summary import SUMMARY_SUFFIX, decode_summary
 from millstream.broker.log.validation import DECOMPRESSED_BYTES_MAX
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import (
@@ -212,6 +214,22 @@ def _checkpoint(data: Buffer, _: int) -> Iterator[Item]:
         yield {"topic": topic, "partition": partition, "offset": offset}
 
 
+def _tables(data: Buffer, _: int) -> Iterator[Item]:
+    try:
+        tables = decode_tables(bytes(data), "the file")
+    except CorruptionError as error:
+        yield from _unreadable_lines(data, error)
+        return
+    for name, table in tables.items():
+        for (topic, partition), value in table.items():
+            yield {"table": name, "topic": topic, "partition": partition, "value": value}
+
+
+def _summary(data: Buffer, _: int) -> Iterator[Item]:
+    summary = decode_summary(bytes(data))
+    yield _problem(0, "the file has a wrong checksum", bytes=len(data)) if summary is None else summary._asdict()
+
+
 def _partition_metadata(data: Buffer, _: int) -> Iterator[Item]:
     try:
         topic_id = decode_metadata(bytes(data), "the file")
@@ -254,6 +272,8 @@ _DUMPERS: dict[str, Callable[[Buffer, int], Iterator[Item]]] = {
     ".index": _offset_index,
     ".snapshot": _producers,
     LEADER_EPOCHS_FILE: _leader_epochs,
+    SUMMARY_SUFFIX: _summary,
+    ALL_TABLES: _tables,
     "-checkpoint": _checkpoint,
     METADATA_FILE: _partition_metadata,
 }

@@ -12,12 +12,13 @@ No checksum covers the base offset, the length and the leader epoch, so a reader
 from __future__ import annotations
 
 from bisect import bisect_right
+from functools import partial
 from operator import itemgetter
 from struct import Struct
 
-from millstream.broker.log.segment import SCAN_CHUNK_BYTES, Segment
-from millstream.broker.log.segment_check import PAGE_BYTES, STEP_BYTES, CheckedLog, ExpectedSegment, SegmentCheck
-from millstream.checksum import crc32c
+from millstream.broker.log.batch_files import SCAN_CHUNK_BYTES, checksum_of
+from millstream.broker.log.segment import Segment
+from millstream.broker.log.segment_check import PAGE_BYTES, CheckedLog, ExpectedSegment, SegmentCheck
 from millstream.protocol.records import CHECKED_FROM, LOG_OVERHEAD, RECORD_BATCH_HEADER_SIZE
 from millstream.wal import CorruptionError
 
@@ -92,10 +93,7 @@ def _epoch_and_end(expected: ExpectedSegment, offset: int) -> tuple[int, int]:
 
 
 def _has_checksum(segment: Segment, position: int, end: int, crc: int) -> bool:
-    found = 0
-    for at in range(position + CHECKED_FROM, end, STEP_BYTES):
-        found = crc32c(segment.disk.pread(segment.log_path, min(STEP_BYTES, end - at), at), found)
-    return found == crc
+    return checksum_of(partial(segment.disk.pread, segment.log_path), position + CHECKED_FROM, end) == crc
 
 
 def _is_damaged(segment: Segment, expected: ExpectedSegment, position: int, end: int, offset: int) -> bool:

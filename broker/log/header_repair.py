@@ -7,8 +7,8 @@ intact batches off as a torn write. A header is changed only if something else p
 |---|---|
 | base offset | the batch exactly fills the offsets between the previous one and the next one, or a synced end |
 | leader epoch | the journal's SYNCED entry, or the same epoch in both neighbours |
-| length, magic | the checksum matches with another value of one byte |
-| the fields under the checksum | the same, but only in synced batches |
+| length, magic | the checksum matches with another value of one byte, and the records are whole |
+| the fields under the checksum | the checksum matches with another value of one byte of a synced batch |
 
 Other damage is left to unsynced_tail.py and segment_check.py.
 """
@@ -17,32 +17,33 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from functools import partial
 from itertools import zip_longest
 
-from millstream.broker.log.damage_reports import is_unreadable
+from millstream.broker.log.batch_files import (
+    EPOCH_POSITION,
+    LENGTH_POSITION,
+    MAGIC,
+    header_at,
+    is_unreadable,
+    proven_size,
+    verified_batches,
+)
 from millstream.broker.log.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
-from millstream.broker.log.segment import VERIFY_CHUNK_BYTES, Segment, verified_batches
+from millstream.broker.log.segment import Segment
 from millstream.broker.log.synced_entries import SyncedLog
 from millstream.broker.log.unsynced_tail import GIVE_UP_OR_KEEP, LaterSegments, MissingRecords
 from millstream.checksum import crc32c
-from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import (
     CHECKED_FROM,
     LOG_OVERHEAD,
     MAGIC_POSITION,
     RECORD_BATCH_HEADER_SIZE,
     BatchHeader,
-    peek_batch_header,
 )
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
-
-# The right length of a batch is searched up to this size.
-SEARCHED_BYTES_MAX = 128 * 1024 * 1024
-
-_LENGTH_POSITION, _EPOCH_POSITION = 8, 12
-_MAGIC = b"\x02"
 
 
 class HeaderRepair:
@@ -81,7 +82,7 @@ class HeaderRepair:
         if offset < self._recovery_point:
             position = segment.trusted_start(self._recovery_point - 1)
         if position:
-            offset = int.from_bytes(segment.disk.pread(segment.log_path, _LENGTH_POSITION, position))
+            offset = int.from_bytes(segment.disk.pread(segment.log_path, LENGTH_POSITION, position))
         while not self._is_in_journal(offset):
             for at, _, header in verified_batches(segment.disk, segment.log_path, position, segment.size_bytes):
                 if header.base_offset != offset:
@@ -140,7 +141,7 @@ class HeaderRepair:
             # This is an older copy of the file. Its epochs show the other replicas where it diverges.
             self._epochs.clear()
             return epoch
-        _correct(segment, position + _EPOCH_POSITION, expected.to_bytes(4, signed=True), "leader epoch")
+        _correct(segment, position + EPOCH_POSITION, expected.to_bytes(4, signed=True), "leader epoch")
         return expected
 
     def _continues_as_journalled(self, header: BatchHeader, following: BatchHeader | None) -> bool:
@@ -151,42 +152,20 @@ class HeaderRepair:
 
 def _header_at(segment: Segment, position: int) -> BatchHeader | None:
     """Returns None unless a batch that ends within the file begins at `position`."""
-    try:
-        header = peek_batch_header(segment.disk.pread(segment.log_path, RECORD_BATCH_HEADER_SIZE, position))
-    except KafkaError:
-        return None
-    return header if position + header.size_bytes <= segment.size_bytes else None
+    header = header_at(segment.disk, segment.log_path, position)
+    return header if header is not None and position + header.size_bytes <= segment.size_bytes else None
 
 
 def _repair_frame(segment: Segment, position: int) -> bool:
     """Correct the magic or the length of the batch at `position`. Returns whether one of them was wrong."""
-    prefix = segment.disk.pread(segment.log_path, CHECKED_FROM, position)
-    if len(prefix) < CHECKED_FROM:
-        return False
-    stored, crc = int.from_bytes(prefix[_LENGTH_POSITION:_EPOCH_POSITION]), int.from_bytes(prefix[MAGIC_POSITION + 1 :])
-    if prefix[MAGIC_POSITION] != _MAGIC[0]:
-        if length := _length_with_checksum(segment, position, [stored], crc):
-            _correct(segment, position + MAGIC_POSITION, _MAGIC, "magic")
-    else:
-        similar = sorted(stored ^ (change << shift) for shift in (0, 8, 16, 24) for change in range(1, 256))
-        if length := _length_with_checksum(segment, position, similar, crc):
-            _correct(segment, position + _LENGTH_POSITION, length.to_bytes(4), "length")
-    return length > 0
-
-
-def _length_with_checksum(segment: Segment, position: int, lengths: Sequence[int], crc: int) -> int:
-    """Returns the first of the ascending `lengths` with which the batch has the checksum `crc`, or 0."""
-    found, start = 0, position + CHECKED_FROM
-    for length in lengths:
-        size_bytes = LOG_OVERHEAD + length
-        if RECORD_BATCH_HEADER_SIZE <= size_bytes <= min(SEARCHED_BYTES_MAX, segment.size_bytes - position):
-            end = position + size_bytes
-            for at in range(start, end, VERIFY_CHUNK_BYTES):
-                found = crc32c(segment.disk.pread(segment.log_path, min(VERIFY_CHUNK_BYTES, end - at), at), found)
-            if found == crc:
-                return length
-            start = end
-    return 0
+    read = partial(segment.disk.pread, segment.log_path)
+    if size_bytes := proven_size(read, position, segment.size_bytes):
+        length = (size_bytes - LOG_OVERHEAD).to_bytes(4)
+        for at, right, what in (MAGIC_POSITION, MAGIC, "magic"), (LENGTH_POSITION, length, "length"):
+            if read(len(right), position + at) != right:
+                _correct(segment, position + at, right, what)
+                return True
+    return False
 
 
 def _repair_checked_byte(segment: Segment, position: int, header: BatchHeader) -> bool:

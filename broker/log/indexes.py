@@ -37,6 +37,7 @@ from struct import Struct
 from typing import NamedTuple
 
 from millstream.broker.log.disk import Disk
+from millstream.checksum import crc32c
 from millstream.wal import StorageError
 
 OFFSET_ENTRY = Struct(">ii")
@@ -50,6 +51,8 @@ GUESSED_ENTRIES = 128
 GUESSES_MAX = 4
 
 TIME_ENTRY = Struct(">qi")
+# A timestamp, and the last offset of the first batch that has it.
+TimeEntry = tuple[int, int]
 
 NO_TIMESTAMP = -1
 
@@ -59,13 +62,14 @@ NO_FILE = -1
 class IndexFile:
     """An index file with entries of `entry.size` bytes. If `path` does not exist, the index has no entries."""
 
-    __slots__ = ("_entries", "_flushed", "_path_size", "base_offset", "disk", "entry", "path")
+    __slots__ = ("_entries", "_flushed", "_path_size", "base_offset", "disk", "entry", "needs_sync", "path")
 
     def __init__(self, disk: Disk, path: str, base_offset: int, entry: Struct) -> None:
         self.disk = disk
         self.path = path
         self.base_offset = base_offset
         self.entry = entry
+        self.needs_sync = False
         self._entries: bytearray | None = None
         self._flushed = NO_FILE  # number of bytes of _entries that are in the file
         self._path_size: int | None = None  # size of a sealed index, read when first needed
@@ -87,23 +91,27 @@ class IndexFile:
             self._flushed = whole if found is not None else NO_FILE
         return self._entries
 
-    def flush(self) -> bool:
-        """Write new entries to the file without a sync, and create the file if necessary. Returns whether anything was
-        written."""
+    def flush(self) -> None:
+        """Write new entries to the file without a sync, and create the file if necessary."""
         if self._entries is None and self.disk.exists(self.path):
-            return False
+            return
         entries = self.load()
-        if self._flushed == len(entries):
-            return False
-        self.disk.append(self.path, [bytes(entries[max(self._flushed, 0) :])])
-        self._flushed = len(entries)
-        return True
+        if self._flushed != len(entries):
+            self.needs_sync = True
+            self.disk.append(self.path, [bytes(entries[max(self._flushed, 0) :])])
+            self._flushed = len(entries)
 
     def seal(self) -> None:
         """Flush and release the memory. No entries follow."""
         self.flush()
         self._entries = None
         self._path_size = None
+
+    def content(self, disk: Disk) -> bytes:
+        """Returns all whole entries. Any thread may call this, with its own `disk`."""
+        entries = self._entries
+        data = (disk.read_if_exists(self.path) or b"") if entries is None else bytes(entries.copy())
+        return data[: len(data) - len(data) % self.entry.size]
 
     def entry_count(self) -> int:
         return self.size_bytes() // self.entry.size
@@ -142,11 +150,13 @@ class IndexFile:
             return
         del entries[kept:]
         if self._flushed > kept:
+            self.needs_sync = True
             self.disk.truncate(self.path, kept)
             self._flushed = kept
 
     def replace(self, entries: bytes) -> None:
         """Replace all entries, in memory and in the file. Used when the index is rebuilt from its segment."""
+        self.needs_sync = True
         self.disk.write_new(self.path, [entries])
         self._flushed = len(entries)
         self._path_size = None
@@ -234,18 +244,10 @@ class TimeIndex(IndexFile):
             return NO_TIMESTAMP, self.base_offset
         return timestamp, self.base_offset + relative
 
-    def floor(self, timestamp: int) -> tuple[int, int]:
-        """Returns (timestamp, offset) of the last entry with at most this timestamp, or (-1, base offset)."""
-        return self._entry_at(self.floor_slot(0, timestamp))
-
-    def has_zeroed_entry(self) -> bool:
-        """Whether a field of an entry is 0 where that is unusual, as after a power failure before its sync."""
-        entries = enumerate(TIME_ENTRY.iter_unpack(bytes(self.load())))
-        return any(not timestamp or (slot and not relative) for slot, (timestamp, relative) in entries)
-
-    def last_before(self, offset: int) -> tuple[int, int]:
-        """Like `floor`, for the last entry of a batch that ends before `offset`."""
-        return self._entry_at(self.floor_slot(1, offset - self.base_offset - 1))
+    def last_two(self, field: int, target: int) -> tuple[TimeEntry, TimeEntry]:
+        """Returns the last two entries whose `field` is at most `target`. A missing one is (-1, base offset)."""
+        slot = self.floor_slot(field, target)
+        return self._entry_at(slot - 1), self._entry_at(slot)
 
     def _entry_at(self, slot: int) -> tuple[int, int]:
         if slot < 0:
@@ -287,17 +289,25 @@ def encode_aborted(entries: Iterable[AbortedTransaction]) -> bytes:
     return b"".join([TRANSACTION_ENTRY.pack(ENTRY_VERSION, *entry) for entry in entries])
 
 
+def aborted_crc(entries: Iterable[AbortedTransaction]) -> int:
+    return crc32c(encode_aborted(entries))
+
+
 def decode_aborted(entries: bytes) -> list[AbortedTransaction]:
     """Decode entries of a transaction index. `entries` must not end with a partial one."""
     return [AbortedTransaction(*row[1:]) for row in TRANSACTION_ENTRY.iter_unpack(entries)]
 
 
 class TransactionIndex:
-    """The aborted transactions of one segment. The file is read when first needed."""
+    """The aborted transactions of one segment. The file is read when first needed.
 
-    __slots__ = ("_entries", "disk", "path")
+    Its entries may be used once it `is_checked`, see aborted_transactions.py."""
 
-    def __init__(self, disk: Disk, path: str) -> None:
+    __slots__ = ("_entries", "disk", "is_checked", "needs_sync", "path")
+
+    def __init__(self, disk: Disk, path: str, *, is_checked: bool) -> None:
+        self.is_checked = is_checked
+        self.needs_sync = False
         self.disk = disk
         self.path = path
         self._entries: list[AbortedTransaction] | None = None
@@ -326,24 +336,25 @@ class TransactionIndex:
         entries.append(entry)
 
     def replace(self, entries: list[AbortedTransaction]) -> None:
-        """Replace the file atomically and durably, because a partly written index could not be detected.
-
-        Raises StorageError."""
+        """Replace the file atomically and durably. Raises StorageError."""
         self.forget()
         self.disk.write_atomically(self.path, encode_aborted(entries))
 
-    def truncate_to(self, offset: int) -> bool:
-        """Remove transactions whose marker is at or after `offset`. Returns whether there were any.
+    def below(self, offset: int) -> list[AbortedTransaction]:
+        """Returns the entries whose marker is before `offset`, up to the first impossible one, such as zeros."""
+        return list(takewhile(lambda entry: 0 <= entry.first_offset < entry.last_offset < offset, self.entries()))
 
-        Also removes the entries from the first zeroed one on. A power failure can leave zeros in place of entries that
-        were not synced."""
-        entries = self.entries()
-        kept = list(takewhile(lambda entry: entry.first_offset < entry.last_offset < offset, entries))
-        if len(kept) == len(entries):
-            return False
-        self.disk.truncate(self.path, len(kept) * TRANSACTION_ENTRY.size)
-        self._entries = kept
-        return True
+    def truncate_to(self, offset: int) -> None:
+        """Keep only the entries `below` this offset."""
+        kept = self.below(offset)
+        if len(kept) < len(self.entries()):
+            self.needs_sync = True
+            self.disk.truncate(self.path, len(kept) * TRANSACTION_ENTRY.size)
+            self._entries = kept
+
+    def clear(self) -> None:
+        self.truncate_to(0)
+        self.is_checked = True
 
     def forget(self) -> None:
         """Drop the cached entries, because the file may have changed."""

@@ -3,7 +3,7 @@ diverge.
 
 They are stored in Kafka's `leader-epoch-checkpoint`: version, count, then one `epoch start_offset` per line. The file
 is written at checkpoints. Entries that a crash loses are restored by the recovery scan, because every batch has its
-epoch.
+epoch. The node's checkpoint has a checksum of the others.
 
 Invariant: epochs and start offsets both increase strictly.
 """
@@ -12,11 +12,15 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_right
-from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import zip_longest
 from operator import itemgetter
+from typing import final
 
-from millstream.broker.log.disk import Disk
-from millstream.broker.log.segment import Segment
+from millstream.broker.log.batch_files import header_at
+from millstream.broker.log.log_segments import LogSegments
+from millstream.checksum import crc32c
 from millstream.wal import CorruptionError
 
 logger = logging.getLogger(__name__)
@@ -101,6 +105,11 @@ class LeaderEpochs:
         self.latest = UNDEFINED_EPOCH
         self.dirty = True
 
+    def checksum(self, start_offset: int, end_offset: int) -> int:
+        """Returns a checksum of the epochs of the offsets in [start_offset, end_offset)."""
+        entries = [(epoch, max(start, start_offset)) for epoch, start in self.entries_from(start_offset)]
+        return crc32c(b"".join([b"%d %d\n" % entry for entry in entries if entry[1] < end_offset]))
+
     def encode(self) -> bytes:
         lines = [f"{FORMAT_VERSION}\n{len(self._entries)}\n"]
         lines += [f"{epoch} {start}\n" for epoch, start in self._entries]
@@ -126,25 +135,53 @@ class LeaderEpochs:
         return epochs
 
 
-def load_leader_epochs(disk: Disk, directory: str, segments: Iterable[Segment], end_offset: int) -> LeaderEpochs:
-    """Read the file of a log. If it is damaged or missing, restore the epochs of the batches before `end_offset`.
+@final
+@dataclass(frozen=True, slots=True)
+class StoredEpochs:
+    """The leader epochs of the synced offsets of a log, before their file is read. `crc` is None if it is not known."""
 
-    Without the epochs, replicas could not find out where their logs diverge."""
-    path = f"{directory}/{FILE_NAME}"
-    data = disk.read_if_exists(path)
-    if data is not None:
-        try:
-            return LeaderEpochs.decode(data, path)
-        except CorruptionError as error:
-            logger.warning("%s; the leader epochs are restored from the batches", error)
+    start_offset: int
+    end_offset: int
+    crc: int | None = None
+
+    def checksum(self, start_offset: int, end_offset: int) -> int | None:
+        return self.crc if (start_offset, end_offset) == (self.start_offset, self.end_offset) else None
+
+    def load(self, segments: LogSegments) -> LeaderEpochs:
+        """Read the file. If it is damaged, outdated or missing, restore the epochs from the batches.
+
+        Raises StorageError."""
+        path = f"{segments.directory}/{FILE_NAME}"
+        if (data := segments.disk.read_if_exists(path)) is not None:
+            try:
+                return self._checked(LeaderEpochs.decode(data, path), segments, path)
+            except CorruptionError as error:
+                logger.warning("%s; the leader epochs are restored from the batches", error)
+        return _of_batches(segments, self.start_offset, self.end_offset)
+
+    def _checked(self, epochs: LeaderEpochs, segments: LogSegments, path: str) -> LeaderEpochs:
+        epochs.truncate_from_end(self.end_offset)
+        known_from = next((start for _, start in epochs.entries), self.end_offset)
+        if known_from > self.start_offset and epochs.checksum(self.start_offset, self.end_offset) != self.crc:
+            # A checkpoint replaces this file before it records the new log start offset. After a crash in between, the
+            # deleted records are back, but the file no longer has their epochs.
+            with suppress(CorruptionError):
+                later, epochs = epochs, _of_batches(segments, self.start_offset, known_from)
+                for epoch, start in later.entries:
+                    epochs.assign(epoch, start)
+        if self.crc not in (None, epochs.checksum(self.start_offset, self.end_offset)):
+            raise CorruptionError(f"{path} is damaged or outdated")
+        return epochs
+
+
+def _of_batches(segments: LogSegments, start_offset: int, end_offset: int) -> LeaderEpochs:
     epochs = LeaderEpochs()
-    for segment in segments:
-        if segment.base_offset >= end_offset:
-            break
-        for _, header in segment.scan():
-            if header.base_offset >= end_offset:
-                break
+    wanted = [each for each in segments[segments.index_of(start_offset) :] if each.base_offset < end_offset]
+    for segment, following in zip_longest(wanted, wanted[1:]):
+        after = None if following is None else header_at(segments.disk, following.log_path, 0)
+        for _, header in segment.scan_below(end_offset):
             epochs.assign(header.partition_leader_epoch, header.base_offset)
-            if header.next_offset >= end_offset:
-                break  # the rest may be incomplete after a crash
+            if after is not None and after.partition_leader_epoch == epochs.latest:
+                break  # epochs never decrease, so the rest of the segment has this one
+    epochs.truncate_from_start(start_offset)
     return epochs

@@ -40,6 +40,7 @@ class LogChanges:
     files: ChangedFiles
     new_files: tuple[str, ...]  # those of `files` whose names may not be durable yet, as in a new directory
     leader_epochs: bytes | None  # new content of the leader epoch file
+    leader_epochs_crc: int | None
     producers: LargeSnapshot | None
     has_new_start: bool  # whether the log dropped all records and restarted since the previous checkpoint
 
@@ -161,10 +162,9 @@ def _take_changes(log: PartitionLog) -> LogChanges:
     """Write everything in memory to the files and return what must be synced. Afterwards the log is clean."""
     assert not log.failure, log.failure
     log.write_pending()
-    _ = log.producer_states  # reading the property loads the producer state
     snapshots = log.producer_snapshots
     snapshots.take_snapshot(log.segments, log.written_end_offset)
-    producers = snapshots.begin_large_snapshot(log.segments, log.written_end_offset)
+    producers = snapshots.begin_large_snapshot(log.segments, log.log_start_offset, log.written_end_offset)
     files = log.segments.take_changes()
     new_files = log.new_files.current()
     files.files = list(dict.fromkeys([*files.files, *new_files]))
@@ -178,6 +178,7 @@ def _take_changes(log: PartitionLog) -> LogChanges:
         files,
         new_files,
         leader_epochs,
+        log.leader_epochs_crc,
         producers,
         log.recovery.has_new_start,
     )

@@ -21,11 +21,10 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.compaction import Compaction
 from millstream.broker.log.compaction_rules import MEMORY_BYTES_DEFAULT
 from millstream.broker.log.compaction_trigger import Cleanable, cleanable
-from millstream.broker.log.damage_reports import report_damage
 from millstream.broker.log.log_manager import LogManager
 from millstream.broker.log.opening import FREE_BYTES_MIN
 from millstream.broker.log.partition_log import PartitionLog
-from millstream.broker.log.segment_check import DamageFound
+from millstream.broker.log.segment_check import DamageFound, report_damage
 from millstream.broker.platform.clock import Dated, as_written
 from millstream.wal import CorruptionError, StorageError, SyncFailed
 

@@ -1,6 +1,7 @@
 """All logs of a node: opened at the start, created, deleted, checkpointed, and closed.
 
     <data>/.kafka_cleanshutdown                 exists after a clean shutdown; removed by the next start
+    <data>/logs-checkpoint                      the tables of the following files, with a checksum
     <data>/recovery-point-offset-checkpoint     offset up to which each log is synced
     <data>/log-start-offset-checkpoint          start offset of each log, if it is not the start of its first segment
     <data>/empty-producer-state-checkpoint      offset up to which a log is known to have no producer state
@@ -20,7 +21,7 @@ import logging
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 
 from millstream.broker.event_loop.slices import Steps, finish
-from millstream.broker.log.checkpoint_files import BOOT_ID, MAY_LACK_RECORDS, CheckpointFiles, ClosedSizes
+from millstream.broker.log.checkpoint_files import BOOT_ID, MAY_LACK_RECORDS, CheckpointFiles
 from millstream.broker.log.checkpointing import Checkpoint, Checkpoints
 from millstream.broker.log.disk import OPEN_FILES_DEFAULT, Disk
 from millstream.broker.log.idle_producers import PRODUCERS_MAX, ProducerLimit
@@ -81,12 +82,10 @@ class LogManager:
         self.data_directory = data_directory
         self.logs: dict[TopicIdPartition, PartitionLog] = {}
         self.files = CheckpointFiles(data_directory)
-        self._closed_sizes = ClosedSizes(self.disk, data_directory)
         self._config_of = config_of
         self._opening = LogOpening(
             self.disk,
             self.files,
-            self._closed_sizes,
             config_of=config_of,
             opens_later=opens_later,
             new_creation_id=new_creation_id,
@@ -132,7 +131,6 @@ class LogManager:
         names = disk.list(self.data_directory)
         clean = self.was_clean = CLEAN_SHUTDOWN_FILE in names
         self.files.read(disk)
-        self._closed_sizes.read()
         if BOOT_ID in names:
             self._opening.later_segments = LaterSegments.REFUSE
         disk.remove(self._path(CLEAN_SHUTDOWN_FILE))
@@ -152,9 +150,17 @@ class LogManager:
         # Sync even if they were gone already: an earlier start may have crashed before this sync.
         disk.sync_directory(self.data_directory)
 
+    def use_checksums(self) -> None:
+        """From now on, also write `logs-checkpoint` and summaries of segments, which earlier releases do not know."""
+        if not self.files.has_checksums:
+            self.files.has_checksums = True
+            for log in self.logs.values():
+                log.segments.writes_summaries = True
+
     def _adopt(self, log: PartitionLog) -> None:
         log.on_dirty = self._mark_dirty
         log.store_offsets_in(self.files)
+        log.segments.writes_summaries = self.files.has_checksums
         log.producer_snapshots.share(self.producer_limit)
         log.segments.newest_writes.share(self._write_memory)
         self.logs[(log.topic_id, log.partition)] = log
@@ -436,7 +442,7 @@ class LogManager:
         self.files.forget(key)
         self._directories.set_aside(topic, partition, topic_id)
         self._opening.opened(key)
-        self._closed_sizes.forget_all_but(self.offline)
+        self.files.keep_closed_sizes(self.disk, self.offline)
 
     def _set_aside(self, log: PartitionLog) -> None:
         self._forget(log)
@@ -523,8 +529,8 @@ class LogManager:
         # if a log is offline, has failed, or has unsynced records.
         unsynced = any(log.failure or log.recovery_point < log.log_end_offset for log in self.logs.values())
         if not self.offline and not unsynced:
-            self._closed_sizes.write(
-                {key: log.segments.size_from(log.log_start_offset) for key, log in self._by_name.items()}
+            self.files.set_closed_sizes(
+                self.disk, {key: log.segments.size_from(log.log_start_offset) for key, log in self._by_name.items()}
             )
             self.disk.write_atomically(self._path(CLEAN_SHUTDOWN_FILE), b"version: 0\n")
         self.disk.close()

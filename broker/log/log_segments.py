@@ -7,7 +7,8 @@ and which files retention has deleted. `PartitionLog` decides when segments chan
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import overload
 
@@ -16,7 +17,7 @@ from millstream.broker.log.indexes import AbortedTransaction
 from millstream.broker.log.newest_writes import NewestWrites
 from millstream.broker.log.segment import Damage, Segment
 from millstream.broker.log.stored_slices import StoredSlices
-from millstream.wal import CorruptionError
+from millstream.wal import CorruptionError, StorageError
 
 # How many end positions of reads a log remembers. That many consumers can continue without an index lookup.
 POSITIONS_KEPT = 32
@@ -96,6 +97,7 @@ class LogSegments(Sequence[Segment]):
         "replacements",
         "stored_slices",
         "truncations",
+        "writes_summaries",
     )
 
     def __init__(self, disk: LogDisk, directory: str, segments: Iterable[Segment]) -> None:
@@ -103,6 +105,7 @@ class LogSegments(Sequence[Segment]):
         self.directory = directory
         self.truncations = 0  # how often `truncate` was called; a segment may have other batches afterwards
         self.replacements = 0  # how often `replace` was called
+        self.writes_summaries = False  # the log manager sets it
         self.read_positions = ReadPositions()
         self.newest_writes = NewestWrites()
         self.stored_slices = StoredSlices(disk)
@@ -166,27 +169,23 @@ class LogSegments(Sequence[Segment]):
         """Whether `segment` is still part of the log. False if it was deleted or replaced."""
         return self._segments[self.index_of(segment.base_offset)] is segment
 
-    def aborted_transactions(self, start_offset: int, end_offset: int) -> list[AbortedTransaction]:
+    def aborted_transactions(
+        self, start_offset: int, end_offset: int, aborted_in: Callable[[Segment], list[AbortedTransaction]]
+    ) -> list[AbortedTransaction]:
         """Returns the aborted transactions with records in [start_offset, end_offset), in the order of their first
-        records. Some clients require this order."""
-        active = self._segments[-1]
-        if start_offset >= active.base_offset and not active.transaction_index.entries():
-            return []  # hot path: librdkafka reads committed records by default
-        return sorted(self._aborted_transactions(start_offset, end_offset), key=_first_offset)
-
-    def _aborted_transactions(self, start_offset: int, end_offset: int) -> list[AbortedTransaction]:
-        """Returns the same transactions as `aborted_transactions`, in the order of their markers."""
+        records. Some clients require this order. `aborted_in` checks the transaction index of a segment."""
         found: list[AbortedTransaction] = []
         for segment in self._segments[self.index_of(start_offset) :]:
-            entries = segment.transaction_index.entries()
+            index = segment.transaction_index
+            entries = index.entries() if index.is_checked else aborted_in(segment)
             for place in range(bisect_left(entries, start_offset, key=_last_offset), len(entries)):
                 entry = entries[place]
                 if entry.first_offset < end_offset:
                     found.append(entry)
                 if entry.last_stable_offset >= end_offset:
                     # Later entries belong to transactions that began after `end_offset`.
-                    return found
-        return found
+                    return sorted(found, key=_first_offset)
+        return sorted(found, key=_first_offset)
 
     def forget_reads(self) -> None:
         """Clear the cached read positions and writes. Call it at every change of the segments, except appends."""
@@ -311,13 +310,16 @@ class LogSegments(Sequence[Segment]):
         """Remove the first segments from the log. Their files stay until the next checkpoint is durable."""
         self.release_files(self._segments[:count])
         for segment in self._segments[:count]:
-            for path in segment.paths:
-                if self.disk.exists(path):
-                    self.disk.forget(path)
-                    self._deleted_files.append(path)
+            self.delete_later(segment.paths)
             self._changed_segments.pop(segment.base_offset, None)
         del self._segments[:count]
         self.forget_reads()
+
+    def delete_later(self, paths: Iterable[str]) -> None:
+        """Have these files deleted when the next checkpoint is durable."""
+        for path in filter(self.disk.exists, paths):
+            self.disk.forget(path)
+            self._deleted_files.append(path)
 
     def replace(self, old: list[Segment]) -> None:
         """Replace neighbouring segments by one in the list, after compaction or a repair has replaced their files."""
@@ -325,6 +327,15 @@ class LogSegments(Sequence[Segment]):
         first = self._segments.index(old[0])
         new = Segment(self.disk, self.directory, old[0].base_offset)
         self._segments[first : first + len(old)] = [new]
+        for segment in old:
+            self._changed_segments.pop(segment.base_offset, None)
+        new.adopt_indexes()
+        self._summarize(new)
+
+    def _summarize(self, segment: Segment) -> None:
+        if self.writes_summaries:
+            with suppress(StorageError):  # the segment cannot be read, which a read or a check reports
+                segment.summarize()
 
     # --- checkpoints -----------------------------------------------------------------------------------------------
 
@@ -345,10 +356,10 @@ class LogSegments(Sequence[Segment]):
         """Write the indexes and return all changes since the last call. Raises StorageError; the changes are then
         kept."""
         changed = self._changed_segments.values()
-        files = [path for segment in changed for path in (segment.log_path, *segment.flush_indexes())]
         for segment in changed:
-            if segment is not self.active:
-                files += [segment.offset_index.path, segment.time_index.path]
+            segment.flush_indexes()
+            self._summarize(segment)
+        files = [path for segment in changed for path in (segment.log_path, *segment.take_unsynced())]
         files += self._changed_files
         taken = ChangedFiles(files, self._directory_changed, self._deleted_files)
         self._changed_segments, self._changed_files = {}, {}

@@ -10,9 +10,10 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable
 
-from millstream.broker.log.checkpoint_files import CheckpointFiles, ClosedSizes
+from millstream.broker.log.checkpoint_files import CheckpointFiles
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.journal_entries import APPEND, KINDS, REMOVED, RESTARTED, SYNCED, decode
+from millstream.broker.log.leader_epochs import StoredEpochs
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.own_files import METADATA_FILE, remove_partition
 from millstream.broker.log.partition_directory import (
@@ -51,7 +52,6 @@ class LogOpening:
         self,
         disk: Disk,
         files: CheckpointFiles,
-        closed_sizes: ClosedSizes,
         *,
         config_of: Callable[[str], LogConfig],
         opens_later: bool,
@@ -87,7 +87,6 @@ class LogOpening:
         self.mentioned_without_log: set[TopicIdPartition] = set()
         self._disk = disk
         self._files = files
-        self._closed_sizes = closed_sizes
         self._config_of = config_of
         self._opens_later = opens_later
         self._replays: dict[TopicIdPartition, LogReplay] = {}
@@ -125,7 +124,6 @@ class LogOpening:
             if is_returned:
                 self.put_back.add(id_partition)
                 self._files.forget(key)
-                self._closed_sizes.forget(key)
             recovery_point = self._files.recovery_points.get(key)
             synced = self.synced.find(identity) or SyncedLog()
             start_offset = max(self._files.log_starts.get(key, 0), synced.start_offset)
@@ -138,15 +136,18 @@ class LogOpening:
                 may_start_later=is_returned,
                 recovery_point=recovery_point or 0,
                 empty_producers_until=self._files.empty_until.get(key, -1),
+                epochs=StoredEpochs(
+                    self._files.log_starts.get(key, 0), recovery_point or 0, self._files.epoch_checksums.get(key)
+                ),
                 clean=clean and recovery_point is not None,
-                closed_bytes=self._closed_sizes.get(key),
+                closed_bytes=self._files.closed_sizes.get(key),
                 later_segments=_later_segments_of_returned(identity) if is_put_back else self.later_segments,
                 synced=synced,
             )
             if recovery_point is None:
                 # The log has had no checkpoint, so partition.metadata and the file names may only be in the page cache.
-                metadata = encode_metadata(identity.topic_id, identity.creation_id)
-                self._disk.rewrite(f"{directory}/{METADATA_FILE}", metadata, 0)
+                path = f"{directory}/{METADATA_FILE}"
+                self._disk.rewrite(path, self._disk.read_all(path), 0)
                 log.mark_dirty()
         except MissingRecords as error:
             assert identity is not None, "without it, no record was looked for"
@@ -259,7 +260,7 @@ class LogOpening:
         Durable after the next sync of the data directory."""
         loaded = {(replay.log.topic, replay.log.partition) for replay in self._replays.values()}
         self._files.forget_all_but({*loaded, *self.offline, *self._undecided})
-        self._closed_sizes.forget_all_but(self.offline)
+        self._files.keep_closed_sizes(self._disk, self.offline)
 
     # --- the journal -------------------------------------------------------------------------------------------
 
@@ -400,10 +401,10 @@ class LogOpening:
 
         Otherwise the next start would compare a log with its outdated size, and report it as truncated."""
         keys = {(replay.log.topic, replay.log.partition) for replay in whole}
-        if all(self._closed_sizes.get(key) is None for key in keys):
+        if all(self._files.closed_sizes.get(key) is None for key in keys):
             return whole
         try:
-            self._closed_sizes.forget_all_but(self.offline.keys() - keys)
+            self._files.keep_closed_sizes(self._disk, self.offline.keys() - keys)
             self._disk.sync_directory(self._files.directory)
         except StorageError as error:
             for replay in whole:

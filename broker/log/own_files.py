@@ -27,7 +27,7 @@ _DELETED = re.compile(_RENAMED + "-delete")
 _STRAY = re.compile(_RENAMED + r"-stray(\.new)?")
 _IN_PARTITION = re.compile(
     r"""[0-9]{20}\.(log|index|timeindex|txnindex)(\.(deleted|cleaned|swap|tmp))?
-      | [0-9]{20}\.(snapshot|needs-repair)(\.deleted)?
+      | [0-9]{20}\.(snapshot|summary|needs-repair)(\.deleted)?
       | [0-9]{20}\.log(\.[0-9]+)?\.(damaged|set-aside)
       | (partition\.metadata|leader-epoch-checkpoint)(\.tmp)?
       | producers\.tmp | copy-source | replace-all""",
@@ -35,7 +35,7 @@ _IN_PARTITION = re.compile(
 )
 _IN_DATA_DIRECTORY = re.compile(
     r"""( (recovery-point|log-start|cleaner|replication|metadata)-offset-checkpoint
-        | (empty-producer-state|closed-size|creation-id)-checkpoint
+        | (logs|empty-producer-state|closed-size|creation-id)-checkpoint
         | meta\.properties | first-users | first-cluster-id | waits-for-vote | boot-id | may-lack-records
         | \.kafka_cleanshutdown | \.lock | \.backup\.lock | \.reserve | \.write-check | \.disk-probe
         )(\.tmp)?""",

@@ -2,7 +2,10 @@
 
     version: 0
     topic_id: 22 characters, the topic id in URL-safe base64 without padding
-    creation_id: a random number. Kafka does not have this line, and earlier versions do not write it
+    checksums: the CRC-32C of each other line. An operator may remove the last one, so the file has none as a whole
+    creation_id: a random number
+
+Kafka does not have the last two lines, and files of earlier versions may lack them.
 
 The creation id tells apart the directories that one replica had. If a directory was missing and is put back later, the
 journal and the checkpoint files describe the one that replaced it meanwhile. See replay.py.
@@ -21,6 +24,7 @@ from dataclasses import dataclass
 
 from millstream.broker.log.disk import Disk, LogDisk, parent_of
 from millstream.broker.log.own_files import remove_partition
+from millstream.checksum import crc32c
 from millstream.wal import CorruptionError, Filesystem, StorageError
 
 logger = logging.getLogger(__name__)
@@ -55,8 +59,15 @@ def renamed(topic: str, partition: int, topic_id: bytes, suffix: str) -> str:
 
 
 def encode_metadata(topic_id: bytes, creation_id: int = UNKNOWN_CREATION) -> bytes:
-    text = f"version: 0\ntopic_id: {urlsafe_b64encode(topic_id).decode().rstrip('=')}\n"
-    return (text + f"creation_id: {creation_id}\n" if creation_id else text).encode()
+    lines = [b"version: 0", b"topic_id: " + urlsafe_b64encode(topic_id).rstrip(b"=")]
+    if creation_id:
+        lines.append(b"creation_id: %d" % creation_id)
+    lines.insert(2, b"checksums: " + b" ".join(map(_checksum, lines)))
+    return b"\n".join([*lines, b""])
+
+
+def _checksum(line: bytes) -> bytes:
+    return b"%08x" % crc32c(line)
 
 
 def decode_metadata(data: bytes, path: str) -> bytes:
@@ -68,7 +79,14 @@ def decode_metadata(data: bytes, path: str) -> bytes:
         raise CorruptionError(f"{path} has no valid topic id") from error
     if lines.get("version") != "0" or len(topic_id) != 16:
         raise CorruptionError(f"{path} has version {lines.get('version')} and a topic id of {len(topic_id)} bytes")
+    if b"\0" in data or ("checksums" in lines and not _has_checksums(data, lines["checksums"].encode().split(b" "))):
+        raise CorruptionError(f"{path} has a wrong checksum (if its other lines are right, remove the line checksums)")
     return topic_id
+
+
+def _has_checksums(data: bytes, checksums: list[bytes]) -> bool:
+    found = [_checksum(line) for line in data.splitlines() if line and not line.startswith(b"checksums")]
+    return data.endswith(b"\n") and found in (checksums, checksums[:2]) and all(len(each) == 8 for each in checksums)
 
 
 def decode_creation_id(data: bytes) -> int:

@@ -34,12 +34,11 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log import reading
 from millstream.broker.log.appending import LogAppender
 from millstream.broker.log.cold_reads import until_cached
-from millstream.broker.log.damage_reports import report_failed_read
 from millstream.broker.log.disk import Buffer, LogDisk
 from millstream.broker.log.indexes import AbortedTransaction
 from millstream.broker.log.journal_entries import encode_append_header, encode_synced
 from millstream.broker.log.leader_epochs import FILE_NAME as LEADER_EPOCHS_FILE
-from millstream.broker.log.leader_epochs import LeaderEpochs, load_leader_epochs
+from millstream.broker.log.leader_epochs import LeaderEpochs, StoredEpochs
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_segments import LogSegments
 from millstream.broker.log.partition_directory import UNKNOWN_CREATION, CatchUpSource, LogIdentity, NewFiles
@@ -49,6 +48,7 @@ from millstream.broker.log.producer_state import ProducerStates
 from millstream.broker.log.reading import ReadResult, TimestampOffset
 from millstream.broker.log.recovery_point import OffsetFiles, RecoveryPoint
 from millstream.broker.log.segment import Segment
+from millstream.broker.log.segment_check import report_failed_read
 from millstream.broker.log.stored_slices import NEVER_STORED
 from millstream.broker.log.synced_entries import SYNCED_EPOCHS_MAX, SegmentSync
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -96,7 +96,7 @@ class PartitionLog:
         segments: LogSegments,
         producers: ProducerSnapshots,
         *,
-        leader_epochs: LeaderEpochs | None = None,
+        leader_epochs: LeaderEpochs | StoredEpochs,
         log_start_offset: int,
         log_end_offset: int,
         recovery_point: int,
@@ -180,9 +180,15 @@ class PartitionLog:
 
     @property
     def leader_epochs(self) -> LeaderEpochs:
-        if self._leader_epochs is None:
-            self._leader_epochs = load_leader_epochs(self.disk, self.directory, self.segments, self.written_end_offset)
-        return self._leader_epochs
+        epochs = self._leader_epochs
+        if type(epochs) is StoredEpochs:
+            epochs = self._leader_epochs = epochs.load(self.segments)
+        return epochs
+
+    @property
+    def leader_epochs_crc(self) -> int | None:
+        """The checksum of the leader epochs of the written records, for a checkpoint. None if it is not known."""
+        return self._leader_epochs.checksum(self.log_start_offset, self.written_end_offset)
 
     @property
     def leader_epochs_path(self) -> str:
@@ -249,6 +255,8 @@ class PartitionLog:
         point, files = self.recovery, self.recovery.files
         if self.creation_id == UNKNOWN_CREATION or point.has_new_start or files is None or files.sync_failure:
             return None
+        if self.segments[0].base_offset > point.offset:
+            return None  # the producers of deleted segments that were never synced are only in the journal
         return self._queue_sync()
 
     def prepare_sync(self) -> Callable[[], None]:
@@ -322,6 +330,8 @@ class PartitionLog:
             self._restart_at(offset)
             return None
         point = self.segments.truncation_point(offset)
+        # Check these files while their checksums still apply.
+        _ = self.leader_epochs, self.aborted_in(self.segments[point.segment_index])
         self.recovery.lower(point.offset)
         self.mark_dirty()
         path = self.segments.truncate(point)
@@ -346,7 +356,8 @@ class PartitionLog:
         self.segments.restart_at(offset)
         self.log_start_offset = offset
         self.appender.continue_at(offset)
-        self.leader_epochs.clear()
+        self._leader_epochs = LeaderEpochs()
+        self._leader_epochs.clear()
         self.producer_snapshots.restart_at(offset)
         self.recovery.restarted()
 
@@ -377,9 +388,10 @@ class PartitionLog:
         self.mark_dirty()
         last = self.segments[count - 1].base_offset
         logger.info("%s: retention deletes %d segments; the last one has base offset %d", self, count, last)
+        _ = self.leader_epochs  # their check may need these segments
         self.segments.delete_oldest(count)
         first_offset = self.segments[0].base_offset
-        self.producer_snapshots.drop_below(first_offset)
+        self.producer_snapshots.drop_deleted(self.segments)
         self.advance_log_start(max(self.log_start_offset, first_offset))
 
     # --- checkpoints -----------------------------------------------------------------------------------------------
@@ -399,7 +411,7 @@ class PartitionLog:
     def mark_clean(self) -> bytes | None:
         """Record that a checkpoint has all changes. Returns the content of the leader epoch file if it has changed."""
         epochs, encoded = self._leader_epochs, None
-        if epochs is not None and epochs.dirty:
+        if isinstance(epochs, LeaderEpochs) and epochs.dirty:
             encoded, epochs.dirty = epochs.encode(), False
         self.is_dirty = False
         return encoded
@@ -535,4 +547,13 @@ class PartitionLog:
     def aborted_transactions(self, start_offset: int, end_offset: int) -> list[AbortedTransaction]:
         """Returns the aborted transactions with records in [start_offset, end_offset), which read_committed consumers
         skip."""
-        return self.segments.aborted_transactions(start_offset, end_offset)
+        active = self.segments.active
+        index = active.transaction_index
+        if start_offset >= active.base_offset and index.is_checked and not index.entries():
+            return []  # hot path: librdkafka reads committed records by default
+        return self.segments.aborted_transactions(start_offset, end_offset, self.aborted_in)
+
+    def aborted_in(self, segment: Segment) -> list[AbortedTransaction]:
+        """Returns the transactions whose abort marker is in `segment`. Raises StorageError."""
+        end_offset = self.segment_end_offset(self.segments.index_of(segment.base_offset))
+        return self.producer_snapshots.aborted_in(segment, self.segments, end_offset)

@@ -23,6 +23,7 @@ from functools import partial
 
 from sortedcontainers import SortedList
 
+from millstream.broker.log.aborted_transactions import check_transaction_index
 from millstream.broker.log.disk import Buffer, Disk, LogDisk
 from millstream.broker.log.idle_producers import ProducerLimit
 from millstream.broker.log.indexes import AbortedTransaction
@@ -59,6 +60,7 @@ class ProducerSnapshots:
         "_may_change_files",
         "_snapshots",
         "empty_until",
+        "loaded_at",
         "states",
     )
 
@@ -69,6 +71,8 @@ class ProducerSnapshots:
         self._snapshots: SortedList[int] = SortedList(snapshots)
         self.empty_until = empty_until
         self.states: ProducerStates | None = None
+        # The log end offset at which producers were restored. A snapshot does not say which markers are replicated.
+        self.loaded_at = 0
         self._may_change_files = True
         self._in_progress: LargeSnapshot | None = None
         self._limit: ProducerLimit | None = None
@@ -82,6 +86,7 @@ class ProducerSnapshots:
 
     def use(self, states: ProducerStates) -> None:
         self.states = states
+        self.loaded_at = states.restored_until if states else 0
         if self._limit is not None:
             states.idle.share(self._limit)
 
@@ -124,19 +129,10 @@ class ProducerSnapshots:
                 if segment.size_bytes:
                     _replay_segment(states, segment, max(position, segment.base_offset), end_offset)
         states.restored_until = end_offset
-        if self._may_change_files and states:
-            self._restore_removed_transaction_index(segments, end_offset)
+        if self._may_change_files:
+            self.aborted_in(segments.active, segments, end_offset)  # before `update` adds entries
         self.use(states)
         return states
-
-    def _restore_removed_transaction_index(self, segments: LogSegments, end_offset: int) -> None:
-        """Restore the transaction index of a small active segment, in case it was removed.
-
-        Such a segment has no other index. So only its batches show whether the index was removed or never existed."""
-        last = segments[segments.index_of(end_offset)]
-        is_small = not last.offset_index.size_bytes()
-        if is_small and last.base_offset < end_offset and not last.transaction_index.entries():
-            self.restore_transaction_index(segments[: segments.index_of(end_offset) + 1], end_offset)
 
     def update(
         self, states: ProducerStates, batch: Buffer, header: HeaderFields, base_offset: int, segments: LogSegments
@@ -151,22 +147,24 @@ class ProducerSnapshots:
         if completed is not None and completed.aborted:
             segments.add_aborted_transaction(states.aborted_entry(completed))
 
-    def restore_transaction_index(self, segments: Sequence[Segment], end_offset: int) -> None:
-        """Write the transaction index of the last one of `segments`, if it has aborted transactions below
-        `end_offset`."""
-        *_, last = segments
-        if not any(header.is_control for _, header in _batches_below(last, end_offset)):
-            return
-        states = self.restorer(segments, last.base_offset)(self._disk)
+    def aborted_in(self, segment: Segment, segments: Sequence[Segment], end_offset: int) -> list[AbortedTransaction]:
+        """Returns the transactions that were aborted in `segment`, which ends at `end_offset`. Raises StorageError."""
+        if not segment.transaction_index.is_checked:
+            check_transaction_index(segment, end_offset, partial(self._derive_aborted, segment, segments, end_offset))
+        return segment.transaction_index.entries()
+
+    def _derive_aborted(
+        self, segment: Segment, segments: Sequence[Segment], end_offset: int
+    ) -> list[AbortedTransaction]:
+        states = self.restorer(segments, segment.base_offset)(self._disk)
         aborted: list[AbortedTransaction] = []
-        for position, header in _batches_below(last, end_offset):
+        for position, header in segment.scan_below(end_offset):
             if header.producer_id >= 0:
-                read = partial(last.disk.pread, last.log_path, header.size_bytes, position)
+                read = partial(segment.disk.pread, segment.log_path, header.size_bytes, position)
                 completed = _replay_batch(states, header, read)
                 if completed is not None and completed.aborted:
                     aborted.append(states.aborted_entry(completed))
-        if aborted:
-            last.transaction_index.replace(aborted)
+        return aborted
 
     # --- snapshots -------------------------------------------------------------------------------------------------
 
@@ -174,9 +172,7 @@ class ProducerSnapshots:
         """Write the state at `end_offset`, the log's end, without a sync. A large one is left to the next checkpoint.
 
         Nothing may be pending, because a snapshot describes written records."""
-        states = self.states
-        if states is None:
-            return
+        states = self.load(segments, end_offset) if self.states is None else self.states
         if not states:
             self.empty_until = end_offset
             return
@@ -204,7 +200,7 @@ class ProducerSnapshots:
                     return
                 yield
 
-    def begin_large_snapshot(self, segments: LogSegments, end_offset: int) -> LargeSnapshot | None:
+    def begin_large_snapshot(self, segments: LogSegments, start_offset: int, end_offset: int) -> LargeSnapshot | None:
         """Returns a snapshot that is too large for the event loop, for the checkpoint's thread to write.
 
         Returns None if none is needed. Call `take_snapshot` first, which writes small snapshots."""
@@ -212,7 +208,7 @@ class ProducerSnapshots:
         if states is None or not states.changed or len(states) <= ENCODED_AT_ONCE:
             return None
         newest = self._snapshots[-1] if self._snapshots else -1
-        is_recent = newest >= segments[0].base_offset and end_offset - newest < len(states)
+        is_recent = newest >= start_offset and end_offset - newest < len(states)
         if is_recent and not self._is_closing:
             return None
         self._drop_superseded([segment.base_offset for segment in segments])
@@ -281,9 +277,13 @@ class ProducerSnapshots:
             self.empty_until = -1
             self._write(states, segments, end_offset)  # after a truncation, the state is restored from this snapshot
 
-    def drop_above(self, recovery_point: int) -> None:
-        """Remove snapshots above the recovery point after a crash: they may include records that were lost."""
-        self._drop_snapshots_above(recovery_point)
+    def drop_above(self, recovery_point: int, first_offset: int) -> None:
+        """Remove snapshots above the recovery point after a crash: they may include records that were lost.
+
+        That at `first_offset`, the start of the first segment, stays: no batches are left to restore it from."""
+        self._drop_snapshots_above(
+            max(recovery_point, first_offset) if first_offset in self._snapshots else recovery_point
+        )
         if self.empty_until > recovery_point:
             self.empty_until = -1
 
@@ -295,11 +295,13 @@ class ProducerSnapshots:
         while self._snapshots and self._snapshots[-1] > offset:
             self._disk.remove(self._path(self._snapshots.pop()))
 
-    def drop_below(self, offset: int) -> None:
-        """Remove snapshots below `offset`, the start of the first segment, but keep the newest."""
+    def drop_deleted(self, segments: LogSegments) -> None:
+        """Drop the snapshots before the first segment, except the newest one of the log.
+
+        Their files stay as long as those of the deleted segments: after a crash, recovery may begin there."""
         self._collect()
-        while len(self._snapshots) > 1 and self._snapshots[0] < offset:
-            self._disk.remove(self._path(self._snapshots.pop(0)))
+        while len(self._snapshots) > 1 and self._snapshots[0] < segments[0].base_offset:
+            segments.delete_later([self._path(self._snapshots.pop(0))])
 
     def _newest(self, log_start: int, end_offset: int) -> tuple[ProducerStates, int]:
         """Returns the newest known state at or below `end_offset`, and its offset."""
@@ -308,8 +310,9 @@ class ProducerSnapshots:
             if offset < self.empty_until <= end_offset:
                 break
             path = self._path(offset)
+            is_lost = self._may_change_files and not self._disk.exists(path)
             try:
-                return ProducerStates.decode(self._disk.read_all(path), path), offset
+                return ProducerStates.decode(b"" if is_lost else self._disk.read_all(path), path), offset
             except CorruptionError:
                 # An older snapshot and more batch headers give the same state.
                 if self._may_change_files:
@@ -320,20 +323,9 @@ class ProducerSnapshots:
         return ProducerStates(), log_start
 
 
-def _batches_below(segment: Segment, end_offset: int, start: int = 0) -> Iterator[tuple[int, BatchHeader]]:
-    """Yields the batches from position `start` on that begin before `end_offset`."""
-    for position, header in segment.scan(start):
-        if header.base_offset >= end_offset:
-            return
-        yield position, header
-        if header.next_offset >= end_offset:
-            # Do not read the next header: bytes after `end_offset` may be incomplete after a crash.
-            return
-
-
 def _replay_segment(states: ProducerStates, segment: Segment, start_offset: int, end_offset: int) -> None:
     """Update `states` from `start_offset` to `end_offset` with the batches of `segment`."""
-    for position, header in _batches_below(segment, end_offset, segment.trusted_start(start_offset)):
+    for position, header in segment.scan_below(end_offset, segment.trusted_start(start_offset)):
         if header.producer_id >= 0 and header.base_offset >= start_offset:
             _replay_batch(states, header, partial(segment.disk.pread, segment.log_path, header.size_bytes, position))
 

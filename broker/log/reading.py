@@ -271,9 +271,7 @@ def timestamp_at(segments: LogSegments, offset: int) -> int | None:
 
 
 def _first_at_or_after(log: CheckedLog, segment: Segment, timestamp: int, start_offset: int) -> TimestampOffset | None:
-    # All records up to the time index entry are older than `timestamp`.
-    _, floor_offset = segment.time_index.floor(timestamp - 1)
-    next_offset = max(floor_offset, start_offset)
+    next_offset = max(segment.time_floor(timestamp - 1), start_offset)
     start = segment.find_batch(next_offset)
     if start is None:
         return None
@@ -306,7 +304,7 @@ def _newest_in(segment: Segment, start_offset: int, end_offset: int) -> Timestam
     # All batches before the one with `offset` are older than `timestamp`.
     timestamp, offset = segment.max_timestamp, segment.offset_of_max_timestamp
     if offset >= end_offset:
-        timestamp, offset = segment.time_index.last_before(end_offset)
+        timestamp, offset = segment.newest_before(end_offset)
     if offset > max(start_offset, segment.base_offset):
         found = _scan_for_newest(segment, offset, start_offset, end_offset)
         if found is not None and found.timestamp >= timestamp:  # otherwise, that record was deleted

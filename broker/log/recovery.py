@@ -8,6 +8,8 @@ After a crash, the records above the recovery point are verified; see unsynced_t
 If data below the recovery point is damaged or missing, no crash can explain it and the journal does not have it. The
 partition then stays offline until the operator acts.
 
+Opening a log deletes no segment before its start. The next checkpoint does, so a log that fails a check keeps them.
+
 An interrupted replacement of compacted segments is completed or undone first; see compaction_swap.py.
 
 Segments that were known to be damaged are checked again, so that their damaged batches are never read.
@@ -17,10 +19,11 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+from millstream.broker.log.batch_files import verified_batches
 from millstream.broker.log.compaction_swap import finish_or_undo_swaps
-from millstream.broker.log.damage_reports import report_damage
 from millstream.broker.log.disk import Disk, LogDisk
 from millstream.broker.log.header_repair import HeaderRepair
+from millstream.broker.log.leader_epochs import LeaderEpochs, StoredEpochs
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_segments import LogSegments
 from millstream.broker.log.own_files import METADATA_FILE, is_partition_file, name_foreign, partition_files
@@ -35,7 +38,13 @@ from millstream.broker.log.segment import (
     Segment,
     segment_stem,
 )
-from millstream.broker.log.segment_check import ExpectedSegment, SegmentCheck, has_damaged_end, is_truncated
+from millstream.broker.log.segment_check import (
+    ExpectedSegment,
+    SegmentCheck,
+    has_damaged_end,
+    is_truncated,
+    report_damage,
+)
 from millstream.broker.log.synced_entries import SyncedLog
 from millstream.broker.log.unsynced_tail import (
     GIVE_UP_OR_KEEP,
@@ -66,6 +75,7 @@ def create_log(disk: Disk, identity: LogIdentity, config: LogConfig) -> Partitio
         config,
         LogSegments(log_disk, identity.directory, [segment]),
         ProducerSnapshots(log_disk, identity.directory, empty_until=0),
+        leader_epochs=StoredEpochs(0, 0),
         log_start_offset=0,
         log_end_offset=0,
         recovery_point=0,
@@ -82,6 +92,7 @@ def open_log(
     may_start_later: bool = False,
     recovery_point: int,
     empty_producers_until: int,
+    epochs: StoredEpochs,
     clean: bool,
     closed_bytes: int | None = None,
     later_segments: LaterSegments,
@@ -99,6 +110,8 @@ def open_log(
     if may_start_later and segments:
         log_start_offset = max(log_start_offset, segments[0].base_offset)
     marked = {int(name[:20]) for name in names if name.endswith(MARKER_SUFFIX)}
+    deleted_count = _deleted_count(segments, log_start_offset, recovery_point)
+    deleted, segments = segments[:deleted_count], segments[deleted_count:]
     has_closed_size = _check_segments(identity, segments, log_start_offset, recovery_point, closed_bytes, marked)
     lacks_start = _lacks_start(identity, segments, log_start_offset, later_segments)
     _remove_leftovers(disk, directory, names)
@@ -116,10 +129,11 @@ def open_log(
         empty_until=empty_producers_until,
     )
     is_complete = clean and has_closed_size and recovery_point >= segments[-1].base_offset
-    synced_count = len(segments) if is_complete else _synced_segments(segments, recovery_point)
+    synced_count = len(segments) if is_complete else _segments_below(segments, recovery_point)
     _make_missing_indexes(segments[:synced_count], set(names), config.index_interval_bytes, producers, recovery_point)
     catch_up_leader_id = read_catch_up_source(log_disk, directory, names)
-    log_end_offset, leader_epochs = recovery_point, None
+    log_end_offset = recovery_point
+    leader_epochs: LeaderEpochs | StoredEpochs = epochs
     created_files: list[str] = []
     if is_complete:
         of_log = LogSegments(log_disk, directory, segments)
@@ -127,11 +141,13 @@ def open_log(
         verified, has_changed = VerifiedBatches(recovery_point), False
     else:
         HeaderRepair(recovery_point, synced, later_segments).run(segments[synced_count:])
-        tail = UnsyncedTail(log_disk, identity, config, segments, producers, recovery_point)
+        tail = UnsyncedTail(log_disk, identity, config, segments, producers, epochs, recovery_point)
         tail.verify(later_segments, synced.end_offset)
         of_log, leader_epochs, log_end_offset = tail.segments, tail.leader_epochs, tail.end_offset
         # A truncation below the log start offset also lowers it. The checkpoint file may still have the old one.
         log_start_offset = min(log_start_offset, log_end_offset)
+        if log_start_offset > epochs.start_offset:
+            leader_epochs.truncate_from_start(log_start_offset)
         # A previous start may have crashed between removing files and syncing the directory. Sync it before the next
         # write.
         created_files = [f"{directory}/{METADATA_FILE}"]
@@ -150,7 +166,8 @@ def open_log(
         created_files=created_files,
         catch_up_leader_id=catch_up_leader_id,
     )
-    if has_changed:
+    of_log.delete_later(path for segment in deleted for path in segment.paths)
+    if has_changed or deleted:
         log.mark_dirty()  # otherwise the next checkpoint can skip this log
     if marked:
         _check_marked(log, marked)
@@ -174,6 +191,21 @@ def _check_marked(log: PartitionLog, marked: set[int]) -> None:
         log.disk.remove(segment_stem(log.directory, base_offset) + MARKER_SUFFIX)
 
 
+def _deleted_count(segments: list[Segment], log_start_offset: int, recovery_point: int) -> int:
+    """Returns how many of the first segments recovery skips, because retention or DeleteRecords has deleted them.
+
+    Those above the recovery point have producers that no snapshot has. They are recovered if they are complete."""
+    count = _segments_below(segments, log_start_offset)
+    synced_count = min(count, _segments_below(segments, recovery_point))
+    for segment, following in pairwise(segments[synced_count : count + 1]):
+        position, reached = segment.trusted_start(recovery_point - 1), None
+        for at, _, header in verified_batches(segment.disk, segment.log_path, position, segment.size_bytes):
+            reached = at + header.size_bytes, header.next_offset
+        if reached != (segment.size_bytes, following.base_offset):
+            return count
+    return synced_count
+
+
 def _check_segments(
     identity: LogIdentity,
     segments: list[Segment],
@@ -182,14 +214,9 @@ def _check_segments(
     closed_bytes: int | None,
     marked: set[int],
 ) -> bool:
-    """Remove deleted segments. Returns whether the others have the same size as at the last clean shutdown.
+    """Returns whether the segments have the same size as at the last clean shutdown.
 
     Raises CorruptionError if synced records are missing."""
-    while len(segments) > 1 and segments[1].base_offset <= log_start_offset:
-        # Retention or DeleteRecords deleted this segment, but a crash came before its files were removed.
-        deleted = segments.pop(0)
-        for path in deleted.paths:
-            deleted.disk.remove(path)
     found_bytes = 0 if closed_bytes is None else sum([segment.size_bytes for segment in segments])
     if found_bytes == closed_bytes:
         return True
@@ -285,8 +312,8 @@ def _remove_leftovers(disk: Disk, directory: str, names: list[str]) -> None:
             disk.remove(f"{directory}/{name}")
 
 
-def _synced_segments(segments: list[Segment], recovery_point: int) -> int:
-    return sum(following.base_offset <= recovery_point for following in segments[1:])
+def _segments_below(segments: list[Segment], offset: int) -> int:
+    return sum(following.base_offset <= offset for following in segments[1:])
 
 
 def _make_missing_indexes(
@@ -302,9 +329,6 @@ def _make_missing_indexes(
         has_entries = segment.size_bytes > index_interval_bytes or number < len(segments)
         paths = (segment.offset_index.path, segment.time_index.path)
         if has_entries and segment.size_bytes and any(path.rpartition("/")[2] not in names for path in paths):
-            if segment.transaction_index.path.rpartition("/")[2] not in names:
-                # The transaction index may have been removed with the others. Without it, consumers would read aborted
-                # records as committed. Restore it first: once the other indexes exist, nothing shows that it is
-                # missing.
-                producers.restore_transaction_index(segments[:number], recovery_point)
+            # The transaction index may have been removed, too. Once the others exist, only a summary would show that.
+            producers.aborted_in(segment, segments, recovery_point)
             segment.rebuild_indexes(index_interval_bytes)

@@ -52,13 +52,15 @@ class OffsetFiles(Protocol):
 class RecoveryPoint:
     """The recovery point of one log: all records below `offset` are synced to its segment files."""
 
-    __slots__ = ("_log", "_lowest_end_offset", "files", "has_new_start", "offset")
+    __slots__ = ("_has_restarted", "_log", "_lowest_end_offset", "files", "has_new_start", "offset")
 
     def __init__(self, log: RecoverableLog, offset: int) -> None:
         self._log = log
         self.offset = offset
         # The lowest log end offset since the current checkpoint began. The recovery point must not be above it.
         self._lowest_end_offset: int | None = None
+        # Whether the log has dropped all records since the current checkpoint began.
+        self._has_restarted = False
         # The node's checkpoint files. The log manager sets them.
         self.files: OffsetFiles | None = None
         # Whether the log dropped all records and restarted at another offset since the last checkpoint.
@@ -102,6 +104,7 @@ class RecoveryPoint:
         """Durably record the new start offset of a log that has dropped all its records.
 
         A checkpoint that is running may record the offset, too."""
+        self._has_restarted = True
         self._lowest_end_offset = self._log.log_start_offset
         if self.files is not None:
             self.files.restarted(self._log.disk, self._log)
@@ -119,7 +122,7 @@ class RecoveryPoint:
     # --- checkpoints -------------------------------------------------------------------------------------------
 
     def checkpoint_begins(self) -> None:
-        self._lowest_end_offset = None
+        self._lowest_end_offset, self._has_restarted = None, False
 
     def checkpoint_ends(self, end_offset: int, log_start_offset: int, *, has_new_start: bool) -> int:
         """Raise the recovery point after the segments were synced up to `end_offset`.
@@ -131,7 +134,7 @@ class RecoveryPoint:
         lowest = self._lowest_end_offset
         if lowest is not None:
             self.offset = min(self.offset, lowest)
-            return min(self._log.log_start_offset, lowest)
+            return min(self._log.log_start_offset if self._has_restarted else log_start_offset, lowest)
         if has_new_start:
             self.has_new_start = False
         return log_start_offset

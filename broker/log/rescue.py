@@ -12,12 +12,13 @@ from contextlib import closing
 from itertools import takewhile
 
 from millstream.broker.event_loop.background import in_worker
+from millstream.broker.log.batch_files import VERIFY_CHUNK_BYTES
 from millstream.broker.log.disk import Disk, parent_of
 from millstream.broker.log.own_files import METADATA_FILE
 from millstream.broker.log.partition_directory import STRAY_SUFFIX, UNKNOWN_CREATION, encode_metadata, renamed
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.replaced_directories import UNFINISHED_SUFFIX
-from millstream.broker.log.segment import LOG_SUFFIX, VERIFY_CHUNK_BYTES, Segment, segment_stem
+from millstream.broker.log.segment import LOG_SUFFIX, Segment, segment_stem
 from millstream.broker.log.segment_repair import FREE_BYTES_KEPT
 from millstream.wal import Filesystem, StorageError
 

@@ -2,7 +2,7 @@
 
 A segment is deleted if it is too old, if the log is too large, or if it ends before the log start offset. Deletion
 starts with the oldest segment and stops at the high watermark. The age of a segment is that of its newest record, or
-of its file if no record has a timestamp.
+of its file if no record has a timestamp. It counts only after batches with a verified checksum have confirmed it.
 
 Unlike in Kafka, only the leader decides that records are too old. A follower deletes an old segment when the leader's
 log start offset has passed it. Otherwise a follower with a wrong clock could later lead without the records.
@@ -45,7 +45,7 @@ def apply_retention(
         # Apply `segment.ms` by the clock, because appends of records without timestamps never trigger it.
         log.roll()
     old_end_offset = high_watermark if is_leader else log.log_start_offset
-    expired = _expired_count(log, now_ms, high_watermark, remote_end_offset, old_end_offset, dated)
+    expired, _ = _expired(log, now_ms, high_watermark, remote_end_offset, old_end_offset, dated)
     if expired:
         log.delete_oldest_segments(expired)
     return expired
@@ -53,15 +53,16 @@ def apply_retention(
 
 def read_retention_timestamps(
     log: PartitionLog, now_ms: int, high_watermark: int, remote_end_offset: int | None, dated: Dated
-) -> None:
+) -> Segment | None:
     """Read the timestamps that `apply_retention` needs. The segments keep them in memory.
 
+    Returns the first segment that looks too old, but stays until `check_segment` has confirmed its age.
     Unlike `apply_retention`, this can be abandoned at any read, so it may run in `log.without_blocking`."""
     if log.failure:
-        return
+        return None
     if remote_end_offset is not None:
         _has_expired_locally(log.active, log.config, now_ms)
-    _expired_count(log, now_ms, high_watermark, remote_end_offset, high_watermark, dated)
+    return _expired(log, now_ms, high_watermark, remote_end_offset, high_watermark, dated)[1]
 
 
 def dated_segment(timestamp: int, later_timestamps: Iterable[int], dated: Dated) -> int:
@@ -80,17 +81,17 @@ def _has_expired_locally(active: Segment, config: LogConfig, now_ms: int) -> boo
     return active.size_bytes > 0 and 0 <= config.effective_local_retention_ms < now_ms - active.age_timestamp
 
 
-def _expired_count(
+def _expired(
     log: PartitionLog,
     now_ms: int,
     high_watermark: int,
     remote_end_offset: int | None,
     old_end_offset: int,
     dated: Dated,
-) -> int:
-    """Returns how many of the oldest segments can be deleted. This may include the active one.
+) -> tuple[int, Segment | None]:
+    """Returns how many of the oldest segments can be deleted, and the next one if only its age is not confirmed.
 
-    Only records before `old_end_offset` are deleted for their age."""
+    This may include the active one. Only records before `old_end_offset` are deleted for their age."""
     segments, config = log.segments, log.config
     has_pending = log.log_end_offset > log.written_end_offset
     retention_ms, retention_bytes = config.retention_ms, config.retention_bytes
@@ -113,10 +114,11 @@ def _expired_count(
         may_age = not is_kept and has_limits and retention_ms >= 0 and end_offset <= old_end_offset
         later = (each.age_timestamp for each in islice(segments, index + 1, None))
         too_old = may_age and retention_ms < now_ms - dated_segment(segment.age_timestamp, later, dated)
-        too_much = not is_kept and excess_bytes >= segment.size_bytes > 0 and not is_active
+        too_much = not is_kept and excess_bytes >= segment.size_bytes > 0
         before_start = end_offset <= log.log_start_offset and not is_active
-        if not (too_old or too_much or before_start):
-            break
+        is_proven = segment.is_age_confirmed or end_offset <= max(log.log_start_offset, remote_end_offset or 0)
+        if not ((too_old and is_proven) or too_much or before_start):
+            return expired, segment if too_old else None
         excess_bytes -= segment.size_bytes
         expired += 1
-    return expired
+    return expired, None

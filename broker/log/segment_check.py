@@ -1,4 +1,4 @@
-"""Finds damaged bytes in a segment.
+"""Finds damaged bytes in a segment, and reports them to its log. The repairs are in `replication/`.
 
 The checksum of a batch does not cover its first 21 bytes, so each of their fields has its own check:
 
@@ -11,34 +11,40 @@ The checksum of a batch does not cover its first 21 bytes, so each of their fiel
 
 Bytes that the disk cannot read, or that the file has lost, are damaged too. A wrong base offset is not found if the
 batch stays within a gap that compaction has left.
+
+After a damaged batch, the check continues at its end. If its length is lost, it continues at the next entry of the
+offset index: what looks like a batch before that may be the content of a record.
 """
 
 from __future__ import annotations
 
+import logging
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
+from functools import partial
 from operator import itemgetter
 from typing import Protocol
 
 from millstream.broker.event_loop.background import in_worker
-from millstream.broker.log.damage_reports import is_unreadable, report_damage
+from millstream.broker.log.batch_files import checksum_of, header_at, is_unreadable, proven_size
 from millstream.broker.log.disk import Disk, LogDisk
+from millstream.broker.log.indexes import NO_TIMESTAMP, OFFSET_ENTRY, OffsetIndex
 from millstream.broker.log.leader_epochs import LeaderEpochs
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_segments import LogSegments
-from millstream.broker.log.segment import Damage, Segment
-from millstream.checksum import crc32c
-from millstream.protocol.errors import KafkaError
+from millstream.broker.log.segment import Damage, KnownDamage, Segment, newer, offsets_text
+from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import (
     CHECKED_FROM,
-    MAGIC_POSITION,
     RECORD_BATCH_HEADER_SIZE,
     BatchHeader,
     peek_batch_header,
 )
 from millstream.wal import CorruptionError, StorageError
+
+logger = logging.getLogger(__name__)
 
 # One call of `SegmentCheck.step` begins no further batch after this many bytes or batches, so that it holds the GIL
 # only briefly. A larger batch is still checked in one call.
@@ -83,6 +89,7 @@ class ExpectedSegment:
     is_closed: bool
     is_compacted: bool
     epochs: Sequence[tuple[int, int]]
+    offset_index: OffsetIndex | None = None
 
     @classmethod
     def of(cls, log: CheckedLog, segment: Segment) -> ExpectedSegment:
@@ -94,7 +101,14 @@ class ExpectedSegment:
         end_offset = log.segment_end_offset(log.segments.index_of(segment.base_offset))
         is_closed = segment is not log.segments.active
         return cls(
-            segment.log_path, segment.size_bytes, segment.base_offset, end_offset, is_closed, log.config.compact, epochs
+            segment.log_path,
+            segment.size_bytes,
+            segment.base_offset,
+            end_offset,
+            is_closed,
+            log.config.compact,
+            epochs,
+            segment.offset_index,
         )
 
     def epoch_of(self, offset: int) -> int:
@@ -122,7 +136,12 @@ class SegmentCheck:
         self.damage: list[Damage] = []
         self.position = position
         self.is_done = False
+        # The size of the intact batches, and their largest timestamp with its offset.
+        self.intact_bytes = 0
+        self.newest = (NO_TIMESTAMP, expected.base_offset)
         self._expected = expected
+        # The entries of the offset index, read at the first damage.
+        self._index: bytes | None = None
         # The offset after the last intact batch.
         self._next_offset = max(offset, expected.base_offset)
         # Where the damage began, while the check looks for the next intact batch.
@@ -175,6 +194,8 @@ class SegmentCheck:
         has_gap = base_offset > self._next_offset
         self._after_gap = (self.position, self._next_offset, header.last_offset_delta + 1) if has_gap else None
         self._next_offset = header.next_offset
+        self.newest = newer(self.newest, header)
+        self.intact_bytes += header.size_bytes
         self.position += header.size_bytes
 
     def _overlap(self, header: BatchHeader) -> None:
@@ -203,33 +224,34 @@ class SegmentCheck:
             self._damaged_from = self.position
 
     def _skip_damage(self, disk: Disk) -> None:
-        """Continue at the next intact batch, or after the bytes that were searched for one."""
+        """Continue at the next position at which a batch is known to begin."""
         if self._damaged_from is None:
             if self._trusts_gaps:
                 self._after_gap = None
             self._doubt_last_batch()
-            header, size_bytes = self._header(disk, self.position), self._expected.size_bytes
-            end = 0 if header is None else self.position + header.size_bytes
-            if end and (end == size_bytes or self._intact_header(disk, end) is not None):
-                self.position = end
-                return
-        start = self.position + 1
-        data = bytes(self._read(disk, start, STEP_BYTES))
-        at = data.find(b"\x02", MAGIC_POSITION)
-        while at >= 0 and not self._continues_at(disk, start + at - MAGIC_POSITION):
-            at = data.find(b"\x02", at + 1)
-        self.position = start + (at - MAGIC_POSITION if at >= 0 else max(0, len(data) - MAGIC_POSITION))
+        position, limit = self.position, self._next_indexed_position(disk)
+        size_bytes = proven_size(partial(self._read, disk), position, limit)
+        if not size_bytes:
+            # The length counts if the base offset before it and the magic after it have survived.
+            header = self._header(disk, position)
+            if header is not None and self._next_offset <= header.base_offset < self._expected.end_offset:
+                size_bytes = header.size_bytes
+        self.position = min(position + size_bytes, limit) if size_bytes else limit
 
-    def _continues_at(self, disk: Disk, position: int) -> bool:
-        """Whether the intact batches of the segment continue at `position`.
-
-        The batch there must be followed by another header or by the end of the segment. Otherwise it may only be a
-        record value that contains a batch."""
-        header = self._intact_header(disk, position)
-        if header is None or header.base_offset < self._next_offset:
-            return False
-        end = position + header.size_bytes
-        return end == self._expected.size_bytes or self._header(disk, end) is not None
+    def _next_indexed_position(self, disk: Disk) -> int:
+        """Returns the next position at which the offset index and a header agree, or the end of the segment."""
+        expected, size = self._expected, OFFSET_ENTRY.size
+        if self._index is None:
+            self._index = b"" if expected.offset_index is None else expected.offset_index.content(disk)
+        index = memoryview(self._index)
+        slot = bisect_right(
+            range(0, len(index), size), self.position, key=lambda at: OFFSET_ENTRY.unpack_from(index, at)[1]
+        )
+        for relative, position in OFFSET_ENTRY.iter_unpack(index[slot * size :]):
+            header = self._header(disk, position) if self.position < position < expected.size_bytes else None
+            if header is not None and header.last_offset == expected.base_offset + relative:
+                return int(position)
+        return expected.size_bytes
 
     def _finish(self) -> None:
         expected = self._expected
@@ -244,7 +266,7 @@ class SegmentCheck:
     def _header(self, disk: Disk, position: int) -> BatchHeader | None:
         """Returns the header at `position`, or None unless a batch that fits into this segment begins there."""
         try:
-            header = peek_batch_header(self._read(disk, position, RECORD_BATCH_HEADER_SIZE))
+            header = peek_batch_header(self._read(disk, RECORD_BATCH_HEADER_SIZE, position))
         except KafkaError:
             return None
         return header if position + header.size_bytes <= self._expected.size_bytes else None
@@ -257,10 +279,8 @@ class SegmentCheck:
             or not header.base_offset < header.next_offset <= expected.end_offset
         ):
             return None
-        crc, end = 0, position + header.size_bytes
-        for start in range(position + CHECKED_FROM, end, STEP_BYTES):
-            crc = crc32c(self._read(disk, start, min(STEP_BYTES, end - start)), crc)
-        if crc != header.crc:
+        end = position + header.size_bytes
+        if checksum_of(partial(self._read, disk), position + CHECKED_FROM, end) != header.crc:
             return None
         if expected.has_epoch(header):
             self._unexpected_epoch = None
@@ -282,12 +302,12 @@ class SegmentCheck:
         next_epoch = expected.epoch_of(expected.end_offset) if following is None else following.partition_leader_epoch
         return expected.is_compacted and expected.epoch_of(header.last_offset) < epoch <= next_epoch
 
-    def _read(self, disk: Disk, position: int, length: int) -> memoryview:
+    def _read(self, disk: Disk, length: int, position: int) -> memoryview:
         """Read `length` bytes through a cached chunk. Returns fewer only at the end of the segment."""
         length = min(length, self._expected.size_bytes - position)
         at = position - self._chunk_start
         if at < 0 or at + length > len(self._chunk):
-            size = min(STEP_BYTES, self._expected.size_bytes - position)
+            size = min(max(STEP_BYTES, length), self._expected.size_bytes - position)
             self._chunk, self._chunk_start, at = read_or_zeros(disk, self._expected.path, size, position), position, 0
         return memoryview(self._chunk)[at : at + length]
 
@@ -310,7 +330,9 @@ def read_or_zeros(disk: Disk, path: str, length: int, position: int) -> bytes:
 
 
 def _closed(segment: Segment, end_offset: int) -> ExpectedSegment:
-    return ExpectedSegment(segment.log_path, segment.size_bytes, segment.base_offset, end_offset, True, False, ())
+    return ExpectedSegment(
+        segment.log_path, segment.size_bytes, segment.base_offset, end_offset, True, False, (), segment.offset_index
+    )
 
 
 def has_damaged_end(segment: Segment, end_offset: int) -> bool:
@@ -327,11 +349,11 @@ def is_truncated(segment: Segment, end_offset: int) -> bool:
     damage = SegmentCheck(_closed(segment, end_offset)).run(segment.disk)
     if not damage or damage[-1].end_position < size_bytes:
         return False
-    crc, position = 0, damage[-1].position
-    for start in range(position + CHECKED_FROM, size_bytes, STEP_BYTES):
-        crc = crc32c(segment.disk.pread(path, STEP_BYTES, start), crc)
-    stored = segment.disk.pread(path, CHECKED_FROM - MAGIC_POSITION - 1, position + MAGIC_POSITION + 1)
-    return size_bytes - position < RECORD_BATCH_HEADER_SIZE or stored != crc.to_bytes(len(stored))
+    position = damage[-1].position
+    if (header := header_at(segment.disk, path, position)) is None:
+        return size_bytes - position < RECORD_BATCH_HEADER_SIZE
+    crc = checksum_of(partial(segment.disk.pread, path), position + CHECKED_FROM, size_bytes)
+    return position + header.size_bytes > size_bytes and crc != header.crc
 
 
 async def check_segment(
@@ -359,6 +381,8 @@ async def check_segment(
                     raise
             if after_step is not None:
                 await after_step(check.position - position)
+    if is_current():
+        segment.confirm_age(check.newest, check.intact_bytes)
     # If `segment.damage` has changed meanwhile, another check has reported a newer result. Keep that one.
     if is_current() and segment.damage == known:
         report_damage(log, segment, check.damage)
@@ -378,3 +402,36 @@ def is_damaged_at(log: CheckedLog, offset: int) -> bool:
         if not check.is_done:
             check.step(log.disk, 1)
     return check.has_found_damage
+
+
+def report_failed_read(log: CheckedLog, offset: int, error: StorageError) -> KafkaError:
+    """Log a failed read, and have the segment checked if it may be damaged. Returns the error for the client."""
+    is_damaged = isinstance(error, CorruptionError)
+    if not isinstance(error, KnownDamage):
+        logger.error("cannot read %s at offset %d: %s", log, offset, error)
+        if is_damaged or is_unreadable(error):
+            log.suspect(offset)
+    code = ErrorCode.CORRUPT_MESSAGE if is_damaged else ErrorCode.KAFKA_STORAGE_ERROR
+    return KafkaError(code, f"{log} cannot be read at offset {offset}: {error}")
+
+
+def report_damage(log: CheckedLog, segment: Segment, damage: Sequence[Damage]) -> None:
+    """Log and record the result of a check of `segment`. `damage` is empty if it is intact."""
+    if tuple(damage) == segment.damage:
+        return
+    if damage:
+        logger.error(
+            "%s: found damaged bytes in %s, from byte %d on. The offsets %s are not sent until they are repaired",
+            log,
+            segment.log_path,
+            damage[0].position,
+            offsets_text(damage),
+        )
+    else:
+        logger.warning("%s: %s is intact again", log, segment.log_path)
+    try:
+        log.segments.set_damage(segment, damage)
+    except StorageError as error:
+        logger.error("%s; after a restart, only the next check finds out whether %s is damaged", error, log)
+    if damage:
+        log.suspect(damage[0].start_offset)

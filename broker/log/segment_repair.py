@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from struct import Struct
 
+from millstream.broker.log.batch_files import scan_headers
 from millstream.broker.log.compaction_swap import (
     CLEANED_SUFFIX,
     begin_swap,
@@ -25,12 +26,7 @@ from millstream.broker.log.disk import Buffer, Disk
 from millstream.broker.log.indexes import NO_TIMESTAMP, AbortedTransaction
 from millstream.broker.log.opening import FREE_BYTES_MIN
 from millstream.broker.log.partition_log import PartitionLog
-from millstream.broker.log.segment import (
-    RELATIVE_OFFSET_MAX,
-    Damage,
-    Segment,
-    scan_headers,
-)
+from millstream.broker.log.segment import RELATIVE_OFFSET_MAX, Damage, Segment
 from millstream.broker.log.segment_check import ExpectedSegment, SegmentCheck, read_or_zeros
 from millstream.checksum import crc32c
 from millstream.protocol.records import CHECKED_FROM, BatchHeader, empty_batch, iterate_batches
@@ -98,7 +94,9 @@ class NewSegment:
         """Check the new segment file, index it, and make it durable. Raises CorruptionError if it is damaged."""
         disk = self.disk
         self._keep_end_offset()
-        if damage := SegmentCheck(replace(self.expected, path=self._path, size_bytes=self.size_bytes)).run(disk):
+        if damage := SegmentCheck(
+            replace(self.expected, path=self._path, size_bytes=self.size_bytes, offset_index=None)
+        ).run(disk):
             raise CorruptionError(f"the new copy of {self.old.log_path} is damaged at offset {damage[0].start_offset}")
         complete_cleaned(disk, [self.old], aborted, self._index_interval_bytes)
         disk.sync_directory(self._log.directory)

@@ -1,6 +1,6 @@
 """Closed segments of a log, as the source of remote segments (KIP-405).
 
-`SegmentSource` describes a segment. Its files are opened before the upload begins, so that the upload can be completed
+`SegmentSource` describes a segment. Its file is opened before the upload begins, so that the records can be read
 even if retention deletes the segment in the meantime. Compacted logs must not be copied: their segments change.
 """
 
@@ -10,11 +10,17 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
 
+from millstream.broker.log.batch_files import scan_headers
 from millstream.broker.log.disk import Disk
+from millstream.broker.log.indexes import encode_aborted
 from millstream.broker.log.leader_epochs import LeaderEpochs
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.producer_state import ProducerStates
-from millstream.broker.log.segment import INDEX_SUFFIX, LOG_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX, Segment
+from millstream.broker.log.segment import (
+    LOG_SUFFIX,
+    Segment,
+    build_indexes,
+)
 from millstream.wal import File, StorageError, storage_error
 
 
@@ -68,6 +74,8 @@ class OpenSegment:
         self.leader_epochs = leader_epochs
         self._log = source.log
         self._stem = source.segment.stem
+        self._base_offset = source.base_offset
+        self._transactions = encode_aborted(source.log.aborted_in(source.segment))
         self._restore_producers = restore_producers
         path = self._stem + LOG_SUFFIX
         try:
@@ -88,14 +96,13 @@ class OpenSegment:
         The last one is empty if there are no producers. Usually it is a snapshot file. After a crash, the headers of
         some batches are read, too. Raises StorageError."""
         with closing(Disk(self._log.disk.filesystem, 8)) as disk:
-            offsets, times, transactions = [
-                disk.read_if_exists(self._stem + suffix) or b""
-                for suffix in (INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX)
-            ]
+            # Nothing checks the indexes of a remote segment against its batches, so they are not copied from the files.
+            batches = scan_headers(disk, self._stem + LOG_SUFFIX, 0, self.size_bytes)
+            offsets, times = build_indexes(batches, self._base_offset, self._log.config.index_interval_bytes)
             states = self._restore_producers(disk)
         if self._log.is_closed:
             raise StorageError(f"{self._log} was closed")
-        return offsets, times, transactions, states.encode() if states else b""
+        return offsets, times, self._transactions, states.encode() if states else b""
 
     def close(self) -> None:
         self._file.close()

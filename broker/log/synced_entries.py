@@ -11,13 +11,14 @@ A log gets no such entry
 
 - if its directory has no creation id, because an earlier version made it
 - after it began again at another offset, until the next checkpoint: only the journal knows what came before
+- after retention has deleted records that were not synced, until the next checkpoint: only the journal has their
+  producers
 - while a backup copies the files: the journal in the backup is newer than the segments
 - after a failed sync, which may have dropped other records of the segments
 
 The first entry after a start or a truncation must be in the journal before the records are acknowledged. Without the
 next ones, a replay still finds the records in the segments, because nothing in the journal removes them. So their
-producers do not wait for the journal. An exception is the first entry after retention has deleted records that were not
-synced: it says that the log starts after them.
+producers do not wait for the journal. An exception is the first entry after retention has passed the previous one.
 """
 
 from __future__ import annotations

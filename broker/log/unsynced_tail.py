@@ -19,20 +19,14 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from enum import Enum, auto
 
+from millstream.broker.log.batch_files import MAGIC, SEARCHED_BYTES_MAX, VERIFY_CHUNK_BYTES, header_at, verified_batches
 from millstream.broker.log.disk import Disk, LogDisk
-from millstream.broker.log.leader_epochs import load_leader_epochs
+from millstream.broker.log.leader_epochs import StoredEpochs
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_segments import LogSegments
 from millstream.broker.log.partition_directory import LogIdentity
 from millstream.broker.log.producer_snapshots import ProducerSnapshots
-from millstream.broker.log.segment import (
-    LOG_SUFFIX,
-    RELATIVE_OFFSET_MAX,
-    VERIFY_CHUNK_BYTES,
-    Segment,
-    segment_stem,
-    verified_batches,
-)
+from millstream.broker.log.segment import LOG_SUFFIX, RELATIVE_OFFSET_MAX, Segment, segment_stem
 from millstream.protocol.records import MAGIC_POSITION, BatchHeader
 from millstream.wal import CorruptionError, StorageError
 
@@ -53,9 +47,6 @@ GIVE_UP_OR_KEEP = (
 SET_ASIDE_SUFFIX = ".set-aside"
 # The end of a damaged segment is searched for valid batches, and copied, up to this size.
 SET_ASIDE_BYTES_MAX = 64 * 1024 * 1024
-
-# The magic byte of a v2 record batch. The search for valid batches after damage scans for it.
-_MAGIC = b"\x02"
 
 
 class VerifiedBatches:
@@ -126,11 +117,12 @@ class UnsyncedTail:
         config: LogConfig,
         segments: list[Segment],
         producers: ProducerSnapshots,
+        epochs: StoredEpochs,
         recovery_point: int,
     ) -> None:
         first = max(0, bisect_right([segment.base_offset for segment in segments], recovery_point) - 1)
         self.segments = LogSegments(disk, identity.directory, segments[: first + 1])
-        self.leader_epochs = load_leader_epochs(disk, identity.directory, self.segments, recovery_point)
+        self.leader_epochs = epochs.load(self.segments)
         self.verified = VerifiedBatches(recovery_point)
         self.end_offset = max(recovery_point, segments[first].base_offset)
         self.has_changed = False
@@ -147,8 +139,7 @@ class UnsyncedTail:
         """Verify the batches above the recovery point, and cut the log before the first invalid one.
 
         Raises MissingRecords. Raises CorruptionError if valid records end before `synced_end_offset`."""
-        self._producers.drop_above(self._recovery_point)
-        self.leader_epochs.truncate_from_end(self.end_offset)
+        self._producers.drop_above(self._recovery_point, self.segments[0].base_offset)
         self._producers.load(self.segments, self.end_offset)
         self.segments.active_changed()
         self.segments.directory_changed()
@@ -159,6 +150,7 @@ class UnsyncedTail:
                 self._give_up(self._later[index:], later_segments, is_damaged=invalid_bytes > 0)
                 break
             self.segments.active.seal()
+            self._producers.take_snapshot(self.segments, self.end_offset)
             self.segments.add(segment)
             invalid_bytes = self._verify_active(synced_end_offset)
         self._check_synced(synced_end_offset)
@@ -260,7 +252,10 @@ class UnsyncedTail:
         if found is None:
             return
         position, offset = found
-        if later_segments is LaterSegments.REFUSE:
+        # A batch within the length of a torn one is the content of a record, unless that length is damaged.
+        torn = header_at(disk, path, file_size - invalid_bytes)
+        is_content = torn is not None and invalid_bytes < torn.size_bytes <= SEARCHED_BYTES_MAX
+        if later_segments is LaterSegments.REFUSE and not is_content:
             raise missing_records(self._identity, self.end_offset, offset, path)
         copy = self._unused_name(segment_stem(self._identity.directory, offset) + LOG_SUFFIX)
         try:
@@ -326,7 +321,7 @@ class UnsyncedTail:
         segment.index([(header.last_offset, header.size_bytes, header.max_timestamp)], self._index_interval_bytes)
         self.leader_epochs.assign(header.partition_leader_epoch, header.base_offset)
         self.end_offset = header.next_offset
-        if header.producer_id >= 0 and header.record_count:
+        if header.producer_id >= 0:
             states = self._producers.states
             assert states is not None
             self._producers.update(states, batch, header, header.base_offset, self.segments)
@@ -334,10 +329,10 @@ class UnsyncedTail:
 
 def _find_valid_batch(disk: Disk, path: str, position: int, end: int, end_offset: int) -> tuple[int, int] | None:
     """Returns (position, base offset) of the first valid batch in this part of a segment that begins with an invalid
-    one, or None. Its offset is above `end_offset`."""
+    one, or None. Its offset is above `end_offset`. It may be the content of a record, so it is never served."""
     while position + MAGIC_POSITION < end:
         chunk = disk.pread(path, min(VERIFY_CHUNK_BYTES, end - position), position)
-        at = chunk.find(_MAGIC, MAGIC_POSITION)
+        at = chunk.find(MAGIC, MAGIC_POSITION)
         while at >= 0:
             start = at - MAGIC_POSITION
             offset = int.from_bytes(chunk[start : start + 8], "big")
@@ -346,7 +341,7 @@ def _find_valid_batch(disk: Disk, path: str, position: int, end: int, end_offset
                 verified_batches(disk, path, position + start, end)
             ):
                 return position + start, offset
-            at = chunk.find(_MAGIC, at + 1)
+            at = chunk.find(MAGIC, at + 1)
         position += max(1, len(chunk) - MAGIC_POSITION)
     return None
 

@@ -26,6 +26,7 @@ from millstream.broker.log import (
     PartitionLog,
     apply_retention,
     awaited,
+    check_segment,
     read_retention_timestamps,
     remove_paths,
 )
@@ -281,9 +282,13 @@ class Housekeeping:
             read_retention_timestamps, log, clock.expiry_ms(), partition.high_watermark, remote_end_offset, clock.dated
         )
         try:
-            await awaited(log.without_blocking(read))
-            await awaited(log.load_producers())  # every change of a log needs them
-            return self._delete_expired(partition)
+            has_deleted = False
+            while True:
+                unconfirmed = await awaited(log.without_blocking(read))
+                await awaited(log.load_producers())  # every change of a log needs them
+                has_deleted |= self._delete_expired(partition)
+                if unconfirmed is None or partition.leading is None or not await check_segment(log, unconfirmed):
+                    return has_deleted
         except StorageError as error:
             logger.error("retention of %s failed; the next check tries again: %s", log, error)
             return False

@@ -216,6 +216,7 @@ class Node:
             boot_id=self._platform.read_boot_id(),
             reserve=self._reserve,
         )
+        self._publisher.subscribe(self._storage.on_metadata_update)
         self._reserve.restore()
         if self._storage.is_unclean:
             self._state.unclean_start_ms = self._core.clock.machine_ms()

@@ -21,7 +21,13 @@ from dataclasses import dataclass
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import BOOT_ID, MAY_LACK_RECORDS, Disk, LogManager, name_foreign
-from millstream.broker.metadata import MetadataDelta, MetadataImage
+from millstream.broker.metadata import (
+    CHECKED_STORAGE_MIN_LEVEL,
+    METADATA_VERSION,
+    MetadataDelta,
+    MetadataImage,
+    finalized,
+)
 from millstream.broker.metadata_log import is_metadata_log_file
 from millstream.broker.partition import HighWatermarkCheckpoint
 from millstream.broker.platform.disk_reserve import DiskReserve
@@ -56,6 +62,12 @@ class Storage:
     flush: str
     may_lack_records: bool
     is_unclean: bool
+
+    def on_metadata_update(self, delta: MetadataDelta, image: MetadataImage) -> None:
+        """Write checksums as soon as the node can no longer go back to a release without them."""
+        if finalized(image)[METADATA_VERSION] >= CHECKED_STORAGE_MIN_LEVEL:
+            self.logs.use_checksums()
+            self.high_watermarks.has_checksum = True
 
 
 def open_storage(

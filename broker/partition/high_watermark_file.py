@@ -25,6 +25,7 @@ class HighWatermarkCheckpoint:
     def __init__(self, filesystem: Filesystem, data_directory: str) -> None:
         self._filesystem = filesystem
         self._path = f"{data_directory}/{HIGH_WATERMARKS}"
+        self.has_checksum = False  # earlier releases take a file with one for damaged
         self._written: dict[TopicIdPartition, int] = {}
 
     def read(self) -> dict[TopicIdPartition, int]:
@@ -46,7 +47,7 @@ class HighWatermarkCheckpoint:
         """Write and sync the file. Blocks, so call it on a worker thread. Raises StorageError."""
         disk = Disk(self._filesystem, 1)
         try:
-            write_by_topic_id(disk, self._path, offsets)
+            write_by_topic_id(disk, self._path, offsets, has_checksum=self.has_checksum)
         finally:
             disk.close()
         self._written = offsets

@@ -169,7 +169,7 @@ class Repair:
                     return False
                 position = each.end_position
             await _copy(new, position, segment.size_bytes)
-            await in_worker(new.finish, segment.transaction_index.entries())
+            await in_worker(new.finish, self._log.aborted_in(segment))
             self._swap([new], "gave up what no replica has of" if gives_up else "repaired")
         return True
 

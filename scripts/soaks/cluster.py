@@ -8,6 +8,7 @@
     scripts/soak cluster --sharing                               run the members of a share group
     scripts/soak cluster --queues                                run the workers of a queue with delays
     scripts/soak cluster --tiered                                move old segments to an object store
+    scripts/soak cluster --expiring                              run transactions under retention and compaction
     scripts/soak cluster --mirrors                               copy a topic from another cluster, and take it over
     scripts/soak cluster --operator                              lose, restore and exchange files of stopped nodes
     scripts/soak cluster --availability                          require writes while one node stays sick
@@ -27,6 +28,7 @@ from functools import partial
 
 from simulation.availability_scenario import run_availability_seed
 from simulation.consumer_groups import GROUP_SETTINGS, start_group_members
+from simulation.expiring_topics import EXPIRING_SETTINGS, start_expiring_clients
 from simulation.layout_scenario import run_layout_seed
 from simulation.mirrored_topics import start_mirror_clients
 from simulation.operator_scenario import run_operator_seed
@@ -51,6 +53,7 @@ def run_seed(
     sharing: bool,
     queues: bool,
     tiered: bool,
+    expiring: bool,
     mirrors: bool,
     operator: bool,
     availability: bool,
@@ -79,6 +82,8 @@ def run_seed(
         run = partial(run_cluster_seed, start_clients=start_workers, settings=SHARE_SETTINGS)
     elif tiered:
         run = partial(run_cluster_seed, start_clients=start_tiered_clients, settings=TIERED_SETTINGS)
+    elif expiring:
+        run = partial(run_cluster_seed, start_clients=start_expiring_clients, settings=EXPIRING_SETTINGS)
     elif mirrors:
         run = partial(run_cluster_seed, start_clients=start_mirror_clients)
     else:
@@ -88,5 +93,5 @@ def run_seed(
 
 if __name__ == "__main__":
     kinds = ("transactions", "users", "groups", "sharing", "queues", "tiered", "mirrors", "operator", "availability")
-    switches = dict.fromkeys((*kinds, "clocks", "layouts", "scarcity", "verbose"), False)
+    switches = dict.fromkeys((*kinds, "expiring", "clocks", "layouts", "scarcity", "verbose"), False)
     soak(run_seed, about=__doc__, amounts={"faults_max": 8, **switches})

@@ -9,6 +9,7 @@ checker.check_end()                # raises AssertionError; the message starts w
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from millstream.broker.log import ActiveProducer
@@ -16,6 +17,8 @@ from millstream.broker.metadata import CONSUMER_OFFSETS, EMPTY_IMAGE, TRANSACTIO
 from millstream.broker.partition import IsolationLevel
 from millstream.broker.transactions.records import decode_record
 from millstream.protocol import TopicPartition
+from millstream.protocol.errors import KafkaError
+from millstream.wal import StorageError
 from simulation import (
     invariants_of_files,
     invariants_of_groups_and_metadata,
@@ -27,6 +30,7 @@ from simulation import (
 from simulation.clients.consumer import visible_records
 from simulation.history import History
 from simulation.invariants_of_broker_epochs import BrokerEpochs
+from simulation.invariants_of_derived_state import check_derived_state
 from simulation.run_result import Read, RunResult
 from simulation.simulated_broker import stored_records
 from simulation.watchers import (
@@ -128,6 +132,10 @@ class Checker:
             -1 if leading is None else partition.last_stable_offset,
         )
         checked = self._checked.get(partition)
+        is_recovered_or_truncated = checked is None or log.log_end_offset < checked[1][1]
+        if is_recovered_or_truncated and log.log_end_offset and not log.has_pending and not log.failure:
+            with suppress(KafkaError, StorageError):  # the scenario has damaged the batches, or the disk fails
+                check_derived_state(log)
         if checked is None or checked[0] is not role or checked[1] != offsets:
             self._check_change(broker.node_id, partition, *offsets)
             self._checked[partition] = role, offsets
@@ -184,6 +192,9 @@ class Checker:
         for broker in self._brokers.values():
             self.check_broker(broker)
         check(self.run_result())
+        for broker in self._brokers.values():
+            for partition in broker.table or ():
+                check_derived_state(partition.log)
 
     def run_result(self) -> RunResult:
         brokers = self._cluster.brokers
@@ -200,7 +211,7 @@ class Checker:
             assigned = image.partition(name, topic_partition[1])
             in_sync = assigned.isr if assigned is not None else ()
             logs[topic_partition] = {node_id: brokers[node_id].records(name, topic_partition[1]) for node_id in in_sync}
-        has_transactions = bool(self._history.producer_starts)
+        has_transactions = bool(self._history.producer_starts) or TRANSACTION_STATE in image.topics_by_name
         return RunResult(
             self._history,
             logs,

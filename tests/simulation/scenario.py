@@ -32,6 +32,7 @@ SOAK_SWITCHES = {
     "start_share_members": " --sharing",
     "start_workers": " --queues",
     "start_tiered_clients": " --tiered",
+    "start_expiring_clients": " --expiring",
     "start_mirror_clients": " --mirrors",
     "start_patient_clients": " --operator",
 }

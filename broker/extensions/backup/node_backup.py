@@ -27,6 +27,7 @@ from millstream.broker.extensions.backup.manifest import (
 )
 from millstream.broker.extensions.backup.pace import OnCopied
 from millstream.broker.log import (
+    ALL_TABLES,
     METADATA_FILE,
     RECOVERY_POINTS,
     Disk,
@@ -34,7 +35,7 @@ from millstream.broker.log import (
     find_partitions,
     is_node_file,
     is_partition_file,
-    read_checkpoint,
+    read_recovery_points,
     verified_batches,
 )
 from millstream.broker.metadata import MetadataImage
@@ -96,7 +97,7 @@ class NodeBackup:
         self._identities: dict[str, bytes | None] = {}
 
     def state_of_node(self) -> list[bytes | None]:
-        return [self._disk.read_if_exists(f"{self.data}/{name}") for name in (LOCK_FILE, RECOVERY_POINTS)]
+        return [self._disk.read_if_exists(f"{self.data}/{name}") for name in (LOCK_FILE, RECOVERY_POINTS, ALL_TABLES)]
 
     def as_node(self, image: MetadataImage) -> CopiedNode:
         return CopiedNode(self._target, self._properties.node_id, self.files, image)
@@ -117,7 +118,7 @@ class NodeBackup:
         return image
 
     def segments_and_checkpoints(self) -> None:
-        self._recovery_points = read_checkpoint(self._disk, f"{self.data}/{RECOVERY_POINTS}")
+        self._recovery_points = read_recovery_points(self._disk, self.data)
         self.partitions(self._recovery_points)
         for entry in os.scandir(self.data):
             # Files of the operator, such as settings, are copied if they can be read.

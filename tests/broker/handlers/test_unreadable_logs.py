@@ -9,6 +9,7 @@ from support.processes.data_node import DataNode, data_node
 from support.processes.raw_client import produce_request
 
 from millstream.broker.handlers import fetch, list_offsets, offset_for_leader_epoch, produce
+from millstream.broker.log.leader_epochs import StoredEpochs
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
@@ -40,7 +41,7 @@ def test_offset_for_leader_epoch_returns_storage_error_when_the_epochs_are_unrea
     with data_node() as node:
         partition = node.create("orders")
         partition.log.disk.write_atomically(partition.log.leader_epochs_path, partition.log.leader_epochs.encode())
-        partition.log._leader_epochs = None
+        partition.log._leader_epochs = StoredEpochs(0, 0)
         node.disk.fail("read", errno.EIO, times=-1)
         requested = OffsetForLeaderPartition(partition=0, leader_epoch=0)
         request = OffsetForLeaderEpochRequest(topics=[OffsetForLeaderTopic(topic="orders", partitions=[requested])])

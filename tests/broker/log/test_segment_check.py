@@ -5,8 +5,11 @@ from __future__ import annotations
 import pytest
 from simulation import SimulatedFilesystem
 
+from millstream.broker.log.batch_files import proven_size
 from millstream.broker.log.disk import Disk
+from millstream.broker.log.indexes import OffsetIndex
 from millstream.broker.log.segment_check import STEP_BYTES, ExpectedSegment, SegmentCheck
+from millstream.checksum import crc32c
 from millstream.protocol.records import Record, build_batch
 
 PATH = "00000000000000000100.log"
@@ -21,10 +24,13 @@ def batch(base_offset, epoch, value=b"value"):
 BATCHES = [batch(100, 2), batch(103, 2), batch(106, 3), batch(109, 3), batch(112, 7)]
 
 
-def check(data, *, size_bytes=None, end_offset=115, epochs=EPOCHS, is_closed=True, is_compacted=False):
+def check(data, *, size_bytes=None, end_offset=115, epochs=EPOCHS, is_closed=True, is_compacted=False, indexed=()):
     disk = Disk(SimulatedFilesystem())
     disk.append(PATH, [data])
-    expected = ExpectedSegment(PATH, size_bytes or len(data), 100, end_offset, is_closed, is_compacted, epochs)
+    index = OffsetIndex(disk, "index", 100)
+    for entry in indexed:
+        index.append(*entry)
+    expected = ExpectedSegment(PATH, size_bytes or len(data), 100, end_offset, is_closed, is_compacted, epochs, index)
     return [(each.start_offset, each.end_offset) for each in SegmentCheck(expected).run(disk)]
 
 
@@ -65,3 +71,30 @@ def test_damage_is_found_in_a_batch_that_is_larger_than_a_step(position):
     assert check(data) == []
     data[position] ^= 1
     assert check(data) == [(100, 103)]
+
+
+def carrier():
+    """The batch with the offsets 103 to 105. Its last bytes are a valid batch with the same offsets."""
+    records = [Record(103 + index, 0, b"key", b"value", [("header", BATCHES[1] * 2)]) for index in range(3)]
+    return build_batch(records, base_offset=103, partition_leader_epoch=2)
+
+
+@pytest.mark.parametrize("is_indexed", [True, False])
+def test_check_continues_at_the_next_index_entry_when_a_header_is_lost(is_indexed):
+    start = BATCHES[0] + bytes(61) + carrier()[61:]
+    indexed = [(108, len(start))] if is_indexed else []
+    assert check(start + b"".join(BATCHES[2:]), indexed=indexed) == [(103, 106 if is_indexed else 115)]
+
+
+def test_damaged_length_is_not_followed_when_it_leads_to_a_batch_in_a_record():
+    damaged = bytearray(carrier())
+    for value in range(256):
+        if value != carrier()[11]:
+            damaged[11] = value
+            assert check(BATCHES[0] + damaged + b"".join(BATCHES[2:])) == [(103, 106)]
+
+
+def test_part_of_a_torn_batch_is_no_batch_when_it_has_the_checksum_of_the_whole():
+    torn = bytearray(carrier()[:-100])
+    torn[17:21] = crc32c(torn[21 : len(carrier()) - 256]).to_bytes(4)
+    assert proven_size(lambda length, position: torn[position : position + length], 0, len(torn)) == 0

@@ -303,16 +303,45 @@ def test_large_append_is_not_acknowledged_when_a_failed_write_cannot_be_removed(
         synced[1]()
 
 
-def test_large_append_survives_when_retention_deleted_unsynced_records_before_it() -> None:
+def test_large_append_is_journalled_until_a_checkpoint_when_retention_deleted_unsynced_records() -> None:
+    node = Node()
+    node.append(b"first", is_large=True)
+    node.append(b"second", is_large=False)
+    node.delete_old_records()
+    assert node.log.synced_entry() is None
+    node.logs.checkpoint(0)
+    node.append(b"large" * 100, is_large=True)
+    node.disk = node.disk.power_loss()
+    node.start()
+    assert node.values() == [b"large" * 100]
+
+
+def test_large_append_of_an_earlier_release_survives_when_retention_deleted_unsynced_records_before_it() -> None:
     """Only the entry about it says that the log starts after them."""
     node = Node()
     node.append(b"first", is_large=True)
     node.append(b"second", is_large=False)
     node.delete_old_records()
-    node.append(b"large" * 100, is_large=True)
+    node.append(b"large" * 100, is_large=False)
+    entry = journal_entries.encode_synced(TOPIC_ID, 0, 3, 2, node.log.creation_id)
+    node.journal.enqueue_reference(journal_entries.SYNCED, [entry], node.log.prepare_sync(), 1, is_optional=False)
+    node.journal.commit()
+    node.disk.damage(SEGMENT, node.disk.size(SEGMENT) - 5, bytes(5))
     node.disk = node.disk.power_loss()
     node.start()
     assert node.values() == [b"large" * 100]
+
+
+def test_producer_is_restored_from_a_deleted_segment_that_no_checkpoint_has_covered() -> None:
+    node = Node()
+    node.append(b"deleted", is_large=False, producer_id=7, producer_epoch=0, base_sequence=0)
+    node.log.roll()
+    node.log.advance_log_start(1)
+    node.append(b"large", is_large=True)
+    node.disk.remove(f"{LOG_DIRECTORY}/{1:020d}.snapshot")  # it was not synced
+    node.disk = node.disk.kill()
+    node.start()
+    assert (node.log.log_start_offset, [each.producer_id for each in node.log.producers()]) == (1, [7])
 
 
 def test_entries_of_a_lost_directory_are_not_kept() -> None:

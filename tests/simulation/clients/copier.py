@@ -250,8 +250,7 @@ class Copier(Producer):
         sequence = self._next_sequences.get(partition, 0)
         self._next_sequences[partition] = sequence + len(values)
         records = build_batch(
-            # A key for each record, because the topic may be compacted.
-            [Record(offset, TIMESTAMP_MS, value, value, []) for offset, value in enumerate(values)],
+            [self.new_record(offset, value) for offset, value in enumerate(values)],
             producer_id=self._pair.producer_id,
             producer_epoch=self._pair.producer_epoch,
             base_sequence=sequence,
@@ -264,6 +263,10 @@ class Copier(Producer):
             f"to write {values[0]!r} to {partition}", lambda: self._try_to_write(partition, records, send, fatal)
         )
         return fatal[0] if fatal else None
+
+    def new_record(self, offset: int, value: bytes) -> Record:
+        """Each record has a key of its own, because the topic may be compacted."""
+        return Record(offset, TIMESTAMP_MS, value, value, [])
 
     async def _try_to_write(
         self, partition: TopicPartition, records: bytes, send: Send, fatal: list[ErrorCode]

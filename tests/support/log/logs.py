@@ -27,7 +27,9 @@ class LogOnDisk:
         disk: SimulatedFilesystem | None = None,
         cleaner_memory_bytes: int = MEMORY_BYTES_DEFAULT,
         open_files_max: int = 8,
+        has_checksums: bool = True,
     ) -> None:
+        self.has_checksums = has_checksums
         self.config = config or LogConfig()
         self.disk = disk or SimulatedFilesystem(seed=1)
         self.entries: list[Entry] = []
@@ -44,6 +46,8 @@ class LogOnDisk:
             open_files_max=self.open_files_max,
             new_creation_id=self._creation_ids.__next__,
         )
+        if self.has_checksums:
+            self.logs.use_checksums()
         self.logs.load_all()
         self.logs.replay(self.entries)
         self.log: PartitionLog = self.logs.get_or_create(TOPIC, TOPIC_ID, 0, config=self.config)

@@ -14,6 +14,7 @@ import errno
 import random
 
 from simulation import SimulatedCrash, SimulatedFilesystem
+from simulation.invariants_of_derived_state import check_derived_state
 
 from millstream.broker.log import Checkpoint, LogConfig, LogManager, PartitionLog, journal_entries, remove_paths
 from millstream.broker.log.retention import apply_retention
@@ -116,6 +117,8 @@ class LogScenario:
         self.journal = journal or Journal.open(self.disk, path, LIMITS)
         self.logs.replay_journal(self.journal)
         self.logs.journal_returned(self.journal)
+        if self.crashes > 1:  # before that, as while metadata.version allows earlier releases
+            self.logs.use_checksums()
         self.check()
 
     def stop(self) -> None:
@@ -158,6 +161,7 @@ class LogScenario:
                     self.journal.enqueue(journal_entries.RESTARTED, [restarted])
             assert log.topic == model.topic
             model.check(log, durable)
+            check_derived_state(log)
             self.check_producer(log)
 
     def never_durable(self, late: list[PartitionModel], durable: int) -> None:
