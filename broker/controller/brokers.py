@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
+from itertools import tee
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.alive_brokers import Probe
@@ -28,7 +29,7 @@ from millstream.broker.controller.broker_registry import (
     registered,
 )
 from millstream.broker.controller.elect_leaders import all_partitions, decide_elections, unpreferred_leaders
-from millstream.broker.controller.handovers import Handovers
+from millstream.broker.controller.handovers import Handovers, removed_leaders, replaced_leaders
 from millstream.broker.controller.isr_changes import decide_isr_changes
 from millstream.broker.controller.leadership import (
     MayBeUnclean,
@@ -58,6 +59,9 @@ from millstream.protocol.messages.controller import AlterPartitionRequest, Alter
 
 logger = logging.getLogger(__name__)
 
+# How long an AlterPartition request waits for its sender's handover. The sender gives up on the request after 5 s.
+ISR_CHANGE_WAIT_MS_MAX = 4000
+
 
 class BrokerManager:
     """Handles the requests of brokers, and those of operators for reassignments and leader elections.
@@ -84,6 +88,7 @@ class BrokerManager:
         self._config = config
         self._clock = clock
         self._loop = loop
+        self._slices = slices
         self._ticker = ticker
         self._watch = watch
         self._node_id = node_id
@@ -202,7 +207,12 @@ class BrokerManager:
         image = self._proposals.image
         registered(image, request.broker_id, request.broker_epoch)
         records, response = decide_isr_changes(image, request)
-        await self._changes.commit(records)
+        # A change that completes a reassignment may replace the leader.
+        async with self._handovers.of(replaced_leaders(image, records), ISR_CHANGE_WAIT_MS_MAX):
+            if self._proposals.image is not image:
+                registered(self._proposals.image, request.broker_id, request.broker_epoch)
+                records, response = decide_isr_changes(self._proposals.image, request)
+            await self._changes.commit(records)
         return response
 
     async def unregister(self, node_id: int) -> None:
@@ -218,7 +228,9 @@ class BrokerManager:
     ) -> list[KafkaError | None]:
         """Start or cancel reassignments. Returns one outcome for each, in order."""
         decide = partial(decide_reassignments, may_change_factor=may_change_factor)
-        return await self._proposals.commit_each(reassignments, decide)
+        checked, asked = tee(reassignments)
+        async with self._handovers.of(await self._slices.run(removed_leaders(self._proposals.image, checked))):
+            return await self._proposals.commit_each(asked, decide)
 
     async def elect_leaders(
         self, partitions: Iterable[TopicPartition] | None, *, unclean: bool

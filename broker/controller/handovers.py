@@ -9,10 +9,13 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Collection, Iterable
 from contextlib import asynccontextmanager, suppress
 
 from millstream.broker.controller.broker_health import BrokerHealth
+from millstream.broker.controller.reassignment import Reassignment
+from millstream.broker.event_loop.slices import Steps
 from millstream.broker.metadata import NO_LEADER, MetadataImage, MetadataRecord, PartitionChangeRecord
 
 
@@ -28,13 +31,13 @@ class Handovers:
         self._changed.set()
 
     @asynccontextmanager
-    async def of(self, leaders: Collection[int]) -> AsyncIterator[None]:
+    async def of(self, leaders: Collection[int], wait_ms_max: float = math.inf) -> AsyncIterator[None]:
         """Enter when these leaders have handed over. Decide inside the block, and leave it after the commit."""
         for node_id in leaders:
             self._health.begin_handover(node_id)
         try:
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._wait_ms_max / 1000):
+                async with asyncio.timeout(min(wait_ms_max, self._wait_ms_max) / 1000):
                     while not all(map(self._health.may_move_leadership, leaders)):
                         self._changed.clear()
                         await self._changed.wait()
@@ -52,3 +55,17 @@ def replaced_leaders(image: MetadataImage, records: Iterable[MetadataRecord]) ->
         if isinstance(each, PartitionChangeRecord) and each.leader is not None
         if (former := image.topics_by_id[each.topic_id].partitions[each.partition].leader) != each.leader
     } - {NO_LEADER}
+
+
+def removed_leaders(image: MetadataImage, reassignments: Iterable[Reassignment]) -> Steps[set[int]]:
+    """The brokers that these reassignments may remove as leaders at once, because no replica has to catch up."""
+    leaders = set()
+    for change in reassignments:
+        topic = image.topics_by_name.get(change.topic)
+        if topic is not None and 0 <= change.partition < len(topic.partitions):
+            partition = topic.partitions[change.partition]
+            target = set(change.replicas or set(partition.replicas) - set(partition.adding_replicas))
+            if partition.leader not in target and target.issubset(partition.replicas):
+                leaders.add(partition.leader)
+        yield
+    return leaders - {NO_LEADER}

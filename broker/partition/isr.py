@@ -45,26 +45,28 @@ class FollowerProgress:
     # When the follower last had every record of the leader.
     caught_up_ms: int = 0
     broker_epoch: int = UNKNOWN_BROKER_EPOCH
-    # Time of the previous fetch, and the leader's log end offset at that time.
-    last_fetch_ms: int = 0
-    last_leader_end_offset: int = UNKNOWN_OFFSET
+    # The leader's log end offset at an earlier fetch, and its time. They stay until the follower has reached it.
+    goal_ms: int = 0
+    goal_offset: int = UNKNOWN_OFFSET
     # The follower's fetch session. A follower may not name an idle partition in a fetch for hours, so only the activity
     # of its session shows that it is still fetching.
     session: FollowerSession | None = None
-    # How often in a row it has asked again for records that the leader had at its previous fetch.
+    # How often in a row it has asked again for records that the leader had at an earlier fetch.
     repeats: int = 0
 
     def fetched(self, fetch_offset: int, leader_end_offset: int, now_ms: int) -> None:
         """Record a fetch from `fetch_offset`, at a time when the leader's log ended at `leader_end_offset`."""
+        self.repeats = self.repeats + 1 if fetch_offset == self.end_offset < self.goal_offset else 0
+        self.end_offset = fetch_offset
         if fetch_offset >= leader_end_offset:
             self.caught_up_ms = now_ms
-        elif self.last_leader_end_offset != UNKNOWN_OFFSET and fetch_offset >= self.last_leader_end_offset:
-            # The follower has every record that existed at its previous fetch, so it was caught up then (as in Kafka).
-            self.caught_up_ms = max(self.caught_up_ms, self.last_fetch_ms)
-        self.repeats = self.repeats + 1 if fetch_offset == self.end_offset < self.last_leader_end_offset else 0
-        self.end_offset = fetch_offset
-        self.last_fetch_ms = now_ms
-        self.last_leader_end_offset = leader_end_offset
+        elif fetch_offset < self.goal_offset:
+            # Kafka moves the goal with each fetch. It thus removes a follower that stays just two responses behind.
+            return
+        elif self.goal_offset != UNKNOWN_OFFSET:
+            self.caught_up_ms = max(self.caught_up_ms, self.goal_ms)
+        self.goal_ms = now_ms
+        self.goal_offset = leader_end_offset
 
     def leader_appended(self, former_end_offset: int, now_ms: int) -> None:
         """Record an append at `former_end_offset`. A follower that had everything before it was caught up until now."""

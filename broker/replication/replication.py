@@ -213,14 +213,13 @@ class Replication:
         """Tell the operator about replicas that do not copy. No failover depends on this. `silent_ms` is by leader."""
         self._now_s += passed_ms / 1000
         self._isr_proposals.log_changes()
-        for fetcher in self._fetchers.values():
-            fetcher.log_problems()
         limit_s = min(self._config().replica_lag_time_max_ms / 1000, STALLED_S_MAX)
         if self._now_s - self._progress_checked_s < min(PROGRESS_CHECK_S, limit_s / 2):
             return
         self._progress_checked_s = self._now_s
         former, self.stalled = self.stalled, {}
         for (leader_id, _), fetcher in self._fetchers.items():
+            fetcher.log_problems()
             is_silent = silent_ms.get(leader_id, 0) > 2 * self._config().replica_fetch_wait_max_ms
             if stalled := fetcher.find_stalled(self._now_s, limit_s, is_silent=is_silent):
                 self.stalled.setdefault(leader_id, {}).update(stalled)

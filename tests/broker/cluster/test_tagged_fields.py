@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import struct
+
+from millstream.broker.cluster import DiskReport, read_disk_report, read_handover
 from millstream.broker.cluster.tagged_fields import (
+    DISK_TAG,
     PARTITIONS_MAX,
     REPLICA_REPORTS_MAX,
     UNKNOWN_OFFSET,
@@ -10,6 +14,7 @@ from millstream.broker.cluster.tagged_fields import (
     read_replica_reports,
     read_unreachable_leaders,
     write_directory_state,
+    write_disk_report,
     write_replica_reports,
     write_unreachable_leaders,
 )
@@ -74,3 +79,15 @@ def received(reports: ReplicaReports) -> tuple[ReplicaReports, bool]:
     decoded = decode(BrokerHeartbeatRequest, 1, encode(request, 1))
     assert read_unreachable_leaders(decoded) == {2}
     return read_replica_reports(decoded)
+
+
+def test_heartbeats_are_compatible_with_release_0_5_0():
+    released = struct.pack(">q?q?", 300, True, 250, False)
+    old, new = BrokerHeartbeatRequest(), BrokerHeartbeatRequest()
+    old.unknown_tagged_fields = [(DISK_TAG, released)]
+
+    write_disk_report(new, DiskReport(300, True, 250, load_bytes=7))
+
+    assert (read_disk_report(old), read_handover(old)) == (DiskReport(300, True, 250), None)
+    assert dict(new.unknown_tagged_fields)[DISK_TAG].startswith(released)
+    assert read_disk_report(new).load_bytes == 7

@@ -112,3 +112,14 @@ def test_follower_is_lagging_when_it_was_behind_for_too_long(
         lag_time_max_ms=LAG_MS,
     )
     assert lagging == ({2} if is_lagging else set())
+
+
+@pytest.mark.parametrize(("behind_s", "expected"), [(10, True), (40, False)])
+def test_follower_with_a_constant_backlog_lags_only_if_the_backlog_is_old(behind_s, expected):
+    follower, results = FollowerProgress(), []
+
+    for second in range(1, 200):  # the leader appends one record each second
+        follower.fetched(max(0, second - behind_s), second, 1000 * second)
+        results.append(follower.is_caught_up(second, 1000 * second, 30_000))
+
+    assert all(results) is expected

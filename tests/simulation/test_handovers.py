@@ -1,0 +1,111 @@
+"""A live leader hands over with its records, and a busy one stays. All timeouts are the defaults."""
+
+from __future__ import annotations
+
+import pytest
+from support.exhaustive import mostly_exhaustive
+
+from millstream.broker.controller import Reassignment
+from millstream.protocol.errors import ErrorCode
+from simulation.blocking import SYNCS
+from simulation.clients import admin_move_replicas
+from simulation.scarce_resources import NarrowLink
+from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
+from simulation.test_leases import SESSION_S, lose_controller, others, produce
+from simulation.test_transaction_scenarios import run
+
+pytestmark = pytest.mark.slow
+
+RECORDS = 6
+BYTES_PER_S = 100_000
+
+
+@pytest.fixture
+def cluster():
+    cluster = cluster_with_topic()
+    yield cluster
+    assert not cluster.world.faults
+    cluster.world.close()
+
+
+def build_backlog(cluster, leader):
+    """The followers need 12 s for what the leader has acknowledged."""
+    link = NarrowLink(cluster.world, BYTES_PER_S)
+    cluster.world.network.narrow_links = {each: link for each in cluster.links if each[0] == leader.machine.name}
+    for _ in range(RECORDS):
+        assert produce(cluster, leader, acks=1, value=bytes(BYTES_PER_S)) is ErrorCode.NONE
+
+
+def move(cluster, brokers):
+    work = admin_move_replicas(cluster.bootstrap[0], (TOPIC, 0), [each.node_id for each in brokers])
+    assert run(cluster, work) is ErrorCode.NONE
+
+
+def on_controller(cluster, work):
+    controller = controller_of(cluster)
+    controller.process.spawn(work(controller.node._services.brokers))
+
+
+def elect_preferred(cluster, leader):
+    move(cluster, [*others(cluster, leader), leader])
+    on_controller(cluster, lambda brokers: brokers.elect_leaders(None, unclean=False))
+
+
+def remove_replica(cluster, leader):
+    change = Reassignment(TOPIC, 0, [each.node_id for each in others(cluster, leader)])
+    on_controller(cluster, lambda brokers: brokers.reassign([change], may_change_factor=True))
+
+
+def hang_disk(cluster, leader):
+    leader.machine.disk_delays.hang(SYNCS)
+    assert produce(cluster, leader, acks=1) is ErrorCode.NOT_LEADER_OR_FOLLOWER
+    leader.machine.disk_delays.release()
+
+
+def stop(cluster, leader):
+    leader.ask_to_stop()
+
+
+@pytest.mark.parametrize("replace", mostly_exhaustive([elect_preferred, remove_replica, hang_disk, stop]))
+def test_successor_has_all_records_of_acks_1_when_the_leader_is_alive(cluster, replace):
+    leader = leader_of(cluster)
+    followers = others(cluster, leader)
+    build_backlog(cluster, leader)
+
+    replace(cluster, leader)
+
+    cluster.world.run_until(lambda: any(each.leads(TOPIC, 0) for each in followers), within_s=20)
+    assert all(len(each.records(TOPIC, 0)) >= RECORDS for each in followers)
+    cluster.world.run_for(5)
+    assert not any(each.node._state.status.is_provisional for each in cluster.running)
+
+
+def test_followers_stay_in_sync_however_long_a_response_takes(cluster):
+    leader = leader_of(cluster)
+    before = leader.image
+
+    build_backlog(cluster, leader)
+
+    assert produce(cluster, leader, timeout_ms=19_000) is ErrorCode.NONE
+    assert leader.image is before
+    cluster.world.run_for(1)
+    assert not leader.table.unsettled, "an idle partition needs no periodic checks"
+
+
+@pytest.mark.parametrize("has_controller", mostly_exhaustive([True, False]))
+def test_no_leader_resigns_when_all_nodes_pause(cluster, has_controller, caplog):
+    leader = leader_of(cluster)
+    role = leader.table.find(TOPIC, 0).leading
+    if not has_controller:
+        lose_controller(cluster)
+    caplog.clear()
+
+    for broker in cluster.running:
+        broker.pause()
+    cluster.world.run_for(3 * SESSION_S)
+    for broker in cluster.running:
+        broker.resume()
+    cluster.world.run_for(SESSION_S)
+
+    assert leader.table.find(TOPIC, 0).leading is role
+    assert "stopped leading" not in caplog.text and "no controller has answered" not in caplog.text
