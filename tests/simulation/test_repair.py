@@ -187,7 +187,9 @@ def test_two_replicas_that_are_damaged_at_different_places_repair_each_other():
 
 
 def test_lost_page_is_filled_from_two_replicas_that_each_lack_a_part_of_it():
-    cluster, leader, follower, other = start()
+    cluster, leader, *_ = start()
+    # The leader asks them in this order.
+    follower, other = (cluster.brokers[each] for each in leader.image.partition(TOPIC, 0).replicas[1:])
     expected = stored(leader)
     leader.machine.disk.damage(log_of(leader).segments[0].log_path, 100, bytes(600))
     flip(follower, 10)
