@@ -86,6 +86,7 @@ def test_leader_that_was_replaced_during_a_copy_does_no_harm() -> None:
     world.poll_until(lambda: copies(leader).end_offset >= 2, within_s=60, what="the new leader has copied segments")
 
     former.resume()
+    world.run_until(lambda: not former.leads(TOPIC, 0), within_s=5, what="it learns of the new leader")
     write(cluster, 3, 10)
     world.poll_until(cluster.is_quiet, within_s=60, what="the replicas agree")
     world.poll_until(lambda: copies(former).end_offset >= 9, within_s=60, what="the other segments are copied")

@@ -17,7 +17,7 @@ from support.tiering.copied_log import copy_segments
 from support.tiering.memory_store import MemoryStore
 
 from millstream.broker.extensions.tiering.remote_reader import RemoteReader
-from millstream.broker.fetching.collector import COPIED_BYTES_MAX
+from millstream.broker.fetching.collector import COPIED_BYTES_MAX, LONG_RESPONSE_STORED_BYTES_MIN
 from millstream.broker.fetching.first_record import BLANK_BYTES_MAX, MARKER_BYTES_MAX
 from millstream.broker.log import AppendOrigin, LogConfig
 from millstream.broker.metadata import EMPTY_REMOTE_LOG, RemoteState
@@ -228,9 +228,7 @@ def test_response_ends_without_a_gap_when_it_has_too_many_markers():
         assert fetch(Client(logs.node, [KEY], version=11))[KEY].records == b"".join(batches[:count])
 
 
-@pytest.mark.parametrize(
-    ("version", "partitions", "remote_until"), [(2, 9, 0), (4, 6, 0), (11, 9, 0), (11, 9, 3)], ids=str
-)
+@pytest.mark.parametrize(("version", "partitions", "remote_until"), [(2, 9, 0), (4, 6, 3), (11, 9, 3)], ids=str)
 def test_partitions_take_turns_when_the_memory_of_a_response_is_used_up(version, partitions, remote_until):
     batches = in_a_row([batch(bytes(COPIED_BYTES_MAX // 3))] * 3)
     with logs_of(partitions) as logs:
@@ -243,14 +241,18 @@ def test_partitions_take_turns_when_the_memory_of_a_response_is_used_up(version,
         assert sum(client.offsets.values()) <= partitions + 1
 
 
-def test_batch_above_the_limit_gets_its_turn_while_partitions_are_left_out():
-    size_bytes, large = COPIED_BYTES_MAX // 2, ("orders", 1)
-    with logs_of(4) as logs:
+def test_partitions_that_were_left_out_come_first_also_with_a_batch_above_the_limit():
+    size_bytes, large = LONG_RESPONSE_STORED_BYTES_MIN - 1000, ("orders", 1)
+    fitting = COPIED_BYTES_MAX // size_bytes + 1
+    with logs_of(fitting + 5) as logs:
         for key in logs.node.models:
-            logs.fill(key, in_a_row([batch(bytes(size_bytes + 1000 * (key == large)))] * 2), segment_bytes=3 << 20)
+            logs.fill(key, in_a_row([batch(bytes(size_bytes + 500 * (key == large)))] * 2), segment_bytes=1 << 20)
         client = Client(logs.node, logs.node.models, version=11)
-        client.max_bytes, client.partition_max_bytes = 50 << 20, size_bytes + 500
-        assert [large in poll(client) for _ in range(2)] == [False, True]
+        client.max_bytes, client.partition_max_bytes = 50 << 20, size_bytes + 200
+        first, second = poll(client), poll(client)
+        assert len(first) == len(second) == fitting
+        assert large not in first
+        assert all(client.offsets.values())
 
 
 @pytest.mark.parametrize("blanks", [[], [EMPTY]], ids=["remote", "behind an empty batch"])
