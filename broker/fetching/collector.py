@@ -69,6 +69,7 @@ class FetchLimits:
     max_bytes: int
     max_wait_ms: int
     remote_wait_ms: int = 0
+    copied_bytes_max: int = COPIED_BYTES_MAX
 
     @property
     def has_batches(self) -> bool:
@@ -152,7 +153,7 @@ class Collector:
             yield
         if self._remote_reads:
             yield from self._read_remote(found)
-        if self._remote_reads or self._copied_bytes >= COPIED_BYTES_MAX:
+        if self._remote_reads or self._copied_bytes >= limits.copied_bytes_max:
             # Also those whose next batch exceeds the client's limits: its own order no longer makes them the first.
             self._passed_over.update(
                 [target for target, data in found.items() if not (data.records or data.error_code)]
@@ -265,12 +266,13 @@ class Collector:
         at_least_one = not self._size_bytes if limits.version >= AT_LEAST_ONE_BATCH_MIN_VERSION else remaining > 0
         if data.preferred_read_replica >= 0:
             max_bytes, at_least_one = 0, False
-        elif self._copied_bytes >= COPIED_BYTES_MAX:
+        elif self._copied_bytes >= limits.copied_bytes_max:
             max_bytes, at_least_one, self.must_answer = 0, False, True
         if max_bytes <= 0 and not at_least_one and log.log_start_offset <= offset < end_offset:
             self.must_answer = True
             return
-        if (records := log.read_newest(offset, end_offset, max_bytes)) is not None:
+        newest_bytes_max = max_bytes if max_bytes < limits.copied_bytes_max else limits.copied_bytes_max
+        if (records := log.read_newest(offset, end_offset, newest_bytes_max)) is not None:
             data.records, size = records, len(records)
             if self._is_committed:
                 data.aborted_transactions = _aborted(partition, offset, end_offset)
@@ -303,7 +305,7 @@ class Collector:
         if self.limits.version < RECORD_BATCH_MIN_VERSION:
             stored_bytes_min = NEVER_STORED  # no `sendfile`: converting to the old format needs the records in memory
         else:
-            is_long = self._size_bytes >= LONG_RESPONSE_BYTES
+            is_long = self._size_bytes >= LONG_RESPONSE_BYTES or self.limits.copied_bytes_max < LONG_RESPONSE_BYTES
             stored_bytes_min = LONG_RESPONSE_STORED_BYTES_MIN if is_long else STORED_BYTES_MIN
         batches = self._read_segments(partition, offset, end_offset, max_bytes, at_least_one, stored_bytes_min)
         if not offset < batches.next_offset < end_offset or shows_record(batches.records, offset):

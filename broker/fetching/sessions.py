@@ -18,6 +18,7 @@ from functools import partial
 from itertools import count
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.fetching.collector import COPIED_BYTES_MAX
 from millstream.broker.fetching.connection_session import ConnectionSession
 from millstream.broker.fetching.session import FetchSession, target_bytes
 from millstream.broker.request import Session
@@ -35,6 +36,8 @@ EXEMPT_BYTES_MAX = 1024 * 1024
 CONNECTION_BYTES_MAX = 256 * 1024 * 1024
 # A session takes at most this much memory for each byte of its request.
 KEPT_PER_REQUEST_BYTE = 50
+# A response may hold this many bytes of records in memory, however many consumers there are.
+COPIED_BYTES_MIN = 32 * 1024
 
 
 class FetchSessions:
@@ -43,7 +46,9 @@ class FetchSessions:
     Only the user who created a session may use it. Otherwise, another user could guess the session id, and learn which
     topics the session reads."""
 
-    def __init__(self, slots: int, *, choose_id: Callable[[], int]) -> None:
+    def __init__(self, slots: int, *, choose_id: Callable[[], int], response_bytes: int | None = None) -> None:
+        """`response_bytes` is the memory for the records of all responses together. None if it has no limit."""
+        self._response_bytes = response_bytes
         self._slots = slots
         self._choose_id = choose_id
         self._sessions: OrderedDict[int, FetchSession] = OrderedDict()
@@ -54,6 +59,13 @@ class FetchSessions:
 
     def __len__(self) -> int:
         return len(self._sessions)
+
+    def copied_bytes_max(self) -> int:
+        """How many bytes of records one response may hold in memory. All consumers may be slow to read theirs."""
+        if self._response_bytes is None:
+            return COPIED_BYTES_MAX
+        share = self._response_bytes // (len(self._sessions) + len(self._of_connections) or 1)
+        return max(COPIED_BYTES_MIN, min(share, COPIED_BYTES_MAX))
 
     def of_connection(self, split: SplitFetch, version: int, now_ms: int, client: Session) -> ConnectionSession | None:
         """Return the session of the client's connection, or None if the request must be decoded for `open`."""

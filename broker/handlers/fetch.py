@@ -135,7 +135,13 @@ def _fetch(
         bytes_max = services.quotas.fetch_bytes_max(context.session, bytes_max)
     is_committed, min_bytes = request.isolation_level == 1, min(request.min_bytes, bytes_max)
     limits = FetchLimits(
-        context.api_version, is_committed, min_bytes, bytes_max, request.max_wait_ms, config.remote_fetch_max_wait_ms
+        context.api_version,
+        is_committed,
+        min_bytes,
+        bytes_max,
+        request.max_wait_ms,
+        config.remote_fetch_max_wait_ms,
+        services.fetch_sessions.copied_bytes_max(),
     )
     selector = replica_selector(config, request.rack_id, services.metadata.image.brokers) if request.rack_id else None
     remote_records = None if services.tiering is None else services.tiering.reader

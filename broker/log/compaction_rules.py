@@ -47,8 +47,8 @@ from millstream.protocol.records import (
     read_record_block,
 )
 
-# The peak memory for one key: 80 bytes for it or its digest, 32 for its offset, 90 in the old and the new table while
-# the dict grows, and 30 in earlier tables that the allocator keeps.
+# About the peak memory for one key: 80 bytes for it or its digest, 32 for its offset, and the rest for the old and the
+# new tables while the dict grows.
 BYTES_PER_ENTRY = 232
 MEMORY_BYTES_DEFAULT = 134_217_728
 

@@ -88,6 +88,13 @@ class Account:
     progress: object = None
     stalled_checks: int = 0
 
+    @property
+    def holds_much(self) -> bool:
+        """Whether the connection holds more memory than each may have."""
+        if self.reserved_in or self.unreserved_bytes:
+            return True
+        return bool(self.charges) and sum([size_bytes for _, _, size_bytes in self.charges]) >= FREE_BYTES_MAX
+
 
 class RequestBudget:
     """Decides which connections may read. With the defaults, it suits a listener for nodes.
@@ -185,7 +192,7 @@ class RequestBudget:
         return (
             self.held_bytes + frame_bytes <= self._bytes_max
             or lane.held_bytes + frame_bytes <= guaranteed_bytes
-            or not lane.held_bytes
+            or lane.held_bytes < FREE_BYTES_MAX
         )
 
     def _grant(self, account: Account, lane: _Lane) -> None:
@@ -270,7 +277,7 @@ class RequestBudget:
     def check(self) -> None:
         """Take memory back from slow and stalled clients."""
         self.demands_short_reads &= self._has_read_too_much()
-        for account in [each for each in self._accounts if each.reserved_in or each.unreserved_bytes or each.charges]:
+        for account in [each for each in self._accounts if each.holds_much]:
             progress = account.reader.client_progress()
             is_stalled = progress is not None and progress == account.progress
             account.progress, account.stalled_checks = progress, account.stalled_checks + 1 if is_stalled else 0

@@ -64,7 +64,11 @@ def build_services(
         share_partitions=coordinators.share_partitions,
         share_partitions_in_use=coordinators.share_partitions_in_use,
         connect=metadata.connection_to,
-        fetch_sessions=FetchSessions(config.max_incremental_fetch_session_cache_slots, choose_id=choose_id),
+        fetch_sessions=FetchSessions(
+            config.max_incremental_fetch_session_cache_slots,
+            choose_id=choose_id,
+            response_bytes=core.platform.memory.share_bytes,
+        ),
         waiting_fetches=WaitingFetches(core.loop, core.end_of_iteration, core.slices),
         replica_sessions=ReplicaSessions(
             choose_id=choose_id,

@@ -27,8 +27,9 @@ _Waiters = list[Callable[[], None]]
 
 
 class Writable(Protocol):
-    def write_part(self) -> bool:
-        """Write a part of the appended records, if they are too many for one write. Returns whether it did."""
+    @property
+    def write_part(self) -> Callable[[], bool]:
+        """Writes a part of the appended records, if they are too many for one write. Returns whether it did."""
 
     def write_out(self) -> None:
         """Write the appended records to the segment and the journal."""

@@ -51,6 +51,7 @@ class Partition:
     def __init__(self, log: PartitionLog, host: PartitionHost, *, high_watermark: int | None = None) -> None:
         """`high_watermark` is the value from the checkpoint file, if there is one."""
         self.log = log
+        self.write_part = log.appender.write_part  # bound here, which saves each group commit a call
         self.topic = log.topic
         self.topic_id = log.topic_id
         self.index = log.partition
@@ -281,9 +282,6 @@ class Partition:
         if not self._write_scheduled:
             self._write_scheduled = True
             self._host.schedule_write(self)
-
-    def write_part(self) -> bool:
-        return self.log.appender.write_part()
 
     def write_out(self) -> None:
         """Write the appended records to the segment and the journal. Called at the end of an event-loop iteration."""

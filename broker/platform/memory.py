@@ -16,7 +16,7 @@ from millstream.broker.platform.control_groups import group_directories
 _MIB = 1024 * 1024
 # What an idle node takes, with its caches.
 IDLE_BYTES = 64 * _MIB
-# Each use gets one of this many shares of the rest. Some remain for responses, sockets and one very large request.
+# The rest has a share each for requests, slow senders, responses, sockets, compaction, and freed memory that is kept.
 SHARE_COUNT = 6
 SHARE_BYTES_MIN = 4 * _MIB
 # More would not keep the disk busier, but only make requests wait longer.
@@ -41,11 +41,15 @@ class MemoryShares:
         limit_bytes = min(_limits(root), default=_UNLIMITED_BYTES_MIN)
         return cls(limit_bytes // process_count if limit_bytes < _UNLIMITED_BYTES_MIN else None)
 
-    def share(self, wanted_bytes: int) -> int:
-        """How much of `wanted_bytes` one use of memory gets."""
+    @property
+    def share_bytes(self) -> int | None:
+        """What one use of memory gets at most."""
         if self.limit_bytes is None:
-            return wanted_bytes
-        return min(wanted_bytes, max(SHARE_BYTES_MIN, (self.limit_bytes - IDLE_BYTES) // SHARE_COUNT))
+            return None
+        return max(SHARE_BYTES_MIN, (self.limit_bytes - IDLE_BYTES) // SHARE_COUNT)
+
+    def share(self, wanted_bytes: int) -> int:
+        return min(wanted_bytes, self.share_bytes or wanted_bytes)
 
     def request_bytes(self, configured_bytes: int) -> int:
         """The budget for requests. `configured_bytes` is queued.max.request.bytes."""
@@ -57,7 +61,7 @@ class MemoryShares:
 
     @property
     def growing_sockets(self) -> int | None:
-        return None if self.limit_bytes is None else self.share(self.limit_bytes) // GROWN_SOCKET_BYTES
+        return None if self.share_bytes is None else self.share_bytes // GROWN_SOCKET_BYTES
 
 
 def _limits(root: Path) -> Iterator[int]:

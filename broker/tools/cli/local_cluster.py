@@ -378,7 +378,8 @@ def _serve(config: BrokerConfig, ready_writer: int, parent_reader: int) -> None:
         from millstream.broker.node.process import REFUSALS, run_node
 
         try:
-            status = run_node(config, on_ready=lambda node: _report_ready(ready_writer))
+            node_count = max(1, len(config.controller_quorum_voters))
+            status = run_node(config, on_ready=lambda node: _report_ready(ready_writer), process_count=node_count)
         except (*REFUSALS, ClientError, ConfigError, StorageError, OSError) as error:
             reason = os_error_text(error) if isinstance(error, OSError) else str(error)
             logger.error("%s", reason)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from support.fetching import Client, scene
 
+from millstream.broker.fetching import FetchSessions
 from millstream.broker.fetching.collector import COPIED_BYTES_MAX
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.records import ControlType
@@ -66,6 +67,17 @@ def test_response_ends_when_it_holds_too_many_records_in_memory(uses_session) ->
         first, second = client.fetch(min_bytes=client.max_bytes, max_wait_ms=LONG_MS), client.fetch()
         assert [key for key in first if first[key].records] == keys[:70]
         assert [key for key in second if second[key].records] == keys[70:]
+
+
+def test_responses_get_shorter_when_more_consumers_share_little_memory(client) -> None:
+    client.node.services.fetch_sessions = FetchSessions(
+        10, choose_id=iter(range(1, 9)).__next__, response_bytes=400_000
+    )
+    for key in KEYS:
+        write(client, key, 50_000)
+    other = Client(client.node, KEYS, version=16, uses_session=True, is_committed=True)
+    responses = [each.fetch() for each in (other, client, client)]
+    assert [[key for key in parts if parts[key].records] for parts in responses] == [KEYS, KEYS[:4], KEYS[4:]]
 
 
 def test_fetch_gets_no_records_when_its_permission_is_revoked_during_the_wait(client) -> None:

@@ -269,6 +269,21 @@ def test_client_that_does_not_read_is_disconnected_when_others_wait_for_its_memo
     run(scenario)
 
 
+def test_client_that_does_not_read_stays_connected_when_it_holds_little(run):
+    async def scenario(served):
+        busy = await served.hold(100)
+        busy.send(18, 0, 2, b"")
+        await served.until_waiting(1)
+        busy.connection.pause_writing()
+        await served.hold(2 * MB)
+        await served.queue(MB)
+        served.check(2 * STALLED_CHECKS_MAX)
+        await served.send()
+        assert busy.connection in served.listener.connections
+
+    run(scenario)
+
+
 def test_waiting_request_is_served_when_its_client_has_closed(run):
     async def scenario(served):
         await served.hold(2 * MB)
