@@ -282,7 +282,10 @@ class IntervalCommitter:
         loop: asyncio.AbstractEventLoop,
         interval_ms: int | None,
         interval_messages: int | None,
+        memory_bytes: int | None = None,
     ) -> None:
+        """Unsynced entries get half of `memory_bytes`, because as many again may arrive during their sync."""
+        self._unsynced_bytes_max = min(UNSYNCED_BYTES_MAX, memory_bytes // 2) if memory_bytes else UNSYNCED_BYTES_MAX
         self._committer = committer
         self._journal = committer.journal
         self._interval_ms = interval_ms
@@ -360,7 +363,7 @@ class IntervalCommitter:
             self._last_removal = 0
         # Sync first if the journal has an entry whose replay may remove records. Also sync first if the disk cannot
         # keep up, because unsynced entries would fill the memory.
-        return self._last_removal > 0 or self._unsynced_bytes >= UNSYNCED_BYTES_MAX
+        return self._last_removal > 0 or self._unsynced_bytes >= self._unsynced_bytes_max
 
     def _commit(self) -> None:
         self._records = 0
@@ -451,6 +454,7 @@ def durability_of(
     committer: Committer,
     loop: asyncio.AbstractEventLoop,
     on_failure: Callable[[StorageError], None],
+    memory_bytes: int | None = None,
 ) -> Durability:
     """The implementation that `flush` selects."""
     if flush == "os":
@@ -461,6 +465,7 @@ def durability_of(
             loop=loop,
             interval_ms=config.log_flush_interval_ms,
             interval_messages=config.log_flush_interval_messages,
+            memory_bytes=memory_bytes,
         )
     return committer
 

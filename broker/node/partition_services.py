@@ -58,7 +58,9 @@ class PartitionServices:
         self.table = PartitionTable(
             storage.logs,
             node_id=dynamic_config.static.node_id,
-            durability=durability_of(storage.flush, dynamic_config.static, self.committer, loop, on_failure),
+            durability=durability_of(
+                storage.flush, dynamic_config.static, self.committer, loop, on_failure, core.platform.memory.share_bytes
+            ),
             clock=core.clock,
             end_of_iteration=core.end_of_iteration,
             log_config_of=LogConfigs(

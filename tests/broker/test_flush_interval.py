@@ -15,14 +15,18 @@ from millstream.wal import Journal, StorageError
 class Interval:
     """An `IntervalCommitter` whose timer never expires during the test."""
 
-    def __init__(self, *, interval_messages: int | None = None) -> None:
+    def __init__(self, *, interval_messages: int | None = None, memory_bytes: int | None = None) -> None:
         loop = asyncio.get_running_loop()
         self.journal = Journal.open(SimulatedFilesystem(seed=1), "data/journal")
         self.committer = Committer(
             self.journal, loop=loop, end_of_iteration=EndOfIteration(loop), on_failure=self._failed
         )
         self.durability = IntervalCommitter(
-            self.committer, loop=loop, interval_ms=600_000, interval_messages=interval_messages
+            self.committer,
+            loop=loop,
+            interval_ms=600_000,
+            interval_messages=interval_messages,
+            memory_bytes=memory_bytes,
         )
         self.acknowledged = asyncio.Event()
         self.committer.start()
@@ -55,13 +59,14 @@ def test_interval_in_messages_counts_records_not_writes() -> None:
 
 
 @pytest.mark.exhaustive
-def test_appends_wait_for_the_disk_when_too_many_bytes_are_unsynced() -> None:
+@pytest.mark.parametrize(("memory_bytes", "bytes_max"), [(None, UNSYNCED_BYTES_MAX), (8000, 4000)])
+def test_appends_wait_for_the_disk_when_too_many_bytes_are_unsynced(memory_bytes, bytes_max) -> None:
     """Acknowledgements from the page cache do not slow producers down. Above the limit, producers must wait for the
     disk."""
 
     async def scenario() -> None:
-        interval = Interval()
-        part = bytes(UNSYNCED_BYTES_MAX // 4)
+        interval = Interval(memory_bytes=memory_bytes)
+        part = bytes(bytes_max // 4)
         for _ in range(3):
             await interval.append(part)
         assert interval.journal.durable_sequence == 0

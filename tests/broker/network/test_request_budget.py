@@ -106,6 +106,7 @@ def run(request, monkeypatch):
 
     def run(scenario):
         async def run_and_close(served):
+            served.dispatcher.bursts = ProduceBursts(asyncio.get_running_loop(), lambda: 0)
             await scenario(served)
             for connection in list(served.listener.connections):
                 connection.abort()
