@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from millstream.broker.network.produce_bursts import BURST_BYTES_MIN
-from millstream.broker.network.request_budget import FREE_BYTES_MAX, Account, RequestBudget
+from millstream.broker.network.request_budget import FREE_BYTES_MAX, OVERHEAD_BYTES, Account, RequestBudget
 from millstream.protocol.api_keys import ApiKey
 
 # The smallest request is a header without a client id: API key, version, correlation id.
@@ -152,6 +152,8 @@ class FrameReader:
 
     def _charge(self, data: bytes | bytearray, count: int, size_bytes: int, first_bytes: int) -> None:
         unanswered = self._connection.unanswered_requests
+        if (size_bytes // count + OVERHEAD_BYTES) * unanswered <= FREE_BYTES_MAX and not self.account.charges:
+            return  # a few small requests are as free as a single one
         only_waits = unanswered == 1 and size_bytes <= WAITING_FRAME_BYTES_MAX and data.startswith(_WAITING_KEYS, 4)
         if unanswered and not only_waits:
             self._budget.charge(self.account, count, size_bytes, first_bytes)

@@ -27,7 +27,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Protocol
 
-# Each connection may hold this much of one request without a reservation. It is also the length of a short read.
+# Each connection may hold this much of its requests without a reservation. It is also the length of a short read.
 FREE_BYTES_MAX = 16 * 1024
 # The event loop reads at most this much at once.
 READ_BYTES_MAX = 256 * 1024

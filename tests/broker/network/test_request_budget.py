@@ -273,8 +273,8 @@ def test_client_that_does_not_read_is_disconnected_when_others_wait_for_its_memo
 def test_client_that_does_not_read_stays_connected_when_it_holds_little(run):
     async def scenario(served):
         busy = await served.hold(100)
-        busy.send(18, 0, 2, b"")
-        await served.until_waiting(1)
+        busy.send(18, 0, 2, bytes(FREE_BYTES_MAX // 2))
+        await until(lambda: served.held_bytes)
         busy.connection.pause_writing()
         await served.hold(2 * MB)
         await served.queue(MB)

@@ -10,9 +10,12 @@ from support.network.served import LIMITS, until
 
 from millstream.broker.fetching import FetchWait
 from millstream.broker.network.pending_response import PendingResponse
+from millstream.broker.network.request_budget import FREE_BYTES_MAX
 from millstream.protocol import encode
 from millstream.protocol.messages.fetch import FetchRequest
-from millstream.protocol.messages.produce import ProduceResponse
+from millstream.protocol.messages.produce import ProduceRequest, ProduceResponse
+
+COUNTED_PRODUCE = encode(ProduceRequest(acks=1), 3) + bytes(FREE_BYTES_MAX)
 
 
 def test_connection_is_refused_when_its_address_has_reached_its_limit() -> None:
@@ -38,7 +41,7 @@ def test_memory_is_released_when_a_client_disconnects_during_a_waiting_fetch() -
     async def scenario(served: ManualResponses) -> None:
         client = await served.connect()
         client.send(1, 4, 1, encode(FetchRequest(), 4))
-        client.send_produce(2)
+        client.send(0, 3, 2, COUNTED_PRODUCE)
         await until(lambda: len(served.produce) == 1)
         assert served.held_bytes > 0
         client.writer.close()
@@ -54,7 +57,7 @@ def test_memory_is_released_once_when_a_request_is_answered_after_the_client_dis
     async def scenario(served: ManualResponses) -> None:
         client = await served.connect()
         client.send_produce(1)
-        client.send_produce(2)
+        client.send(0, 3, 2, COUNTED_PRODUCE)
         await until(lambda: len(served.produce) == 2)
         assert served.held_bytes > 0
 
