@@ -166,11 +166,12 @@ def test_pipelining_producer_leaves_memory_for_others(run, size):
     async def scenario(served):
         count = 3 * MB // size
         fast = await served.send(produce(size) * count)
-        await until(lambda: fast.connection._reading_paused)
+        await until(lambda: fast.connection._reading_paused and not fast.connection._waiting)
         assert BUDGET_BYTES // 2 < served.held_bytes < BUDGET_BYTES
 
-        await served.hold(size + 1)
-        assert served.sizes[-1] == size + 1
+        await served.send(produce(size + 1))
+        await until(lambda: size + 1 in served.sizes)
+        assert fast.connection._reading_paused
         await served.answer(count + 1)
         await served.until_held(0)
 
