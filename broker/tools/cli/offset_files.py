@@ -24,7 +24,8 @@ HEADING = ["topic", "partition", "offset"]
 LINE_BYTES_MAX = STRING_SIZE_MAX
 
 _LINE_BREAK = re.compile(r"\r\n|\r|\n")
-_NUMBER = re.compile(r"\d{1,19}")
+# Data frames write 7.0. Other forms are refused: 1.000 is ambiguous, and 1.2E+11 has lost digits.
+_NUMBER = re.compile(r"\d{1,19}(\.0)?")
 
 # Offsets by group. The key None has the offsets for all groups that the file does not name.
 GroupOffsets = dict[str | None, dict[TopicPartition, int]]
@@ -62,16 +63,21 @@ def read_group_offsets(path: str) -> GroupOffsets:
     for number, line in enumerate(lines, 1):
         if len(line.encode()) > LINE_BYTES_MAX:
             raise typer.BadParameter(f"{path}, line {number} is too long for the form topic,partition,offset")
+    if lines[0] in [f"sep={each}" for each in DELIMITERS]:  # a hint for Excel
+        lines[0] = ""
     delimiter = _delimiter(lines)
     for number, line in enumerate(lines, 1):
         fields = _fields(line, delimiter)
         if not fields or (not found and _is_heading(fields)):
             continue
         if not _is_offset(fields):
-            raise typer.BadParameter(f"{path}, line {number} must have the form topic,partition,offset")
-        *names, partition, offset = fields
+            raise typer.BadParameter(
+                f"{path}, line {number} must have the form topic,partition,offset, with numbers in plain digits"
+            )
+        names = fields[:-2]
+        partition, offset = (int(each.partition(".")[0]) for each in fields[-2:])
         offsets = found.setdefault(names[0] if len(names) == 2 else None, {})
-        offsets[original(names[-1].strip()), int(partition)] = int(offset)
+        offsets[original(names[-1].strip()), partition] = offset
     # In a file without guards, such as one of Kafka's tool, =a and '=a are two groups.
     unguarded = {group for group in found if group and original(group) == group}
     return {

@@ -279,3 +279,15 @@ def test_names_that_differ_by_a_space_are_different_users_and_groups(url: str) -
     named = {(each["resource"], each["name"]) for each in access["acls"] if each["principal"] == "User:twin "}
     assert named == {("group", " twins "), ("topic", "twins")}
     assert {"user": "twin ", "client-id": " app"} in [each["entity"] for each in access["quotas"]]
+
+
+def test_entry_that_seems_to_match_nothing_is_created_only_when_it_is_meant_as_written(url):
+    admin = ConsoleClient(url, ADMIN)
+    acl = {"principal": "User:meant", "permission": "deny", "operation": "read"}
+    acl |= {"resource": "group", "pattern": "literal", "name": "jobs-*"}
+    assert "as_written=true" in admin.refusal("/access/acls", acl)[1]
+
+    admin.change("/access/acls", **acl, as_written="true")
+
+    assert "jobs-*" in [each["name"] for each in admin.view("/access")["acls"]]
+    admin.change("/access/acls/delete", **acl)

@@ -12,7 +12,11 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.group_members import Members
 
 from millstream import __version__
+from millstream.broker.client.configs import describe_many_configs
 from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.options import connected
+from millstream.protocol import KafkaError
+from millstream.protocol.config_numbers import ResourceType
 
 Run = Callable[..., Any]
 
@@ -119,8 +123,10 @@ def test_node_that_is_named_twice_gets_one_replica(millstream: Run) -> None:
     assert "needs 2 nodes" in refused
 
 
-def test_name_of_a_broker_with_other_digits_is_refused(millstream: Run) -> None:
-    assert "broker \u00b2" in millstream("configs", "describe", "broker", "\u00b2", code=1)
+def test_name_of_a_broker_with_other_digits_is_refused(millstream: Run, broker: BrokerProcess) -> None:
+    assert "named by its id" in millstream("configs", "describe", "broker", "\u00b2", code=2)
+    with connected(broker.bootstrap) as client, pytest.raises(KafkaError, match="broker \u00b2"):
+        describe_many_configs(client, ResourceType.BROKER, ["\u00b2"])
 
 
 def test_topic_configs_are_described_and_altered(millstream: Run) -> None:

@@ -67,6 +67,7 @@ def test_wrong_file_is_refused_in_a_short_message(command, broker, orders, tmp_p
 @pytest.mark.parametrize(
     "content",
     [
+        "sep=;\ntopic;partition;offset\norders;0.0;7.0\n",
         "Topic;Partition;Offset\r\norders;0;7\r\n;;\r\n",
         "topic,partition,offset\norders ,0,7,,\n",
         "\t\t\rorders\t0\t7\r",
