@@ -1,6 +1,6 @@
 """How a broker without the controller role decides that a sender of Raft messages is one of its controllers.
 
-Brokers fetch the metadata log, so their ACLs need not allow the controllers anything. But a controller before 0.6.0
+Brokers fetch the metadata log, so their ACLs need not allow the controllers anything. But a controller up to 0.5.0
 connects to the broker, and the broker's authorizer may not allow its principal. The broker still accepts the sender if
 two conditions hold:
 

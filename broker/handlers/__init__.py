@@ -275,7 +275,7 @@ COORDINATOR_REQUESTS: tuple[int | tuple[int, int], ...] = (
 FORWARDABLE: dict[int, Api] = {key: _api(key, _handler_of) for key in ADMIN}
 
 # The APIs that are served to other nodes. A broker without the controller role serves only these on its port for nodes
-# before 0.6.0.
+# up to 0.5.0.
 NODE_APIS = api_versions.with_apis(
     {
         key: Api(key, *versions, LazyHandler(partial(_handler_of, key)) if key in RARE else _handler_of(key))

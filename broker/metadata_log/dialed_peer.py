@@ -257,7 +257,7 @@ class DialedPeer:
 
 
 def needs_legacy_port(connection: PeerConnection) -> bool:
-    """Whether the connected node runs a release before 0.6.0. It expects a port for Raft messages on every broker."""
+    """Whether the connected node runs a release up to 0.5.0. It expects a port for Raft messages on every broker."""
     return _serves(connection, PrivateApiKey.JOIN_QUORUM) and not _serves(connection, PrivateApiKey.FETCH_RAFT_MESSAGES)
 
 

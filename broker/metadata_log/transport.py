@@ -6,7 +6,7 @@
 | a controller | only a broker | FETCHED: the broker connects, and fetches its messages (`fetching_broker`) |
 | only a broker | only a broker | PROBED: this node connects to the inter-broker listener. They have no Raft messages |
 
-Before 0.6.0, every broker had a port for Raft messages, so its route is DIRECT.
+Up to 0.5.0, every broker had a port for Raft messages, so its route is DIRECT.
 """
 
 from __future__ import annotations
@@ -148,6 +148,11 @@ class RaftTransport:
         if leader_id not in self._peers:
             self._open(leader_id)
 
+    def _leader_named(self, sender_id: int, leader_id: int, address: Address) -> None:
+        # Another controller may know the leader by an address that only controllers can reach.
+        if sender_id == leader_id or not self.is_connected(leader_id):
+            self.fetch_from(leader_id, address)
+
     def serve_fetch(self, request: FetchRaftMessagesRequest, session: Session) -> Deferred:
         """Answer when there are messages. Raises KafkaError NOT_CONTROLLER, DUPLICATE_BROKER_REGISTRATION."""
         if self._has_stopped or self._own.fetches:
@@ -170,7 +175,8 @@ class RaftTransport:
         response = FetchRaftMessagesResponse(cluster_id=self._own.cluster_id(), messages=messages)
         if (leader_id := self._observer.leader_id) is not None:
             response.leader_id = leader_id
-            response.leader_host, response.leader_port = self._addresses.address_of(leader_id) or NO_ADDRESS
+            address = self._own.address() if leader_id == self._own.node_id else self._addresses.address_of(leader_id)
+            response.leader_host, response.leader_port = address or NO_ADDRESS
         return response
 
     def _is_fetching(self, node_id: int) -> bool:
@@ -225,7 +231,8 @@ class RaftTransport:
         new_connection = partial(
             connector.connection, partial(address_of, node_id), client_id=f"raft-{self._own.node_id}", node_id=node_id
         )
-        return DialedPeer(node_id, self._own, self._observer, new_connection=new_connection, on_leader=self.fetch_from)
+        on_leader = partial(self._leader_named, node_id)
+        return DialedPeer(node_id, self._own, self._observer, new_connection=new_connection, on_leader=on_leader)
 
     def _listener_of(self, node_id: int) -> Address | None:
         broker = self._publisher.image.brokers.get(node_id)

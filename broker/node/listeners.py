@@ -46,7 +46,7 @@ class NodeListeners:
         self._metadata_dispatcher = metadata_dispatcher
 
     async def open_legacy_port(self) -> int:
-        """Returns a port at which nodes before 0.6.0 reach this broker, which has no controller listener.
+        """Returns a port at which nodes up to 0.5.0 reach this broker, which has no controller listener.
 
         The system chooses it at the first call. Raises OSError."""
         opening = self._opening_legacy_port

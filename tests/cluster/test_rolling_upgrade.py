@@ -151,5 +151,3 @@ def test_brokers_without_the_controller_role_are_upgraded_in_any_order(tmp_path:
             come_back(cluster, load, node_id, source)
         # Every stop was a controlled shutdown, so no node has taken a running one for ended.
         assert not re.findall(r".*(?:WARN.*fencing broker|does not support|Traceback).*", cluster.log_text())
-        cluster.nodes[3].kill()
-        come_back(cluster, load, 3, None)

@@ -17,7 +17,8 @@ from support.raft.members import (
     storage_with,
 )
 
-from millstream.raft import Configuration, HardState, Role
+from millstream.raft import NO_NODE, Configuration, HardState, Role
+from millstream.raft.election import LEARNER_TIMEOUTS
 from millstream.raft.messages import (
     Heartbeat,
     VoteRequest,
@@ -230,6 +231,15 @@ class TestVoting:
         candidate.campaign()
         candidate.step(VoteResponse(1, 2, 1, True, pre_vote=True))
         assert (candidate.role, candidate.term) == (PRE_CANDIDATE, 1)
+
+    def test_learner_forgets_only_a_leader_that_stays_silent(self) -> None:
+        learner = Member(2, Configuration({1: bytes(16)}, {2: bytes(16)}))
+        patience = LEARNER_TIMEOUTS * learner.node._state.config.election_ticks
+        for silent_ticks, leader in ((patience - 1, 1), (patience - 1, 1), (patience, NO_NODE), (1, 1)):
+            learner.step(Heartbeat(1, 1, 2, 0, 0))
+            for _ in range(silent_ticks):
+                learner.node.tick()
+            assert learner.node.status().leader == leader
 
     def test_learner_grants_its_vote_when_requested(self) -> None:
         """The learner may have been promoted without having received that configuration yet."""

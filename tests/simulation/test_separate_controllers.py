@@ -117,6 +117,9 @@ def test_replaced_leader_stops_when_only_its_heartbeats_get_through(start):
             if fetching._session is not None and endpoint.port == fetching._session.client_port:
                 endpoint.is_forgotten = endpoint.peer.is_forgotten = True
 
+    status = leader.node._core.status
+    world.run_until(lambda: lose_fetches() or status.is_provisional, within_s=session_s(leader) + 0.1)
+    assert not is_fenced(cluster, leader)
     world.run_until(lambda: lose_fetches() or is_fenced(cluster, leader), within_s=20)
     fenced_s = world.now_s
     world.run_until(lambda: lose_fetches() or world.now_s > fenced_s + session_s(leader), within_s=20)
@@ -124,6 +127,15 @@ def test_replaced_leader_stops_when_only_its_heartbeats_get_through(start):
     assert leader.image.partition(TOPIC, 0).leader == leader.node_id
     assert not leader.leads(TOPIC, 0)
     world.poll_until(cluster.is_quiet, within_s=60, what="the broker is back")
+
+
+def test_idle_broker_never_doubts_its_metadata(start):
+    cluster = start()
+    before = [each.node._core.status.doubts for each in cluster.running]
+
+    cluster.world.run_for(3 * session_s(cluster.brokers[1]))
+
+    assert [each.node._core.status.doubts for each in cluster.running] == before
 
 
 def test_broker_that_knows_one_controller_follows_the_next(start):
