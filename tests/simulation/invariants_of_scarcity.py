@@ -12,7 +12,7 @@ from simulation.run_result import name_of
 # For each partition that a broker leads: the broker, and its role. A leader that resigns and resumes has a new role.
 Leaders = Mapping[TopicPartition, tuple[int, object]]
 
-# Counted from the moment at which the links and disks can have carried the load.
+# Counted from the moment at which the load is acknowledged, and the links and disks can have carried it.
 CALM_WITHIN_S = 10.0
 STAYS_CALM_S = 5.0
 
@@ -50,11 +50,11 @@ def a_busy_cluster_loses_no_acknowledged_record(
 def the_cluster_is_calm_soon_after_the_load(cluster: SimulatedCluster, carried_s: float) -> str | None:
     """Runs the simulation until the replicas agree, and then for STAYS_CALM_S."""
     world = cluster.world
-    deadline_s = max(world.now_s, carried_s) + CALM_WITHIN_S
-    while not cluster.is_quiet():
-        if world.now_s > deadline_s:
-            return "the replicas still differ, or are not in sync"
+    deadline_s = carried_s + CALM_WITHIN_S
+    while world.now_s <= deadline_s and not cluster.is_quiet():
         world.run_for(0.1)
+    if world.now_s > deadline_s:
+        return f"at {deadline_s:.1f} s, clients still waited, or replicas differed or were not in sync"
     before = cluster.brokers[1].image
     world.run_for(STAYS_CALM_S)
     if demoted := [node_id for node_id, broker in before.brokers.items() if not broker.is_active]:

@@ -59,6 +59,7 @@ class ScarcityScenario(Scenario):
         world.run_for(self.rng.uniform(0.5, 4))
         carried_s = world.now_s + self._load_s
         producers = self._run_burst()
+        carried_s = max(carried_s, world.now_s)
         quiet.stop()
         self._wait_for(quiet)
         self._check(invariants.the_cluster_is_calm_soon_after_the_load, carried_s)
@@ -107,7 +108,7 @@ class ScarcityScenario(Scenario):
             cpu = {
                 "callback_s": choose((0.0002, 0.001)),
                 "bytes_per_s": choose((2_500_000, 10_000_000)),
-                "stall_s_max": choose((0.1, 0.8, 1.5)),
+                "stall_s_max": choose((0.3, 1.5, 2.8)),
             }
             for machine in machines:
                 machine.cpu = CrowdedCpu(machine, **cpu)
