@@ -121,6 +121,19 @@ def test_disk_that_hangs_is_found_and_occupies_one_thread():
     assert len(measured) == 1
 
 
+def test_node_serves_reads_from_a_full_disk_but_not_from_one_that_hangs():
+    node = Node()
+    node.filesystem.capacity_bytes = FULL_BYTES - 1
+    assert node.why_no_writes()
+    assert asyncio.run(node.health.why_no_reads()) == ""
+
+    def commit():
+        node.tick(24)
+        return asyncio.run(node.health.why_no_reads())
+
+    assert "does not answer" in node.disk.watched(commit)()
+
+
 def test_commit_that_does_not_end_is_found():
     node = Node()
     found = []

@@ -10,6 +10,7 @@ import os
 import subprocess
 import sys
 import sysconfig
+import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -119,7 +120,8 @@ class SystemdService:
         return self.show("SubState") == "running"
 
     def wait_for_probes(self) -> None:
-        """Clients connect to the node directly."""
+        """Clients connect to the node directly. The check of a load balancer must succeed, too."""
+        urllib.request.urlopen(f"http://127.0.0.1:{self.admin_port}/health/ready?writes=false").close()
 
     def log(self) -> str:
         return (self._root / "node.log").read_text()

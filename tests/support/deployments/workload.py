@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 import trustme
-from confluent_kafka import KafkaError, KafkaException, Message, TopicPartition
+from confluent_kafka import KafkaError, Message, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from support.deployments.volumes import Volume
@@ -81,6 +81,7 @@ class Workload:
             for step in (*steps, self._crash, self._fill_disks, self._write_small, self._read_from_disk):
                 print(time.strftime("%X"), "workload:", step.__name__.strip("_"), flush=True)
                 step()
+            print(self._deployment.restarts(), "restarts", flush=True)
             assert "Traceback" not in self._deployment.log()
         except BaseException:
             print(self._deployment.log(), flush=True)
@@ -166,24 +167,29 @@ class Workload:
         """All disks fill up together. New clients must be able to read, and to free space by deleting a topic."""
         for volume in self._deployment.volumes:
             volume.fill()
+        # This producer keeps trying in all partitions, as applications do.
+        patient = confluent.producer("", allow_auto_create_topics=False, **self._clients[0])
+        for record in self._records(50, LARGE_BYTES):
+            patient.produce("scratch", **record)
         wait_until(lambda: not self._accepts_large_record("scratch"), "writes fail")
         self._deployment.wait_for_probes()
         assert self._read("orders", self._clients[0]) == self._expected["orders"]
         admin = AdminClient(self._clients[0])
         admin.delete_topics(["scratch"])["scratch"].result(DEADLINE_S)
+        patient.purge()
         wait_until(lambda: self._accepts_large_record("state"), "writes succeed again")
         wait_until(self._deployment.is_ready, "all nodes are ready")
         for volume in self._deployment.volumes:
             volume.free()
 
     def _accepts_large_record(self, topic: str) -> bool:
-        try:
-            self._send(topic, self._records(1, LARGE_BYTES), message_timeout_ms=5000)
-        except KafkaException as error:
-            if error.args[0].code() not in (KafkaError._MSG_TIMED_OUT, KafkaError.KAFKA_STORAGE_ERROR):
-                raise
-            return False
-        return True
+        producer, errors = confluent.producer("", message_timeout_ms=5000, **self._clients[0]), []
+        [record] = self._records(1, LARGE_BYTES)
+        producer.produce(topic, on_delivery=lambda error, _: errors.append(error), **record)
+        assert producer.flush(DEADLINE_S) == 0
+        [error] = errors
+        assert error is None or error.code() in (KafkaError._MSG_TIMED_OUT, KafkaError.KAFKA_STORAGE_ERROR), error
+        return error is None
 
     def _records(self, count: int, size_bytes: int, *, keys: int = 1000) -> Iterable[dict[str, Any]]:
         for number in range(count):
