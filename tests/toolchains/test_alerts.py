@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.toolchains.installs import program
+from support.toolchains.installs import debian_program
 from support.toolchains.prometheus import EXAMPLES
 
 from millstream.broker.extensions.admin.node_metrics import health_families
@@ -40,7 +40,7 @@ HISTORIES = {
 
 
 def promtool() -> str:
-    return program("promtool", package="prometheus")
+    return debian_program("promtool", "prometheus", "promtool")  # the package depends on the release
 
 
 def evaluate(directory: Path, series: dict[str, str], **checks: Any) -> None:

@@ -60,16 +60,21 @@ def installed(name: str, sources: list[Path], *, fetch: Step | None = None, buil
     return directory
 
 
-def program(name: str, *, package: str) -> str:
-    """The path of a program. If the system lacks it, it is installed from this package of conda-forge."""
+def debian_program(name: str, *packages: str) -> str:
+    """The path of a program. If the system lacks it, those of these packages that Debian has are unpacked."""
     if found := shutil.which(name):
         return found
-    need("micromamba")
+    need("apt-get", "dpkg-deb")
 
     def fetch(directory: Path) -> None:
-        run("micromamba", "create", "-yq", "-p", f"{directory}/packages", "-c", "conda-forge", package, directory=ROOT)
+        (directory / "lists").mkdir(exist_ok=True)
+        apt = ("apt-get", "-o", f"Dir::State::lists={directory}/lists", "-o", f"Dir::Cache={directory}")
+        run(*apt, "update", directory=directory)
+        run(*apt, "download", *(f"?exact-name({each})" for each in packages), directory=directory)
+        for package in directory.glob("*.deb"):
+            run("dpkg-deb", "--extract", str(package), ".", directory=directory)
 
-    return str(installed(package, [], fetch=fetch) / "packages" / "bin" / name)
+    return str(installed(name, [], fetch=fetch) / "usr" / "bin" / name)
 
 
 @contextlib.contextmanager
