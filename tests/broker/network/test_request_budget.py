@@ -15,13 +15,15 @@ import uvloop
 from support.network.manual_responses import ManualResponses
 from support.network.served import LIMITS, Client, serve, until
 
-from millstream.broker.network import RequestBudget, TlsRules
+from millstream.broker.network import LoginRules, RequestBudget, TlsRules
 from millstream.broker.network.frame_reader import FIXED_SOCKET_BYTES
 from millstream.broker.network.produce_bursts import BURST_MS_MAX, ProduceBursts
 from millstream.broker.network.request_budget import FREE_BYTES_MAX, READ_BYTES_MAX, STALLED_CHECKS_MAX
+from millstream.broker.security import PlainServer
 from millstream.protocol import encode
 from millstream.protocol.messages.fetch import FetchRequest
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from millstream.protocol.messages.sasl import SaslAuthenticateRequest, SaslHandshakeRequest
 
 MB = 1_000_000
 BUDGET_BYTES = 2 * MB + 1000
@@ -31,9 +33,16 @@ RANDOM = random.Random(0).randbytes(5 * MB)
 class Budgeted(ManualResponses):
     limits = replace(LIMITS, connections_max=100, connections_per_ip_max=100)
 
-    def __init__(self, *, uses_tls=False):
+    def __init__(self, *, uses_tls, uses_sasl):
         super().__init__()
         self.sizes, self._client_context = [], None
+        if uses_sasl:
+            self.login_rules = LoginRules(
+                mechanisms={"PLAIN": lambda: PlainServer({"alice": "secret"})},
+                request_bytes_max=1000,
+                failure_delay_ms=1,
+                session_ms_max=3_600_000,
+            )
         if uses_tls:
             authority, context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             authority.issue_cert("127.0.0.1").configure_cert(context)
@@ -54,6 +63,11 @@ class Budgeted(ManualResponses):
         """A new client that sends `data`. Its `connection` is the other end."""
         client = Client(*await asyncio.open_connection("127.0.0.1", self.listener.port, ssl=self._client_context))
         self.clients.append(client)
+        if self.login_rules is not None:
+            client.send(17, 1, 0, encode(SaslHandshakeRequest(mechanism="PLAIN"), 1))
+            await client.receive()
+            client.send(36, 1, 0, encode(SaslAuthenticateRequest(auth_bytes=b"\0alice\0secret"), 1))
+            await client.receive()
         client.send(18, 0, 0, b"")
         await client.receive()
         *_, client.connection = self.listener.connections
@@ -98,7 +112,12 @@ def received_bytes(client):
 
 
 @pytest.fixture(
-    params=["uvloop", "asyncio", "uvloop with TLS", pytest.param("asyncio with TLS", marks=pytest.mark.exhaustive)]
+    params=[
+        "uvloop",
+        "asyncio with SASL",
+        "uvloop with TLS and SASL",
+        pytest.param("asyncio with TLS", marks=pytest.mark.exhaustive),
+    ]
 )
 def run(request, monkeypatch):
     """Runs a scenario. Afterwards, closing all connections must free the whole budget."""
@@ -116,7 +135,11 @@ def run(request, monkeypatch):
             assert (served.held_bytes, served.budget.queued_count, served.budget._unreserved_bytes) == (0, 0, 0)
 
         new_loop = uvloop.new_event_loop if "uvloop" in request.param else asyncio.new_event_loop
-        serve(Budgeted(uses_tls="TLS" in request.param), run_and_close, new_loop=new_loop)
+        serve(
+            Budgeted(uses_tls="TLS" in request.param, uses_sasl="SASL" in request.param),
+            run_and_close,
+            new_loop=new_loop,
+        )
 
     return run
 
