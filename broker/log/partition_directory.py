@@ -2,8 +2,8 @@
 
     version: 0
     topic_id: 22 characters, the topic id in URL-safe base64 without padding
-    checksums: the CRC-32C of each other line. An operator may remove the last one, so the file has none as a whole
     creation_id: a random number
+    checksums: the CRC-32C of each other line. An operator may remove creation_id, so the file has none as a whole
 
 Kafka does not have the last two lines, and files of earlier versions may lack them.
 
@@ -62,7 +62,8 @@ def encode_metadata(topic_id: bytes, creation_id: int = UNKNOWN_CREATION) -> byt
     lines = [b"version: 0", b"topic_id: " + urlsafe_b64encode(topic_id).rstrip(b"=")]
     if creation_id:
         lines.append(b"creation_id: %d" % creation_id)
-    lines.insert(2, b"checksums: " + b" ".join(map(_checksum, lines)))
+    # This line must be the last: after a downgrade, the recovery of earlier versions overwrites the others in place.
+    lines.append(b"checksums: " + b" ".join(map(_checksum, lines)))
     return b"\n".join([*lines, b""])
 
 
@@ -79,7 +80,10 @@ def decode_metadata(data: bytes, path: str) -> bytes:
         raise CorruptionError(f"{path} has no valid topic id") from error
     if lines.get("version") != "0" or len(topic_id) != 16:
         raise CorruptionError(f"{path} has version {lines.get('version')} and a topic id of {len(topic_id)} bytes")
-    if b"\0" in data or ("checksums" in lines and not _has_checksums(data, lines["checksums"].encode().split(b" "))):
+    if data.rpartition(b"\n")[2].startswith(b"creation_id"):
+        raise CorruptionError(f"{path} ends inside its creation id")
+    checksums = lines.get("checksums", "").encode().split(b" ")
+    if b"\0" in data or (b"checksums: " in data and not _has_checksums(data, checksums)):
         raise CorruptionError(f"{path} has a wrong checksum (if its other lines are right, remove the line checksums)")
     return topic_id
 

@@ -35,7 +35,7 @@ def test_data_directory_has_kafkas_layout() -> None:
         "partition.metadata",
     ]
     assert bytes(on_disk.disk.content(f"{DIRECTORY}/{TOPIC}-0/partition.metadata")) == (
-        b"version: 0\ntopic_id: AAECAwQFBgcICQoLDA0ODw\nchecksums: 2c497f61 5fa3ec41 7a3ee0bd\ncreation_id: 1\n"
+        b"version: 0\ntopic_id: AAECAwQFBgcICQoLDA0ODw\ncreation_id: 1\nchecksums: 2c497f61 5fa3ec41 7a3ee0bd\n"
     )
     assert bytes(on_disk.disk.content(f"{DIRECTORY}/recovery-point-offset-checkpoint")) == b"0\n1\norders 0 2\n"
 

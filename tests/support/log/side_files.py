@@ -43,7 +43,7 @@ def _harms(scenario: DerivedScenario, path: str, data: bytes) -> Iterator[tuple[
             flipped = data[position] ^ 1 << scenario.rng.randrange(4)
             yield f"a flipped bit at {position}", data[:position] + bytes([flipped]) + data[position + 1 :]
         yield f"zeros from {at}", data[:at].ljust(len(data), b"\0")
-        # Without its last line, this file says that an operator accepts the loss of records.
+        # Without its creation id, this file says that an operator accepts the loss of records.
         if not (path.endswith(METADATA_FILE) and b"\n" in data[at - 1 : at + 1]):
             yield f"only {at} bytes", data[:at]
     if older := [files[path] for files in scenario.versions if files.get(path, data) != data]:
