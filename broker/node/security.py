@@ -61,6 +61,10 @@ ANONYMOUS_NAME = "ANONYMOUS"
 FileStates = Mapping[str, tuple[int, int, int] | None]
 
 
+class _KeysPending(Exception):
+    """The first keys for OAUTHBEARER are being downloaded."""
+
+
 class NodeSecurity:
     """The current certificates and login rules of a node, for its listeners and for its connections to other nodes."""
 
@@ -71,6 +75,8 @@ class NodeSecurity:
         self._listeners: dict[Listener, str] = {}
         # The sources of OAUTHBEARER keys, by listener name. Their settings cannot change at run time.
         self._token_keys: dict[str, TokenKeySource] = {}
+        # Only the start may block the event loop for a download.
+        self._is_starting = True
         self._loop = asyncio.get_running_loop()
         token_secret = config().delegation_token_secret_key
         self._token_logins = (
@@ -179,7 +185,11 @@ class NodeSecurity:
 
         source = self._token_keys.get(security.name)
         if source is None:
-            source = self._token_keys[security.name] = TokenKeySource(security.settings, options, loop=self._loop)
+            source = self._token_keys[security.name] = TokenKeySource(
+                security.settings, options, loop=self._loop, on_first_keys=None if self._is_starting else self.reload
+            )
+        if not source.has_keys:
+            raise _KeysPending
         return partial(OAuthServer, source.keys.identify)
 
     def security_of_brokers(self) -> ClientSecurity:
@@ -220,6 +230,8 @@ class NodeSecurity:
         self._listeners[listener] = name
 
     def watch_files(self, background: BackgroundTasks) -> None:
+        """Call this at the end of the node's start."""
+        self._is_starting = False
         if any(security.uses_tls or security.uses_sasl for security in self._securities()):
             background.every(FILES_CHECK_S, "certificates", self.check_files)
 
@@ -244,6 +256,11 @@ class NodeSecurity:
         for listener, name in self._listeners.items():
             try:
                 listener.set_security(*self.rules_of(self._config().security_of(name)))
+            except _KeysPending:
+                logger.warning(
+                    "the listener %s keeps its former certificates and users until it has the keys for OAUTHBEARER",
+                    listener.name,
+                )
             except ConfigError as error:
                 self._problems.append(f"the listener {listener.name} keeps its former certificates and users: {error}")
         try:

@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from importlib.util import find_spec
 
 from millstream.broker.blocking_http import FAILURES, ResponseTooLarge
 from millstream.broker.config import ConfigError, SecuritySettings
@@ -37,8 +38,13 @@ class TokenKeySource:
         options: Callable[[], Mapping[str, str]] = dict,
         *,
         loop: asyncio.AbstractEventLoop,
+        on_first_keys: Callable[[], None] | None = None,
     ) -> None:
-        """Fetches the keys. Raises ConfigError if that fails."""
+        """Blocks until the keys are downloaded. Raises ConfigError if that fails.
+
+        With `on_first_keys`, it returns at once, retries in the background, and calls that function on success."""
+        if find_spec("jwt") is None:
+            raise ConfigError(f"OAUTHBEARER needs PyJWT: {how_to_install_extra('oauth')}", key=None)
         assert settings.sasl_oauthbearer_jwks_endpoint_url is not None, "checked with the configuration"
         self._url = settings.sasl_oauthbearer_jwks_endpoint_url
         self._refresh_s = settings.sasl_oauthbearer_jwks_endpoint_refresh_ms / 1000
@@ -54,19 +60,27 @@ class TokenKeySource:
             skew_s=settings.sasl_oauthbearer_clock_skew_seconds,
         )
         self.keys = TokenKeys(rules, self._has_unknown_key.set)
-        try:
-            self.keys.load(retried(lambda: _fetch(self._url, options())))
-        except ImportError:
-            raise ConfigError(f"OAUTHBEARER needs PyJWT: {how_to_install_extra('oauth')}", key=None) from None
-        except _FAILURES as error:
-            key = "sasl.oauthbearer.jwks.endpoint.url"
-            raise ConfigError(f"{key}: no keys from {self._url}: {error}{advice_for(error)}", key=key) from None
-        self._task = loop.create_task(self._keep_current(), name="token-keys")
+        self.has_keys = False
+        if on_first_keys is None:
+            self._load_now()
+        self._task = loop.create_task(self._keep_current(on_first_keys), name="token-keys")
 
     def close(self) -> None:
         self._task.cancel()
 
-    async def _keep_current(self) -> None:
+    def _load_now(self) -> None:
+        try:
+            self.keys.load(retried(lambda: _fetch(self._url, self._options())))
+        except _FAILURES as error:
+            key = "sasl.oauthbearer.jwks.endpoint.url"
+            raise ConfigError(f"{key}: no keys from {self._url}: {error}{advice_for(error)}", key=key) from None
+        self.has_keys = True
+
+    async def _keep_current(self, on_first_keys: Callable[[], None] | None) -> None:
+        if on_first_keys is not None:
+            await self._refresh()
+            self.has_keys = True
+            on_first_keys()
         not_before_s = 0.0
         while True:
             with suppress(TimeoutError):
@@ -86,7 +100,8 @@ class TokenKeySource:
                 break
             except _FAILURES as error:
                 if not failures:
-                    logger.warning("the keys for OAUTHBEARER stay as they are: %s: %s", self._url, error)
+                    state = "stay as they are" if self.has_keys else "are missing"
+                    logger.warning("the keys for OAUTHBEARER %s: %s: %s%s", state, self._url, error, advice_for(error))
             failures += 1
             await asyncio.sleep(growing_pause_s(failures, RETRY_PAUSE_S_MIN, RETRY_PAUSE_S_MAX))
         if failures:

@@ -8,6 +8,7 @@ import ssl
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from typing import Any
 
 from millstream.broker.config import ConfigError, SecuritySettings
 from millstream.broker.config.security_settings import suites_by_version
@@ -54,18 +55,18 @@ def server_context(settings: SecuritySettings) -> tuple[ssl.SSLContext, bytes]:
 
 
 def following_context(current: Callable[[], ssl.SSLContext]) -> ssl.SSLContext:
-    """A context that uses the `current` certificate for each new connection. Clients need no certificate."""
+    """A context for an asyncio server, with the `current` certificate and versions. Clients need no certificate."""
 
-    def choose(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, context: ssl.SSLContext) -> int | None:
-        connection.context = chosen = current()
-        # This handshake began with the former versions, so it must not go on if one of them is now too old.
-        may_be_too_old = context.minimum_version < chosen.minimum_version
-        context.minimum_version, context.maximum_version = chosen.minimum_version, chosen.maximum_version
-        return ssl.ALERT_DESCRIPTION_PROTOCOL_VERSION if may_be_too_old else None
+    class Following(ssl.SSLContext):
+        def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
+            # A connection copies the versions when it is created, and negotiates one before OpenSSL calls `choose`.
+            self.minimum_version, self.maximum_version = current().minimum_version, current().maximum_version
+            return super().wrap_bio(*arguments, **options)
 
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    # Set the TLS versions on this context, because OpenSSL negotiates the version before it calls `choose`.
-    context.minimum_version, context.maximum_version = current().minimum_version, current().maximum_version
+    def choose(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, context: ssl.SSLContext) -> None:
+        connection.context = current()
+
+    context = Following(ssl.PROTOCOL_TLS_SERVER)
     context.sni_callback = choose
     return context
 

@@ -111,9 +111,9 @@ def listener_with(tmp_path, suites):
     return server_context(settings_of({"ssl.keystore.location": keys, "ssl.cipher.suites": suites}))[0]
 
 
-def accepted_suites(listener):
+def accepted_suites(listener, offered=(CBC, GCM, NEWER)):
     accepted = []
-    for suite in (CBC, GCM, NEWER):
+    for suite in offered:
         version = "TLSv1.3" if suite == NEWER else "TLSv1.2"
         context = client_context(
             settings_of(
@@ -150,6 +150,17 @@ def test_listener_and_admin_port_accept_only_the_listed_suites_of_tls_1_2(tmp_pa
     listeners.append(listener_with(tmp_path, suites))
 
     assert accepted_suites(listeners[-1]) == accepted_suites(admin_port) == accepted
+
+
+@pytest.mark.parametrize(("before", "after"), [(GCM, NEWER), (NEWER, GCM)])
+def test_admin_port_accepts_the_first_client_after_a_change_of_the_versions(tmp_path, before, after):
+    listeners = [listener_with(tmp_path, before)]
+    admin_port = following_context(lambda: listeners[-1])
+    assert accepted_suites(admin_port, [before]) == [before]
+
+    listeners.append(listener_with(tmp_path, after))
+
+    assert accepted_suites(admin_port, [after]) == [after]
 
 
 @pytest.mark.parametrize(("suites", "versions"), [(NEWER, "TLSv1.2"), ("TLS_STRONG", "TLSv1.2,TLSv1.3")])

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import socket
 import ssl
 from contextlib import closing
 
@@ -12,11 +13,16 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
 from support.network.canned_http import answer, serving
 from support.network.served import until
+from support.processes.broker_process import BrokerProcess
+from support.processes.ports import free_ports
+from support.processes.raw_client import RawClient
 
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.node.token_keys import UNKNOWN_KEY_REFRESH_S, TokenKeySource
 from millstream.broker.security.login import LoginFailed
 from millstream.broker.security.oauth_client import TokenSource
+from millstream.broker.tools.cli.app import run
+from millstream.protocol.messages.sasl import SaslHandshakeRequest
 
 KEYS = {name: ec.generate_private_key(ec.SECP256R1()) for name in ("old", "new")}
 LOGIN = {"clientId": "mirror", "clientSecret": "secret"}
@@ -79,6 +85,7 @@ def test_private_authority_is_trusted_only_when_the_login_module_names_it(tmp_pa
     authority.issue_cert("127.0.0.1").configure_cert(tls)
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     options = {"ssl.truststore.location": str(tmp_path / "ca.pem"), "ssl.truststore.type": "PEM"}
+    options["ssl.enabled.protocols"] = "TLSv1.2,TLSv1.1,TLSv1"
 
     async def download():
         with pytest.raises(ConfigError, match=r"add ssl\.truststore\.location"):
@@ -108,3 +115,31 @@ def test_token_is_used_until_it_expires_when_its_renewal_fails():
         now_s = 100
         with pytest.raises(LoginFailed, match="Not Found"):
             source.token()
+
+
+@pytest.mark.exhaustive
+def test_node_serves_clients_while_it_waits_for_its_first_keys(tmp_path):
+    plain, sasl = (f"127.0.0.1:{port}" for port in free_ports(2))
+
+    def mechanisms():
+        with RawClient(sasl) as client:
+            return client.call(SaslHandshakeRequest(mechanism="OAUTHBEARER"), version=1).mechanisms
+
+    with socket.create_server(("127.0.0.1", 0)) as provider:
+        provider.settimeout(60)
+        settings = {
+            "listeners": f"PLAINTEXT://{plain},SASL_PLAINTEXT://{sasl}",
+            "sasl.enabled.mechanisms": "SCRAM-SHA-256",
+            "sasl.oauthbearer.jwks.endpoint.url": f"http://127.0.0.1:{provider.getsockname()[1]}",
+        }
+        with BrokerProcess(tmp_path, settings):
+            change = "listener.name.sasl_plaintext.sasl.enabled.mechanisms=OAUTHBEARER"
+            assert run(["configs", "alter", "broker", "1", "--set", change, "-b", plain]) == 0
+
+            for response in (BUSY, published("old")):
+                with provider.accept()[0] as download:
+                    download.recv(4096)
+                    assert mechanisms() == ["SCRAM-SHA-256"]
+                    download.sendall(response)
+
+            asyncio.run(until(lambda: mechanisms() == ["OAUTHBEARER"]))
