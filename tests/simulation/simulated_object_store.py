@@ -54,7 +54,10 @@ class SimulatedObjectStore:
         return self.objects[key][start:end]
 
     def list(self, prefix: str) -> list[str]:
-        return sorted(key for key in self.objects if key.startswith(f"{prefix}/"))
+        keys = sorted(key for key in self.objects if key.startswith(f"{prefix}/"))
+        if any("//" in key for key in keys):
+            raise ObjectStoreError(f"{prefix}: Encountered object with invalid path")  # as obstore does
+        return keys
 
     def delete(self, keys: Sequence[str]) -> None:
         for key in keys:

@@ -303,3 +303,23 @@ def test_objects_of_other_tools_stay_and_hold_up_no_deletion():
 
     assert world.object_store.objects == foreign
     world.close()
+
+
+@pytest.mark.exhaustive
+def test_deleted_topic_whose_folder_cannot_be_listed_holds_up_no_other():
+    cluster = start()
+    world, broker = cluster.world, leader_of(cluster)
+    world.object_store.refused = {"list"}
+    for _ in range(2):
+        write(cluster, 0, 3)
+        world.poll_until(lambda: copies(broker).segments, within_s=60, what="a segment is copied")
+        run(cluster, delete_topic(cluster))
+        run(cluster, admin_create_topic(cluster.bootstrap[0], TOPIC, 1, 3, {**CONFIGS, **SMALL_SEGMENTS}))
+        world.poll_until(cluster.is_quiet, within_s=10, what="the topic is ready")
+    first, _ = sorted(broker.image.remote_logs)
+
+    world.object_store.objects[f"{first[0].hex()}//notes"] = b""
+    world.object_store.refused = set()
+
+    world.poll_until(lambda: list(broker.image.remote_logs) == [first], within_s=120, what="the other is forgotten")
+    world.close()

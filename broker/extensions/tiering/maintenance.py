@@ -257,8 +257,9 @@ class DeletedTopics:
         self._publisher = publisher
         # How many checks in a row have found no objects, by topic id.
         self._empty_checks: dict[bytes, int] = {}
-        # Whether the last check failed, so that an outage is logged once.
-        self._has_failed = False
+        # The id of the topic at which the last check failed, or empty. The next check takes that topic last, so that
+        # a folder which cannot be listed does not hold up the others.
+        self._failed_id = b""
 
     async def remove(self) -> None:
         """Delete the objects of deleted topics, and tell the controller which topics have no objects any more."""
@@ -270,15 +271,15 @@ class DeletedTopics:
         active = [node_id for node_id, broker in image.brokers.items() if broker.is_active]
         if self._node_id != min(active, default=None):
             return
-        for topic_id in sorted(deleted):
+        for topic_id in sorted(deleted, key=lambda each: (each <= self._failed_id, each)):
             try:
                 await self._remove(topic_id)
             except (KafkaError, ObjectStoreError) as error:
-                if not self._has_failed:
+                if not self._failed_id:
                     logger.error("the objects of a deleted topic cannot be deleted; trying again: %s", error)
-                self._has_failed = True
+                self._failed_id = topic_id
                 return
-        self._has_failed = False
+        self._failed_id = b""
 
     async def _remove(self, topic_id: bytes) -> None:
         keys = await list_own(self._store, topic_prefix(topic_id))
