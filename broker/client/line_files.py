@@ -41,11 +41,13 @@ ONE_LINE_EACH = (
 )
 # Logs begin their lines with a time or a process id in brackets, which is a list of JSON, too.
 _LOG_LINE = re.compile(rb"\[[ 0-9.]+\].")
-# A row of CSV (RFC 4180) with any usual delimiter, and one that ends inside a quoted cell.
-_OPEN_CELL = rb'[^"]*+(?<![^,;\t|])"(?:[^"]|"")*+'
-_CLOSED_CELLS = rb'(?:%b"(?![^,;\t|]))*' % _OPEN_CELL
-_ROW = re.compile(_CLOSED_CELLS + rb'[^"]*+')
-_OPEN_ROW = re.compile(_CLOSED_CELLS + _OPEN_CELL)
+# A row of CSV (RFC 4180) with any usual delimiter, and one that ends inside a quoted cell. Blanks may surround a quoted
+# cell. Other cells may have quotation marks, as in 5" nail, unless they begin like JSON.
+_OPEN_CELL = rb' *+"(?:[^"]++|"")*+'
+_CELL = rb'(?:%b" *+|(?![ \[{]*+")[^,;\t|]*+)' % _OPEN_CELL
+_FIRST_CELLS = rb"(?:%b[,;\t|])*+" % _CELL
+_ROW = re.compile(_FIRST_CELLS + _CELL)
+_OPEN_ROW = re.compile(_FIRST_CELLS + _OPEN_CELL)
 # A quotation mark that is not closed within so many bytes does not begin a cell.
 ROW_BYTES_MAX = USUAL_LINE_BYTES_MAX
 # Patterns for the first bytes of formats that are refused, because their lines would be meaningless records.
@@ -123,6 +125,8 @@ class _CsvRows:
         self._file = file
         self._checks = checks
         self._number = 0
+        # The first row that has only one line, usually the heading.
+        self._first_row = b""
         # The lines of a row whose quoted cell is not closed yet.
         self._open: list[bytes | None] = []
         self._open_bytes = 0
@@ -137,9 +141,10 @@ class _CsvRows:
     def _add(self, line: bytes | None) -> list[bytes | None]:
         self._number += 1
         if not self._open and not _opens_cell(line):
+            self._first_row = self._first_row or line or b""
             return [line]
         text = line or b""
-        is_last = bool(self._open) and text.count(b'"') % 2 == 1
+        is_last = bool(self._open) and not _opens_cell(b'"' + text)
         self._open.append(line)
         self._open_bytes += len(text) + 1
         return self._close() if is_last or self._open_bytes > ROW_BYTES_MAX else []
@@ -148,7 +153,7 @@ class _CsvRows:
         lines, self._open, self._open_bytes = self._open, [], 0
         row = b"\n".join([line or b"" for line in lines])
         finding = "a quoted cell is not closed, so each of its lines is a record"
-        if _ROW.fullmatch(row):
+        if _ROW.fullmatch(row) and not _are_whole_rows(row, self._first_row):
             finding = "a quoted cell has a line break, so the lines of its row are one record"
             lines = [row, *[None] * (len(lines) - 1)]
         if finding not in self._warned:
@@ -164,7 +169,8 @@ def _warning_of_rows(chunks: Iterator[Chunk], source: str, checks: LineChecks) -
     count = 0
     for lines, size in chunks:
         yield lines, size
-        if first := next(filter(_opens_cell, lines), None):
+        suspects = (line for line in lines if line and line.count(b'"') % 2 == 1)
+        if first := next(filter(_opens_cell, suspects), None):
             finding = "a quotation mark is not closed. Rows with line breaks only stay whole in a file named .csv"
             checks.warn(checks.with_escape(f"{source}, line {count + lines.index(first) + 1}: {finding}"))
             break
@@ -173,7 +179,18 @@ def _warning_of_rows(chunks: Iterator[Chunk], source: str, checks: LineChecks) -
 
 
 def _opens_cell(line: bytes | None) -> bool:
-    return line is not None and line.count(b'"') % 2 == 1 and _OPEN_ROW.fullmatch(line) is not None
+    return line is not None and b'"' in line and _OPEN_ROW.fullmatch(line) is not None
+
+
+def _are_whole_rows(text: bytes, first_row: bytes) -> bool:
+    """Whether each line has the tabs of a whole row, and the only quoted cell would enclose some of them.
+
+    Databases export TSV without quoting, so two stray quotation marks can seem to enclose several rows."""
+    counts = {line.count(b"\t") for line in text.split(b"\n")}
+    if first_row:
+        counts.add(b"".join(first_row.split(b'"')[::2]).count(b"\t"))
+    parts = text.split(b'"')
+    return len(counts) == 1 and len(parts) == 3 and b"\t" in parts[1]
 
 
 def _with_next_line(chunks: Iterator[tuple[list[bytes], int]]) -> Iterator[tuple[list[bytes], int]]:

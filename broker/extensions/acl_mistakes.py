@@ -10,11 +10,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from ipaddress import ip_address
+from itertools import product
 
 from msgspec.structs import replace
 
 from millstream.broker.metadata import topic_name_problem
-from millstream.broker.security import Acl, AclEffect, PatternType, Resource, host_problem
+from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource, host_problem
 
 _ALL = "*"
 _MEANT_HOSTS = {"localhost": ("127.0.0.1", "127.0.0.1/32", "127.0.0.0/8"), "0.0.0.0": ("0.0.0.0/0",), "::": ("::/0",)}
@@ -25,6 +26,7 @@ class WorkingAcls:
 
     def __init__(self, acls: Iterable[Acl]) -> None:
         self._acls = {acl for acl in acls if not acl_mistake(acl)}
+        self._prefix_lengths = {len(acl.name) for acl in self._acls if acl.pattern is PatternType.PREFIXED}
         allowing = [acl for acl in self._acls if acl.effect is AclEffect.ALLOW]
         self._principals = {(acl.resource, acl.principal) for acl in allowing}
         self._resources = {acl.resource for acl in allowing}
@@ -33,7 +35,7 @@ class WorkingAcls:
         """Whether these ACLs may do what the author of `mistaken` meant.
 
         A missing permission is soon noticed, so any other one for such resources counts. A missing denial is not, so
-        only the correct spelling of the same entry counts."""
+        only the correct spelling of the same entry counts, or a wider one."""
         if mistaken.effect is AclEffect.ALLOW:
             if principal_mistake(mistaken.principal, mistaken.effect):
                 return mistaken.resource in self._resources
@@ -45,7 +47,15 @@ class WorkingAcls:
         elif meant.name.endswith(_ALL):
             meant = replace(meant, name=meant.name[:-1], pattern=PatternType.PREFIXED)
         hosts = (meant.host, _ALL, *_MEANT_HOSTS.get(meant.host.lower(), ()))
-        return any(replace(meant, host=host) in self._acls for host in hosts)
+        names = [(meant.pattern, meant.name), (PatternType.LITERAL, _ALL)]
+        if re.fullmatch(r"[\w.-]+", meant.name):  # a prefix would cover only the first name of a list such as a,b
+            names += [(PatternType.PREFIXED, meant.name[:length]) for length in self._prefix_lengths]
+        wider = product(names, hosts, (meant.principal, "User:*"), (meant.operation, Operation.ALL))
+        return any(
+            replace(meant, pattern=pattern, name=name, host=host, principal=principal, operation=operation)
+            in self._acls
+            for (pattern, name), host, principal, operation in wider
+        )
 
 
 def acl_mistake(acl: Acl) -> str | None:

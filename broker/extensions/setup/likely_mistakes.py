@@ -52,7 +52,8 @@ class LikelyMistakes:
         for name in _BARE_VARIABLE.findall(node.text()):
             is_set, is_literal = name in self._environment, node.style == "'"
             if is_set or not is_literal:
-                self.report(node, _NO_VARIABLES, is_harmful=is_set and not is_literal)
+                reason = f"the variable {name} is set, but {_NO_VARIABLES}" if is_set else _NO_VARIABLES
+                self.report(node, reason, is_harmful=is_set and not is_literal)
 
     def check_acl(self, acl: Acl, working: WorkingAcls, principal: Node, name: Node, host: Node) -> None:
         """`working` has the other ACLs of the file. The nodes are those from which `acl` was made."""

@@ -101,6 +101,8 @@ def restore(
     """
     from millstream.broker.extensions.backup import check_backup, restore_backup
 
+    if not os.path.exists(backup):
+        raise InvalidArgument(f"{backup} does not exist")
     size = size_of(backup)
     what, total = ("Checking", size) if check else ("Restoring", 2 * size)
     with errors_of_directories(), progress_bar(what, total=total) as advance:

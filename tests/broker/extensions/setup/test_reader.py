@@ -115,6 +115,9 @@ def test_files_are_relative_to_the_setup_file(tmp_path):
 ACL = "acls:\n  - topics: a\n    "
 DENY = "acls:\n  - deny: User:a\n    operations: read\n    "
 MISTAKES = [
+    (DENY + "topics: [a*, ab]\n    pattern: prefixed", 4, "no wildcard"),
+    (DENY + "topics: ['a,b', a]\n    pattern: prefixed", 4, "can match no topic"),
+    (DENY + "topics: a*\n  - {deny: 'User:a', operations: write, topics: '*'}", 4, "no wildcard"),
     (DENY + "topics: a\n    hosts: [localhost, 10.0.0.7]", 5, "matches no client"),
     (ACL + "allow: User:a\n    operations: read\n    hosts: localhost", 5, "matches no client"),
     (DENY + "groups: !as-written [a*]", 4, "before a single name"),
@@ -350,6 +353,10 @@ def test_refused_name_is_accepted_when_it_has_the_tag_that_the_refusal_names(rea
 
     assert repr(name.strip("'")) in repr(setup)
     assert not setup.warnings
+
+
+def test_refusal_says_that_it_depends_on_the_environment(read):
+    assert "the variable STAGE is set" in mistake(read, "groups:\n  $STAGE-billing:\n", STAGE="test")
 
 
 def test_password_with_the_tag_is_no_variable(read):

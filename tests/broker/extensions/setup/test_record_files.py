@@ -116,6 +116,9 @@ def warnings(file):
         ("r.CSV", 'a\n1,"b\nc"\n2,"d\ne"', 3, "line 2: a quoted cell has a line break"),
         ("r.csv", '1,"a\n2,b\n', 2, "line 1: a quoted cell is not closed"),
         ("r.csv", '1,"a\n2,"b\n', 2, "line 1: a quoted cell is not closed"),
+        ("r.csv", '1, "a\nb" , c\n2, d\n', 2, "line 1: a quoted cell has a line break"),
+        ("r.csv", '5" nail,"a\nb",7"\n2,c,d\n', 2, "line 1: a quoted cell has a line break"),
+        ("r.tsv", '1\t"a\nb"\tc\n2\td\te\n', 2, "line 1: a quoted cell has a line break"),
         ("r.txt", 'a\n1\t"b\nc"\n', 3, "line 2: a quotation mark is not closed"),
     ],
 )

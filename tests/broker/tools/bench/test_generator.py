@@ -21,7 +21,7 @@ from laboratory.noise import filesystem_of
 from millstream.broker.client.topics import create_topic
 from millstream.broker.tools.bench.cli import bench
 from millstream.broker.tools.bench.cluster import BenchError, new_client
-from millstream.broker.tools.bench.command import FAILURE, Interrupt, execute
+from millstream.broker.tools.bench.command import USAGE_ERROR, Interrupt, execute
 from millstream.broker.tools.bench.console import Progress, load_text
 from millstream.broker.tools.bench.librdkafka import LibrdkafkaProducer
 from millstream.broker.tools.bench.load import LoadResult, ResultCollector, Second
@@ -238,7 +238,7 @@ def test_bench_fails_before_the_run_when_an_output_path_is_not_writable(
     (tmp_path / "file").touch()
     arguments = {name: parameter.default for name, parameter in inspect.signature(bench).parameters.items()}
 
-    assert execute({**arguments, "bootstrap_servers": "none", option: str(tmp_path / "file" / "x")}) == FAILURE
+    assert execute({**arguments, "bootstrap_servers": "none", option: str(tmp_path / "file" / "x")}) == USAGE_ERROR
 
     assert f"cannot write {tmp_path / 'file' / 'x'}" in capsys.readouterr().err
 

@@ -15,6 +15,7 @@ records:
   log-lines: {by: [2026-12-28, 0.5.0], file: r.log, text: "[1] a\n  b\n", values: ['[1] a', '  b']}
   hive-columns: {by: [2026-12-28], file: r.txt, text: "Obj\x01a\n", values: ["Obj\x01a"]}
   windows: {by: [2026-12-28, 0.5.0], file: r.csv, text: "\uFEFF1,\"a, b\"\r\n2,c\r\n", values: ['1,"a, b"', '2,c']}
+  unquoted-tsv: {by: [0.5.0], file: r.tsv, text: "1\t\"Al\n2\tb\n3\t12\"\n", values: ["1\t\"Al", "2\tb", "3\t12\""], warning: not closed}
   inches: {by: [2026-12-28, 0.5.0], file: r.csv, text: "nail,5\"\nbolt,7\"\n", values: ['nail,5"', 'bolt,7"']}
 
 # A command line, or a set-up file to apply. Afterwards, the output of the command `then` has each text of `shows`.
@@ -54,6 +55,16 @@ commands:
         - {deny: 'User:d', operations: read, topics: private.*}
         - {deny: 'User:d', operations: read, topics: private., pattern: prefixed}
     then: acls list --principal User:d --topic private.mail
+    shows: [prefixed]
+    warning: no wildcard
+  star-beside-wider-denial:
+    by: [2026-12-28]
+    setup: |
+      acls:
+        - {deny: 'User:f', operations: read, topics: private.*}
+        - {deny: 'User:f', operations: all, topics: private, pattern: prefixed}
+        - {deny: 'User:f', operations: read, groups: ['pay-*', '*']}
+    then: acls list --principal User:f --topic private.mail
     shows: [prefixed]
     warning: no wildcard
   name-with-comma:

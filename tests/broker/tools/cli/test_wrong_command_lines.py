@@ -68,7 +68,7 @@ def test_wrong_command_line_ends_with_2(line, no_broker, capfd):
 
 
 @pytest.mark.usefixtures("no_broker")
-@pytest.mark.parametrize("line", ["log dump missing", "backup to --data missing", "bench -b a:b"])
+@pytest.mark.parametrize("line", ["log dump missing", "backup to --data missing", "restore missing", "bench -b a:b"])
 def test_wrong_path_or_address_ends_with_2(line):
     assert run(line.split()) == 2
 
