@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence
 
@@ -50,14 +51,17 @@ async def _offsets(
     wanted: Iterable[TopicPartition], timestamp: int, services: Services, connect: Connect, slices: Slices
 ) -> dict[TopicPartition, int]:
     ends, of_leader = await slices.run(_ends_here(wanted, timestamp, services.partitions, services.metadata.image))
-    for leader, led in of_leader.items():
+
+    async def ask(leader: int, led: Sequence[TopicPartition]) -> None:
         peer = connect(leader, "end-offsets")
         try:
-            ends |= await list_offsets(peer, led, timestamp)
+            ends.update(await list_offsets(peer, led, timestamp))
         except PeerUnreachable as error:
             logger.info("the ends of partitions that broker %d leads are unknown: %s", leader, error)
         finally:
             peer.close()
+
+    await asyncio.gather(*[ask(leader, led) for leader, led in of_leader.items()])
     return ends
 
 

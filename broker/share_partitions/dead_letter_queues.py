@@ -11,11 +11,12 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from functools import partial
 
 from millstream.broker.client.requests import produce_request
 from millstream.broker.config import BrokerConfig, topic_value
 from millstream.broker.metadata import NO_LEADER, MetadataPublisher, TopicImage
-from millstream.broker.network import PeerConnection, PeerUnreachable
+from millstream.broker.network import ConnectionPool, PeerConnection, PeerUnreachable
 from millstream.broker.partition import LargeBatches, PartitionTable
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -98,14 +99,14 @@ class DeadLetterQueues:
         self._create = create
         self._connect = connect
         self._clock = clock
-        self._peers: dict[int, PeerConnection] = {}
+        self._pools: dict[int, ConnectionPool] = {}
         # Limits memory: a writer acquires it before it builds its batch, which can be as large as max.message.bytes.
         self.writing = asyncio.Semaphore(WRITES_AT_ONCE)
         self.counts = DeadLetterCounts()
 
     def close(self) -> None:
-        for peer in self._peers.values():
-            peer.close()
+        for pool in self._pools.values():
+            pool.close()
 
     def name_of(self, topic_id: bytes) -> str:
         """The name of the topic from which dead letters come. Empty if it was deleted."""
@@ -159,14 +160,16 @@ class DeadLetterQueues:
         if leader == self._node_id:
             await self._append(destination, batch)
             return
-        peer = self._peers.get(leader)
-        if peer is None:
-            peer = self._peers[leader] = self._connect(leader, "dead-letters")
-        request = produce_request(
-            {(destination.topic, destination.index): batch}, acks=ACKS_ALL, timeout_ms=WRITE_TIMEOUT_MS
-        )
-        response = await peer.send(
-            request, ProduceResponse, version=PRODUCE_VERSION, timeout_ms=WRITE_TIMEOUT_MS + RESPONSE_MARGIN_MS
+        pool = self._pools.get(leader)
+        if pool is None:
+            pool = self._pools[leader] = ConnectionPool(partial(self._connect, leader, "dead-letters"))
+        partition = destination.topic, destination.index
+        response = await pool.send(
+            produce_request({partition: batch}, acks=ACKS_ALL, timeout_ms=WRITE_TIMEOUT_MS),
+            ProduceResponse,
+            version=PRODUCE_VERSION,
+            timeout_ms=WRITE_TIMEOUT_MS + RESPONSE_MARGIN_MS,
+            waits_for=partition,
         )
         [result] = response.responses[0].partition_responses
         if result.error_code:

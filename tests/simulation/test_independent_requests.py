@@ -10,7 +10,9 @@ from itertools import count, islice
 import pytest
 
 from millstream.broker.coordination import partition_for
+from millstream.broker.handler_support.end_offsets import end_offsets
 from millstream.broker.metadata import CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE
+from millstream.broker.share_partitions.dead_letter_queues import Destination
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages import committed_offsets, share_group_state, transactions
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -142,6 +144,32 @@ def test_share_states_are_written_together(cluster):
         requests = [kind(group_id=f"group-{number}", topics=topics) for number in range(COUNT)]
         responses = wait_together(cluster, SHARE_GROUP_STATE, ask(cluster.bootstrap[0], requests, 0))
         assert {each.results[0].partitions[0].error_code for each in responses} == {ErrorCode.NONE}
+
+
+def test_dead_letter_is_written_while_another_queue_of_that_node_waits_for_its_replicas(cluster):
+    async def write(topic):
+        queues, letter = sender.node._services.share_partitions()._queues, build_batch([Record(0, 0, b"key", b"x")])
+        await queues.write("group", Destination(topic, 0, len(letter)), letter, count=1)
+
+    create_topic(cluster, "slow", [2, 3])
+    cluster.brokers[3].pause()
+    sender = cluster.brokers[1]
+    slow, prompt = [sender.process.spawn(write(topic)) for topic in ("slow", "orders")]
+    cluster.world.run_for(PAUSE_S)
+    assert prompt.result() is None
+    assert not slow.done()
+
+
+def test_leader_is_asked_for_its_end_offsets_while_another_one_is_slow(cluster):
+    create_topic(cluster, "slow", [3])
+    services, partitions = cluster.brokers[1].node._services, [("slow", 0), ("orders", 0)]
+    cluster.brokers[3].pause()
+    asking = cluster.brokers[1].process.spawn(end_offsets(partitions, services, services.connect, services.slices))
+    cluster.world.run_for(PAUSE_S)
+    cluster.brokers[2].pause()
+    cluster.brokers[3].resume()
+    cluster.world.run_for(PAUSE_S)
+    assert asking.result() == dict.fromkeys(partitions, 0)
 
 
 def commit(offset, *, repeats=1):
