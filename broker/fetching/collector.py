@@ -311,7 +311,8 @@ class Collector:
         if not offset < batches.next_offset < end_offset or shows_record(batches.records, offset):
             return batches
         read = partial(self._read_further, partition, partition.log.segments.truncations, end_offset)
-        search = RecordSearch(read, offset, end_offset, max_bytes, at_least_one, self.limits.has_batches)
+        limits = self.limits
+        search = RecordSearch(read, offset, end_offset, max_bytes, limits.max_bytes, at_least_one, limits.has_batches)
         self._search = search, batches
         return None
 

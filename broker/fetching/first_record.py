@@ -33,7 +33,10 @@ STEP_BYTES = 16 * 1024
 # After this many bytes of blank batches, a search leaves out the empty ones.
 BLANK_BYTES_MAX = 1024 * 1024
 # A search ends after this many bytes of markers. The client must then take its next offset from the last marker.
+# Markers cannot be left out: a mirror that has copied the records of a transaction needs its end.
 MARKER_BYTES_MAX = 1024 * 1024
+# A response with more bytes of markers stays within its limit, because librdkafka may refuse to receive a longer one.
+EXCESS_MARKER_BYTES_MAX = 64 * 1024
 
 
 class Batches(NamedTuple):
@@ -65,12 +68,13 @@ class RecordSearch:
     """The search of one fetch in one partition, from `offset` to `end_offset`.
 
     `read(offset, max_bytes, at_least_one_batch)` returns batches in memory. `keeps_blanks` is False for a client with
-    an old message format."""
+    an old message format. `max_bytes` limits this partition, and `response_bytes_max` all of them."""
 
     read: Callable[[int, int, bool], Steps[Batches]]
     offset: int
     end_offset: int
     max_bytes: int
+    response_bytes_max: int
     at_least_one_batch: bool
     keeps_blanks: bool
     # Whether `max_bytes` has kept the search from a record. The partition must then be the first of a response.
@@ -88,7 +92,8 @@ class RecordSearch:
         records: bytes | memoryview = b""
         if is_found:
             rest = yield from self._read(max(0, self.max_bytes - len(self._blanks)), self.at_least_one_batch)
-            records, self.offset = rest.records, rest.next_offset
+            if self._may_add(rest.records):
+                records, self.offset = rest.records, rest.next_offset
         self.lacks_space = not (records or self.at_least_one_batch) and self.offset < self.end_offset
         aborted = [
             AbortedTransaction(producer_id=producer_id, first_offset=first_offset)
@@ -128,13 +133,20 @@ class RecordSearch:
             self._marker_bytes += len(batch)
             if self._marker_bytes > MARKER_BYTES_MAX:
                 return False
+        if not self._may_add(batch):
+            return False
         self._blanks += batch
         return True
+
+    def _may_add(self, batches: bytes | memoryview) -> bool:
+        is_within_limit = len(self._blanks) + len(batches) <= self.response_bytes_max
+        return is_within_limit or self._marker_bytes <= EXCESS_MARKER_BYTES_MAX
 
 
 def _header_at(records: bytes | memoryview | StoredSlice, position: int) -> BatchHeader:
     if isinstance(records, StoredSlice):
-        return peek_batch_header((records.without(position) if position else records).read(RECORD_BATCH_HEADER_SIZE))
+        header = records.without(position).read(RECORD_BATCH_HEADER_SIZE) if position else records.first_header
+        return peek_batch_header(header)
     return peek_batch_header(records, position)
 
 

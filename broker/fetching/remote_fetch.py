@@ -87,15 +87,19 @@ async def _read(
         yield reading
         return reading.result()
 
+    def answer_with(batches: Batches) -> None:
+        read.data.records = batches.records
+        if isolation is IsolationLevel.READ_COMMITTED:
+            read.data.aborted_transactions = batches.aborted
+
     offset, end_offset = read.request.fetch_offset, read.partition.end_offset(isolation)
     batches = await batches_at(offset, max_bytes, read.is_first)
+    # Also before a search: it may outlast the wait of every fetch, and blank batches move most clients on.
+    answer_with(batches)
     if batches.records and not shows_record(batches.records, offset):
-        search = RecordSearch(read_further, offset, end_offset, max_bytes, read.is_first, keeps_blanks)
-        batches = await _awaited(search.complete(batches))
+        search = RecordSearch(read_further, offset, end_offset, max_bytes, read.free_bytes, read.is_first, keeps_blanks)
+        answer_with(await _awaited(search.complete(batches)))
         read.lacks_space = search.lacks_space
-    read.data.records = batches.records
-    if isolation is IsolationLevel.READ_COMMITTED:
-        read.data.aborted_transactions = batches.aborted
 
 
 async def _awaited(steps: Steps[Batches]) -> Batches:
@@ -109,8 +113,11 @@ async def _awaited(steps: Steps[Batches]) -> Batches:
 
 
 def _report(read: RemoteRead, error: BaseException | None) -> None:
+    if error is None:
+        return
+    read.data.records = b""
     if isinstance(error, KafkaError):
         read.data.error_code = error.code
-    elif error is not None:
+    else:
         logger.error("cannot fetch from %s", read.partition, exc_info=error)
         read.data.error_code = ErrorCode.UNKNOWN_SERVER_ERROR

@@ -25,7 +25,8 @@ Unlike Kafka:
   of the connection begins with the partitions that were left out.
 - a fetch does not wait for `min_bytes` if a partition has more records than the response can take.
 - a fetch that finds only markers or batches that compaction has emptied goes on to the next record, past up to
-  1 MB of markers. These batches count as a part of the first batch, which may exceed the limits.
+  1 MB of markers. These batches count as a part of the first batch, which may exceed the limits. With more than
+  64 KB of markers, the response stays within its `max_bytes`.
 - only a registered broker may fetch as a follower, on the listener for brokers, because its requests acknowledge
   records.
 """

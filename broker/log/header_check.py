@@ -29,8 +29,10 @@ DOUBTED_MAX = 4
 _HEADER = Struct(">qiibI2xi")  # base offset, length, leader epoch, magic, checksum, last offset delta
 
 
-def confirmed_bytes(log: CheckedLog, segment: Segment, position: int, offset: int, max_bytes: int) -> tuple[int, int]:
-    """Returns the size and end offset of the batches with intact headers that a read of `offset` finds at `position`.
+def confirmed_bytes(
+    log: CheckedLog, segment: Segment, position: int, offset: int, max_bytes: int
+) -> tuple[int, int, bytes]:
+    """Returns size, end offset and first header of the confirmed batches that a read of `offset` finds at `position`.
 
     Only the first batch may exceed `max_bytes`. Raises CorruptionError if it is damaged, and StorageError."""
     expected = ExpectedSegment.of(log, segment)
@@ -39,21 +41,24 @@ def confirmed_bytes(log: CheckedLog, segment: Segment, position: int, offset: in
         # The search for `offset` may have passed a last batch whose base offset is too low.
         if offset < expected.end_offset and _is_damaged(segment, expected, position, position, offset):
             raise _damaged(segment, position)
-        return 0, offset
+        return 0, offset, b""
     if segment.disk.before_read is not None:
         announced = min(max_bytes + RECORD_BATCH_HEADER_SIZE, expected.size_bytes - position)
         segment.disk.before_read(segment.log_path, announced, position)
-    end, end_offset = _confirmed_end(segment, expected, position, offset, position + max_bytes)
+    header = segment.disk.pread_cached(expected.path, RECORD_BATCH_HEADER_SIZE, position)
+    end, end_offset = _confirmed_end(segment, expected, header, position, offset, position + max_bytes)
     if end == position:
         raise _damaged(segment, position)
-    return end - position, end_offset
+    return end - position, end_offset, header
 
 
-def _confirmed_end(segment: Segment, expected: ExpectedSegment, start: int, offset: int, limit: int) -> tuple[int, int]:
+def _confirmed_end(
+    segment: Segment, expected: ExpectedSegment, first_header: bytes, start: int, offset: int, limit: int
+) -> tuple[int, int]:
     """Hot path: runs for every old batch that is fetched. The records of large batches are not read."""
     pread, path, size_bytes, unpack = segment.disk.pread_cached, expected.path, expected.size_bytes, _HEADER.unpack_from
     position, doubted, usual_epoch, epoch_end = start, 0, -1, -1
-    chunk, chunk_start, last_at = pread(path, RECORD_BATCH_HEADER_SIZE, start), start, 0
+    chunk, chunk_start, last_at = first_header, start, 0
     if len(chunk) < RECORD_BATCH_HEADER_SIZE:
         return start, offset
     following = unpack(chunk)

@@ -96,9 +96,9 @@ def read(
             return ReadResult(b"", offset)
     found = None
     if checked is not None:
-        available, next_offset = confirmed_bytes(checked, segment, position, offset, min(available, max_bytes))
+        available, next_offset, header = confirmed_bytes(checked, segment, position, offset, min(available, max_bytes))
         if available <= max_bytes and next_offset <= end_offset:
-            found = position + available, next_offset
+            found = position + available, next_offset, header
     length = min(available, max_bytes)
     if length >= stored_bytes_min:
         if found is None and segments.disk.before_read is not None:
@@ -138,12 +138,14 @@ def _locate(segments: LogSegments, offset: int) -> tuple[Segment, int]:
     return (segment, segment.size_bytes if found is None else found[0])
 
 
-def _stored(segments: LogSegments, segment: Segment, position: int, end: int, next_offset: int) -> ReadResult:
+def _stored(
+    segments: LogSegments, segment: Segment, position: int, end: int, next_offset: int, header: bytes
+) -> ReadResult:
     segments.read_positions.remember(next_offset, segment, end)
-    return ReadResult(b"", next_offset, segments.stored_slices.add(segment.log_path, position, end - position))
+    return ReadResult(b"", next_offset, segments.stored_slices.add(segment.log_path, position, end - position, header))
 
 
-def _first_batch_end(segment: Segment, position: int, max_bytes: int, end_offset: int) -> tuple[int, int] | None:
+def _first_batch_end(segment: Segment, position: int, max_bytes: int, end_offset: int) -> tuple[int, int, bytes] | None:
     """Like `_stored_end`, for the batch at `position` alone. So the readers of a large batch need no copies."""
     disk, path = segment.disk, segment.log_path
     header = disk.pread(path, RECORD_BATCH_HEADER_SIZE, position)
@@ -152,11 +154,11 @@ def _first_batch_end(segment: Segment, position: int, max_bytes: int, end_offset
         return None
     if disk.before_read is not None:
         disk.before_read(path, size, position)
-    return position + size, next_offset
+    return position + size, next_offset, header
 
 
-def _stored_end(segment: Segment, position: int, limit: int, end_offset: int) -> tuple[int, int] | None:
-    """Returns (end position, next offset) of a slice from `position` on that is sent directly from the file.
+def _stored_end(segment: Segment, position: int, limit: int, end_offset: int) -> tuple[int, int, bytes] | None:
+    """Returns (end position, next offset, first header) of a slice from `position` on that is sent from the file.
 
     The slice consists of whole batches that end at or before `limit` and `end_offset`. The end is found with the offset
     index and the headers after one index entry, without reading the other batches.
@@ -183,7 +185,7 @@ def _stored_end(segment: Segment, position: int, limit: int, end_offset: int) ->
     first, _ = whole_batches(header, end_offset, segment, position, start - position)
     if not first:
         return None
-    return start + whole, next_offset if whole else _unpack_walk(data)[0]
+    return start + whole, next_offset if whole else _unpack_walk(data)[0], header
 
 
 def _segment_after(segments: LogSegments, segment: Segment) -> Segment | None:

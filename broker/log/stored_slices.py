@@ -36,10 +36,10 @@ class StoredSlices:
         # Created on first use: most logs of a large node never have a slice.
         self._unsent: WeakSet[StoredSlice] | None = None
 
-    def add(self, path: str, position: int, size_bytes: int) -> StoredSlice:
+    def add(self, path: str, position: int, size_bytes: int, first_header: bytes) -> StoredSlice:
         if self._unsent is None:
             self._unsent = WeakSet()
-        stored = StoredSlice(self, path, position, size_bytes)
+        stored = StoredSlice(self, path, position, size_bytes, first_header)
         self._unsent.add(stored)
         return stored
 
@@ -64,14 +64,16 @@ class StoredSlices:
 
 
 class StoredSlice:
-    __slots__ = ("__weakref__", "_size", "_slices", "held", "is_lost", "path", "position")
+    __slots__ = ("__weakref__", "_size", "_slices", "first_header", "held", "is_lost", "path", "position")
 
-    def __init__(self, slices: StoredSlices, path: str, position: int, size_bytes: int) -> None:
+    def __init__(self, slices: StoredSlices, path: str, position: int, size_bytes: int, first_header: bytes) -> None:
         """Internal. Call `StoredSlices.add`."""
         self._slices = slices
         self.path = path
         self.position = position
         self._size = size_bytes
+        # The header of the first batch, which the read has checked. Empty in the rest of a slice.
+        self.first_header = first_header
         # Only `StoredSlices` changes `held` and `is_lost`.
         self.held: HeldFile | None = None
         self.is_lost = False
@@ -81,7 +83,7 @@ class StoredSlice:
 
     def without(self, count: int) -> StoredSlice:
         """Returns the rest of the slice after the first `count` bytes."""
-        rest = self._slices.add(self.path, self.position + count, self._size - count)
+        rest = self._slices.add(self.path, self.position + count, self._size - count, b"")
         rest.held, rest.is_lost = self.held, self.is_lost
         return rest
 

@@ -176,10 +176,12 @@ class Scene(DataNode):
 
 
 class StoppedTime(asyncio.SelectorEventLoop):
-    """No timer ends a wait, however slow the machine is."""
+    """No timer ends a wait, however slow the machine is, until a test changes `now_s`."""
+
+    now_s = 0.0
 
     def time(self):
-        return 0.0
+        return self.now_s
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections import Counter
 from contextlib import contextmanager
@@ -13,14 +14,17 @@ from support.fetching import Client, scene
 from support.log import batch, keyed_batch, records_of
 from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
+from support.network.served import until
 from support.tiering.copied_log import copy_segments
 from support.tiering.memory_store import MemoryStore
 
 from millstream.broker.extensions.tiering.remote_reader import RemoteReader
 from millstream.broker.fetching.collector import COPIED_BYTES_MAX, LONG_RESPONSE_STORED_BYTES_MIN
-from millstream.broker.fetching.first_record import BLANK_BYTES_MAX, MARKER_BYTES_MAX
+from millstream.broker.fetching.first_record import BLANK_BYTES_MAX, EXCESS_MARKER_BYTES_MAX, MARKER_BYTES_MAX
 from millstream.broker.log import AppendOrigin, LogConfig
 from millstream.broker.metadata import EMPTY_REMOTE_LOG, RemoteState
+from millstream.broker.partition import IsolationLevel
+from millstream.protocol import ErrorCode, encode
 from millstream.protocol.records import (
     Compression,
     ControlType,
@@ -40,9 +44,9 @@ class Logs:
     """Partitions that get their batches as a follower does, so they can have any that a release has ever written."""
 
     def __init__(self, node):
-        self.node, self._store, self._copies = node, MemoryStore(), {}
+        self.node, self.store, self._copies = node, MemoryStore(), {}
         self.reader = RemoteReader(
-            self._store,
+            self.store,
             config=lambda: node.services.config,
             remote_log_of=lambda partition: self._copies.get(partition.index, EMPTY_REMOTE_LOG),
         )
@@ -56,7 +60,7 @@ class Logs:
         log.write_out_entry()
         self.node.commit(key, log.log_end_offset)
         self.node.lead(key)
-        for segment in copy_segments(log, self._store, remote_until):
+        for segment in copy_segments(log, self.store, remote_until):
             self._copies[key[1]] = self._copies.get(key[1], EMPTY_REMOTE_LOG).with_segment(segment, RemoteState.COPIED)
             log.advance_log_start(segment.end_offset)
 
@@ -183,9 +187,9 @@ def test_every_fetch_returns_the_next_records(seed):
 
 
 @pytest.mark.exhaustive
-def test_every_fetch_returns_the_next_records_with_more_seeds():
-    for seed in range(4, 50):
-        read_random_logs(seed)
+@pytest.mark.parametrize("seed", range(4, 50))
+def test_every_fetch_returns_the_next_records_with_more_seeds(seed):
+    read_random_logs(seed)
 
 
 EMPTY, MARKER = empty_batch(read_batch_header(batch(b"gone"))), marker(ControlType.COMMIT, 1)
@@ -198,6 +202,38 @@ def test_response_has_the_stored_batches_up_to_the_first_record():
         client = Client(logs.node, [KEY], version=11)
         client.partition_max_bytes = 1
         assert fetch(client)[KEY].records == b"".join(batches[:5])
+
+
+def with_cached_first_segment(logs):
+    """Fill a tiered log that begins with segments of one marker each. Returns the first marker."""
+    batches = in_a_row([*[MARKER] * 5, batch(b"first")])
+    logs.fill(KEY, batches, segment_bytes=100, remote_until=5)
+    fields = {"max_bytes": 100, "isolation": IsolationLevel.READ_UNCOMMITTED, "at_least_one_batch": True}
+    logs.node.metadata.run(logs.reader.read(logs.node.partitions.find(*KEY), 0, **fields))
+    logs.node.run_loop(10)
+    return batches[0]
+
+
+def test_client_gets_the_markers_when_the_object_store_is_too_slow_for_the_search():
+    async def fetch_until_timeout():
+        read_count, logs.store.held_back = len(logs.store.reads), asyncio.Event()
+        fetching = asyncio.create_task(client.call(encode(client.request(), client.version)))
+        await until(lambda: len(logs.store.reads) > read_count)
+        asyncio.get_running_loop().now_s += logs.node.services.config.remote_fetch_max_wait_ms / 1000
+        await fetching
+
+    with logs_of(1) as logs:
+        first, client = with_cached_first_segment(logs), Client(logs.node, [KEY], version=11)
+        logs.node.metadata.run(fetch_until_timeout())
+        assert client.receive()[KEY].records == ((0, len(first)),)
+
+
+def test_client_gets_only_the_error_when_the_object_store_fails_during_the_search():
+    with logs_of(1) as logs:
+        with_cached_first_segment(logs)
+        logs.store.error = "unavailable"
+        data = fetch(Client(logs.node, [KEY], version=11))[KEY]
+        assert (data.error_code, data.records) == (ErrorCode.KAFKA_STORAGE_ERROR, b"")
 
 
 def test_old_client_waits_when_only_markers_follow():
@@ -225,7 +261,22 @@ def test_response_ends_without_a_gap_when_it_has_too_many_markers():
     batches = in_a_row([*[MARKER] * (count + 10), batch(b"last")])
     with logs_of(1) as logs:
         logs.fill(KEY, batches, segment_bytes=100_000)
-        assert fetch(Client(logs.node, [KEY], version=11))[KEY].records == b"".join(batches[:count])
+        client = Client(logs.node, [KEY], version=11)
+        client.max_bytes = 50 << 20
+        assert fetch(client)[KEY].records == b"".join(batches[:count])
+
+
+@pytest.mark.parametrize("remote_until", [0, 500], ids=["local", "remote"])
+def test_many_markers_exceed_the_limit_of_the_partition_but_not_that_of_the_response(remote_until):
+    count = EXCESS_MARKER_BYTES_MAX // len(MARKER) + 10
+    batches = in_a_row([*[MARKER] * count, batch(b"last")])
+    with logs_of(1) as logs:
+        logs.fill(KEY, batches, segment_bytes=20_000, remote_until=remote_until)
+        client = Client(logs.node, [KEY], version=11)
+        for fitting in (count - 5, count, count + 1):
+            expected = b"".join(batches[:fitting])
+            client.max_bytes, client.partition_max_bytes = len(expected), 1000
+            assert fetch(client)[KEY].records == expected
 
 
 @pytest.mark.parametrize(("version", "partitions", "remote_until"), [(2, 9, 0), (4, 6, 3), (11, 9, 3)], ids=str)

@@ -16,7 +16,7 @@ from millstream.broker.log import LogConfig, LogManager, ReadResult, StoredSlice
 from millstream.broker.log.indexes import OFFSET_ENTRY
 from millstream.broker.log.retention import apply_retention
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.records import iterate_batches
+from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, iterate_batches
 from millstream.wal import CorruptionError, OsFilesystem, StorageError
 
 STORED_BYTES_MIN = 1000
@@ -59,6 +59,7 @@ def both_ways(on_disk: LogOnDisk, offset: int, max_bytes: int, max_offset: int) 
     found = read(on_disk, offset, max_bytes, max_offset)
     data = bytes(found.records) if found.stored is None else found.stored.read()
     assert found.stored is None or len(found.stored) == len(data) >= STORED_BYTES_MIN
+    assert found.stored is None or found.stored.first_header == data[:RECORD_BATCH_HEADER_SIZE]
     headers = [header for _, header in iterate_batches(data)]
     assert sum([header.size_bytes for header in headers]) == len(data)
     assert found.end_offset == (headers[-1].next_offset if headers else offset) <= max(max_offset, offset)
