@@ -290,7 +290,7 @@ class PartitionTable:
         if waits:
             await asyncio.wait(waits)
 
-    def check_leader(self, partition: Partition, now_ms: int) -> None:
+    def check_unsettled(self, partition: Partition, now_ms: int) -> None:
         """Run the periodic checks of one of the `unsettled` partitions."""
         partition.run_periodic_checks(now_ms)
         if partition.leading is None or partition.leading.is_settled:

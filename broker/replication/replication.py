@@ -205,7 +205,7 @@ class Replication:
     async def _check_partitions(self) -> None:
         now_ms = self._partitions.clock.monotonic_ms()
         for count, partition in enumerate(list(self._partitions.unsettled), 1):
-            self._partitions.check_leader(partition, now_ms)
+            self._partitions.check_unsettled(partition, now_ms)
             if count % PARTITIONS_PER_STEP == 0:
                 await asyncio.sleep(0)
 
