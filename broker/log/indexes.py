@@ -319,6 +319,7 @@ class TransactionIndex:
 
     def _read(self) -> list[AbortedTransaction]:
         data = self.disk.read_all(self.path)
+        self.needs_sync = True  # a killed process may have truncated the file, and a power failure would undo that
         size = TRANSACTION_ENTRY.size
         whole = len(data) - len(data) % size
         if whole < len(data):

@@ -447,7 +447,7 @@ class Segment:
             self.time_index.flush()
 
     def take_unsynced(self) -> list[str]:
-        """Returns the paths of the indexes that were written or truncated since the last call."""
+        """Returns the paths of the indexes that may have changed since the last call."""
         indexes = (self.offset_index, self.time_index, self.transaction_index)
         paths = [index.path for index in indexes if index.needs_sync]
         for index in indexes:

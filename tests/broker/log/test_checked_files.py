@@ -6,6 +6,7 @@ import errno
 import os
 
 import pytest
+from simulation import SimulatedFilesystem
 from support.log.batches import NOW_MS, batch
 from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
 from support.processes.data_node import DataNode
@@ -15,6 +16,7 @@ from millstream.broker.log import (
     ALL_TABLES,
     BOOT_ID,
     TIME_ENTRY,
+    AppendOrigin,
     LogConfig,
     LogManager,
     apply_retention,
@@ -22,6 +24,7 @@ from millstream.broker.log import (
 )
 from millstream.broker.log.partition_directory import decode_creation_id, encode_metadata
 from millstream.broker.partition import HIGH_WATERMARKS, HighWatermarkCheckpoint
+from millstream.protocol.records import ControlType, end_transaction_marker
 from millstream.wal import CorruptionError, Journal, OsFilesystem
 
 HOUR_MS = 3_600_000
@@ -140,6 +143,26 @@ def test_log_without_a_journal_is_served_when_a_torn_batch_has_a_batch_in_a_reco
     on_disk.entries.clear()
     on_disk.kill()
     assert on_disk.log.log_end_offset == 1
+
+
+def test_truncated_abort_does_not_return_when_a_power_failure_follows_a_kill():
+    producer = {"producer_id": 7, "producer_epoch": 0}
+    abort, commit = (
+        end_transaction_marker(outcome, coordinator_epoch=0, timestamp_ms=NOW_MS, **producer)
+        for outcome in (ControlType.ABORT, ControlType.COMMIT)
+    )
+    for seed in range(10):
+        on_disk = LogOnDisk(disk=SimulatedFilesystem(seed), has_checksums=False)
+        on_disk.append(batch(b"a", base_sequence=0, transactional=True, **producer))
+        on_disk.append(abort, origin=AppendOrigin.COORDINATOR)
+        on_disk.logs.checkpoint(0)
+        on_disk.log.truncate_to(1)
+        on_disk.entries.clear()
+        on_disk.kill()
+        on_disk.append(commit, origin=AppendOrigin.COORDINATOR)
+        on_disk.logs.checkpoint(0)
+        on_disk.kill(power_loss=True)
+        assert on_disk.log.aborted_transactions(0, 2) == [], seed
 
 
 def flips(data):
