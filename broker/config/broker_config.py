@@ -14,6 +14,7 @@ from functools import cache
 from typing import Any
 
 from millstream.broker.config.cluster_settings import ClusterSettings, ReplicationSettings, parse_servers, parse_voters
+from millstream.broker.config.controller_listeners import secured_as_first
 from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, Value, definitions_of, unknown_name
 from millstream.broker.config.group_settings import (
     GroupSettings,
@@ -103,14 +104,15 @@ class BrokerConfig(
     """The settings of one broker, each as an attribute.
 
     `layers` holds the configured text by source. `warnings` are messages for the operator.
-    `listeners` are the client listeners. `controller_listeners` are those named in controller.listener.names.
-    `security_protocols`: by listener name."""
+    `listeners` are the client listeners. `controller_listeners` are those named in controller.listener.names, in its
+    order. Those in `secured_as_first` have the security of the first name. `security_protocols`: by listener name."""
 
     layers: Layers = field(repr=False)
     warnings: tuple[str, ...]
     controller_listeners: tuple[Listener, ...] = ()
     advertised_controller_listeners: tuple[Listener, ...] = ()
     security_protocols: Mapping[str, str] = field(default_factory=dict)
+    secured_as_first: frozenset[str] = frozenset()
 
     @classmethod
     def from_properties(cls, properties: Mapping[str, str]) -> BrokerConfig:
@@ -177,6 +179,8 @@ class BrokerConfig(
 
     def security_of(self, listener_name: str) -> ListenerSecurity:
         """The security settings of a listener."""
+        if listener_name in self.secured_as_first:
+            return dataclasses.replace(self.security_of(self.controller_listener_names[0].upper()), name=listener_name)
         return security_of(listener_name, self.security_protocols[listener_name], _merged(self.layers))
 
     def limit_of_listener(self, listener_name: str, setting: str) -> int | None:
@@ -320,11 +324,10 @@ def _resolve_directories(values: dict[str, Any]) -> None:
 
 def _resolve_listeners(values: dict[str, Any], static: Mapping[str, str]) -> list[str]:
     """Parse the listeners and separate those of the controller from those for clients. Returns warnings."""
-    protocols = parse_protocol_map(values["listener_security_protocol_map"])
-    controllers = {name.upper() for name in values["controller_listener_names"] or ()}
-    for name in controllers:
-        # As in Kafka, a controller listener that the protocol map does not name uses PLAINTEXT.
-        protocols.setdefault(name, "PLAINTEXT")
+    protocol_map = parse_protocol_map(values["listener_security_protocol_map"])
+    controllers = [name.upper() for name in values["controller_listener_names"] or ()]
+    # As in Kafka, a controller listener that the protocol map does not name uses PLAINTEXT.
+    protocols = protocol_map | {name: "PLAINTEXT" for name in controllers if name not in protocol_map}
     if values["processes"] != "1":
         # With several broker processes, a listener name can occur once for each process. This process uses the first
         # entry of each name. `broker.processes.plan` gives the later entries to the other processes.
@@ -343,8 +346,16 @@ def _resolve_listeners(values: dict[str, Any], static: Mapping[str, str]) -> lis
         if values[key.replace(".", "_")] and not has_tls:
             sentence = f"{key}=true needs a listener with TLS, because it uses the certificate of that listener"
             raise ConfigError(sentence, key=key)
-    warnings = check_listener_keys(static, protocols)
-    warnings += warn_of_ignored_settings(static, every) + warn_of_open_listeners(every)
+    as_first, warnings = secured_as_first(
+        controllers, every, static, protocol_map=protocol_map, dialed_ports=_dialed_ports(values)
+    )
+    served = [
+        dataclasses.replace(each, security_protocol=protocols[controllers[0]]) if each.name in as_first else each
+        for each in every
+    ]
+    values["secured_as_first"] = as_first
+    warnings += check_listener_keys(static, protocols)
+    warnings += warn_of_ignored_settings(static, every) + warn_of_open_listeners(served)
     for name in sorted(controllers):
         mechanism = values["sasl_mechanism_controller_protocol"]
         if protocols[name].startswith("SASL_") and mechanism.startswith("SCRAM"):
@@ -366,13 +377,21 @@ def _resolve_listeners(values: dict[str, Any], static: Mapping[str, str]) -> lis
     values["advertised_listeners"], guesses = advertise(
         listeners, [listener for listener in advertised if listener.name not in controllers and client_names]
     )
-    own = tuple(listener for listener in every if listener.name in controllers)
+    own = tuple(listener for name in dict.fromkeys(controllers) for listener in served if listener.name == name)
     values["controller_listeners"] = own if "controller" in values["process_roles"] else ()
     values["advertised_controller_listeners"], _ = advertise(
         values["controller_listeners"],
         [listener for listener in advertised if listener in own or listener.name in controllers],
     )
     return guesses + warnings
+
+
+def _dialed_ports(values: Mapping[str, Any]) -> set[int]:
+    """The port of this node in controller.quorum.voters, or else those of the bootstrap servers."""
+    voters = parse_voters("controller.quorum.voters", values["controller_quorum_voters"])
+    servers = parse_servers("controller.quorum.bootstrap.servers", values["controller_quorum_bootstrap_servers"])
+    own = [voter.address for voter in voters if voter.node_id == values["node_id"]]
+    return {each.port for each in own or servers}
 
 
 def _resolve_inter_broker_listener(values: dict[str, Any], listeners: Sequence[Listener]) -> None:

@@ -337,11 +337,8 @@ class MetadataServices:
             return self._listeners.endpoints[config.inter_broker_listener_name or ""]
         if not config.controller_listeners:
             return NO_ADDRESS
-        # Nodes connect with the security of the first name.
-        name = config.controller_listener_names[0].upper()
-        advertised = min(config.advertised_controller_listeners, key=lambda each: each.name != name)
-        bound = min(self._listeners.for_metadata, key=lambda each: each.name != advertised.name)
-        return advertised.host, advertised.port or bound.port
+        advertised = config.advertised_controller_listeners[0]
+        return advertised.host, advertised.port or self._listeners.for_metadata[0].port
 
     async def _open_legacy_port(self) -> Address:
         try:

@@ -46,7 +46,14 @@ def test_definition_types_match_the_attribute_annotations() -> None:
 
 
 def test_config_has_one_attribute_per_setting() -> None:
-    others = {"layers", "warnings", "controller_listeners", "advertised_controller_listeners", "security_protocols"}
+    others = {
+        "layers",
+        "warnings",
+        "controller_listeners",
+        "advertised_controller_listeners",
+        "security_protocols",
+        "secured_as_first",
+    }
     attributes = {field.name for field in dataclasses.fields(BrokerConfig)} - others
     assert attributes == {definition.attribute for definition in BROKER_DEFINITIONS.values()}
 

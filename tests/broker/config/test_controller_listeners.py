@@ -1,0 +1,78 @@
+"""The security of a second controller listener, which had that of the first up to 0.5.0."""
+
+from __future__ import annotations
+
+import pytest
+
+from millstream.broker.config import BrokerConfig
+
+OWN_KEY = {"listener.name.second.ssl.keystore.location": "second.pem"}
+OWN_AUTH = {"listener.name.second.ssl.client.auth": "required"}
+OWN_TRUST = {"listener.name.second.ssl.truststore.location": "other.pem"}
+
+
+def config_with(protocol, settings):
+    """The first listener requires certificates."""
+    return BrokerConfig.from_properties(
+        {
+            "node.id": "1",
+            "listeners": "PLAINTEXT://localhost:9092,SECOND://node:9095,FIRST://node:9093",
+            "controller.listener.names": "FIRST,SECOND",
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,FIRST:SSL" + (protocol and f",SECOND:{protocol}"),
+            "listener.name.first.ssl.keystore.location": "node.pem",
+            "listener.name.first.ssl.truststore.location": "authority.pem",
+            "listener.name.first.ssl.client.auth": "required",
+            **settings,
+        }
+    )
+
+
+@pytest.mark.parametrize(
+    ("protocol", "settings", "reason"),
+    [
+        ("", {}, "does not name it"),
+        ("SSL", {}, "no security setting"),
+        ("SSL", {"ssl.keystore.location": "node.pem", "listener.name.second.max.connections": "9"}, "no security"),
+        ("SSL", OWN_AUTH, "ssl.keystore.location is not set"),
+        ("SSL", OWN_KEY | OWN_AUTH, "ssl.truststore.location is not set"),
+        ("PLAINTEXT", {"controller.quorum.voters": "1@node:9095"}, "nodes connect to its port"),
+        ("PLAINTEXT", {"controller.quorum.bootstrap.servers": "node:9095"}, "nodes connect to its port"),
+    ],
+)
+def test_listener_keeps_the_security_of_the_first_when_it_relies_on_it(protocol, settings, reason):
+    config = config_with(protocol, settings)
+
+    second = config.with_dynamic(default={}, broker={}).security_of("SECOND")
+
+    assert (second.name, second.protocol, second.settings) == ("SECOND", "SSL", config.security_of("FIRST").settings)
+    [warning] = config.warnings
+    assert reason in warning
+
+
+@pytest.mark.parametrize(
+    ("protocol", "settings", "lost"),
+    [
+        ("PLAINTEXT", {"controller.quorum.voters": "1@node:9093,2@node:9095"}, "no authentication and no encryption,"),
+        ("SSL", OWN_KEY, "no authentication,"),
+    ],
+)
+def test_weaker_listener_gets_a_warning(protocol, settings, lost):
+    config = config_with(protocol, settings)
+
+    second = config.security_of("SECOND")
+
+    assert (second.protocol, second.settings.ssl_client_auth) == (protocol, "none")
+    assert lost in config.warnings[0]
+
+
+def test_listener_with_complete_settings_uses_them_without_a_warning():
+    config = config_with("SSL", OWN_KEY | OWN_AUTH | OWN_TRUST)
+
+    assert config.security_of("SECOND").settings.ssl_truststore_location == "other.pem"
+    assert not config.warnings
+
+
+def test_other_nodes_get_the_address_of_the_first_name():
+    config = config_with("PLAINTEXT", {})
+
+    assert config.controller_listeners[0].port == config.advertised_controller_listeners[0].port == 9093
