@@ -102,7 +102,7 @@ class ReplicaTarget:
     def requested(self, request: FetchPartition, follower: Follower) -> None:
         """Store the follower's new request for this partition.
 
-        A valid fetch offset acknowledges all records below it."""
+        A valid fetch offset acknowledges all records below it. Raises KafkaError."""
         if request.current_leader_epoch != self.request.current_leader_epoch:
             self.session.version += 1
         self.request = request
@@ -110,7 +110,9 @@ class ReplicaTarget:
         if request.high_watermark != UNKNOWN_HIGH_WATERMARK:
             self.sent_offsets = (request.high_watermark, request.log_start_offset)
         partition = self.partition
-        if self._is_consistent() and request.fetch_offset <= partition.log.journalled_end_offset:
+        if not self._is_consistent():
+            return
+        if request.fetch_offset <= partition.log.journalled_end_offset:
             partition.replica_fetched(
                 follower.node_id,
                 request.fetch_offset,
@@ -118,6 +120,9 @@ class ReplicaTarget:
                 broker_epoch=follower.broker_epoch,
                 session=self.session,
             )
+        elif request.last_fetched_epoch >= 0:
+            # This node was elected while it was writing fetched records. The follower must keep its copy, and retry.
+            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
 
     def _is_consistent(self) -> bool:
         """Whether the follower's log is a prefix of this one. Only then is its fetch offset an acknowledgement."""

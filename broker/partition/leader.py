@@ -234,6 +234,13 @@ class LeaderRole:
         else:
             self.committed.wait_for(self._log.written_end_offset, waiter, deadline_ms)
 
+    def write_failed(self) -> None:
+        """The log has dropped its unwritten records. They may be older than this leader epoch."""
+        if self.epoch_start_offset > self._log.log_end_offset:
+            self.epoch_start_offset = self._log.log_end_offset
+            self._log.leader_epochs.assign(self.leader_epoch, self.epoch_start_offset)
+        self.fail_waiters(ErrorCode.KAFKA_STORAGE_ERROR)
+
     def log_grew(self, former_end_offset: int, now_ms: int) -> None:
         for follower in self.followers.values():
             follower.leader_appended(former_end_offset, now_ms)

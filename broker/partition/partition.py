@@ -316,7 +316,7 @@ class Partition:
         if self._writer.write_failed(error):
             self._host.write_failed(self, error)
         if self.leading is not None:
-            self.leading.fail_waiters(ErrorCode.KAFKA_STORAGE_ERROR)
+            self.leading.write_failed()
         elif self.following is not None:
             self.following.stored()
 

@@ -18,6 +18,7 @@ from millstream.broker.log import LogManager
 from millstream.broker.metadata import PartitionImage
 from millstream.broker.partition import Partition
 from millstream.broker.request import Deferred
+from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from millstream.protocol.records import iterate_batches
 
@@ -45,8 +46,10 @@ class Leader:
     def append(self) -> None:
         self.partition.append(batch(b"v"), now_ms=NOW_MS)
 
-    def fetch(self, offset: int, *, max_wait_ms: int = 60_000) -> asyncio.Future[FetchResponse]:
-        partition = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
+    def fetch(self, offset: int, *, max_wait_ms: int = 60_000, epoch: int = -1) -> asyncio.Future[FetchResponse]:
+        partition = FetchPartition(
+            partition=0, fetch_offset=offset, last_fetched_epoch=epoch, partition_max_bytes=1 << 20
+        )
         request = FetchRequest(
             max_wait_ms=max_wait_ms,
             session_id=7,
@@ -122,6 +125,23 @@ def test_fetch_returns_after_one_append_when_nothing_follows() -> None:
         for _ in range(2):  # one iteration writes the record, the next one sends the response
             await asyncio.sleep(0)
         assert response.done() and offsets(response.result()) == [0]
+
+    run_with_leader(scenario)
+
+
+@pytest.mark.parametrize("max_wait_ms", [0, 100])
+def test_follower_keeps_records_that_its_new_leader_is_still_writing(max_wait_ms: int) -> None:
+    async def scenario(leader: Leader) -> None:
+        partition, replicas = leader.partition, (NODE_ID, FOLLOWER)
+        leader.append()
+        partition.lead(PartitionImage(0, replicas, replicas, leader=NODE_ID, leader_epoch=2, partition_epoch=1))
+
+        (data,) = (await leader.fetch(1, max_wait_ms=max_wait_ms, epoch=1)).responses[0].partitions
+        assert (data.error_code, data.diverging_epoch.end_offset) == (ErrorCode.OFFSET_NOT_AVAILABLE, -1)
+
+        partition.write_out()
+        await leader.fetch(1, max_wait_ms=0, epoch=1)
+        assert partition.leading is not None and partition.leading.followers[FOLLOWER].end_offset == 1
 
     run_with_leader(scenario)
 

@@ -222,3 +222,18 @@ def test_other_partitions_commit_when_a_waiter_raises() -> None:
         assert await asyncio.wait_for(done, 60) is ErrorCode.NONE
 
     run(scenario)
+
+
+def test_leader_epoch_starts_earlier_when_the_disk_refuses_records_from_before_the_election() -> None:
+    """Otherwise clients would get no latest offset, and no follower could join, until new records filled the gap."""
+
+    async def scenario(bench: Bench) -> None:
+        await bench.produce(b"kept")
+        bench.partition.append(batch(b"dropped"), now_ms=NOW_MS)
+        bench.partition.lead(PartitionImage(0, (1,), (1,), leader=1, leader_epoch=7))
+        bench.disk.fail("write", errno.ENOSPC, path_part=".log")
+        bench.partition.write_out()
+        assert bench.partition.has_committed_own_epoch
+        assert bench.log.leader_epochs.entries[-1] == (7, 1)
+
+    run(scenario)
