@@ -51,6 +51,8 @@ from millstream.wal import CorruptionError, StorageError
 NOT_PLAIN = -1
 # The size of one write. While the kernel throttles writers of dirty pages, a write takes as long as the disk needs.
 PART_BYTES = 1024 * 1024
+# The position of `max_timestamp` in a batch.
+_MAX_TIMESTAMP = slice(35, 43)
 
 
 @dataclass(slots=True)
@@ -387,9 +389,13 @@ class LogAppender:
         self._parts_bytes = end
         return True
 
-    def would_roll_slowly(self, size_bytes: int) -> bool:
-        """Whether a batch of this size ends the segment, so that its append would first write several parts."""
-        return size_bytes > self._segment_bytes_left and sum(map(len, self._pending)) > self._parts_bytes + PART_BYTES
+    def would_roll_slowly(self, batch: Buffer) -> bool:
+        """Whether an unchecked batch ends the segment, so that its append would first write several parts."""
+        if not self._pending:
+            return False
+        timestamp = int.from_bytes(batch[_MAX_TIMESTAMP], signed=True)
+        rolls = len(batch) > self._segment_bytes_left or timestamp > self.roll_timestamp
+        return rolls and sum(map(len, self._pending)) > self._parts_bytes + PART_BYTES
 
     def write_out(self) -> list[Buffer]:
         """Write all pending batches to the active segment in one call. Returns the buffers for the journal.

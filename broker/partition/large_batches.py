@@ -62,9 +62,9 @@ class LargeBatches:
         self._waiting_bytes = 0
         self._drainer = Drainer("large-batches", self._drain, loop=loop)
 
-    def must_append(self, partition: Partition, size_bytes: int) -> bool:
+    def must_append(self, partition: Partition, records: bytes | memoryview) -> bool:
         """Whether a batch must go through this queue, because its append would wait for the disk."""
-        return self._lacks_directory(partition) or partition.log.appender.would_roll_slowly(size_bytes)
+        return self._lacks_directory(partition) or partition.log.appender.would_roll_slowly(records)
 
     def _lacks_directory(self, partition: Partition) -> bool:
         log = partition.log
@@ -150,7 +150,7 @@ class LargeBatches:
 
 def _write_before_roll(waiting: _Waiting) -> Steps[None]:
     appender = waiting.partition.log.appender
-    while appender.would_roll_slowly(len(waiting.records)) and appender.write_part():
+    while appender.would_roll_slowly(waiting.records) and appender.write_part():
         yield
 
 

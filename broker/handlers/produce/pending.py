@@ -94,7 +94,7 @@ class PendingProduce:
         check_records(self.version, records, has_transactional_id=self.has_transactional_id)
         large_batches, is_large = self.services.large_batches, False
         has_time = self.services.clock.now_ms() <= now_ms + LOOP_MS_MAX
-        if has_time and not large_batches.must_append(partition, len(records)):
+        if has_time and not large_batches.must_append(partition, records):
             try:
                 result = partition.append(records, now_ms=now_ms, required_acks=self.acks)
             except BatchTooLarge:

@@ -67,10 +67,10 @@ def test_earlier_parts_are_removed_when_the_disk_refuses_one(on_disk):
 
 def test_roll_is_slow_only_while_several_parts_are_unwritten(on_disk):
     appender = on_disk.log.appender
-    assert appender.would_roll_slowly(2 * PART_BYTES)
-    assert not appender.would_roll_slowly(PART_BYTES)
+    assert appender.would_roll_slowly(batch(VALUES[1]))
+    assert not appender.would_roll_slowly(batch(VALUES[3]))
     assert appender.write_part() and appender.write_part()
-    assert not appender.would_roll_slowly(2 * PART_BYTES)
+    assert not appender.would_roll_slowly(batch(VALUES[1]))
 
 
 @pytest.mark.parametrize("max_bytes", [0, PART_BYTES, 3 * PART_BYTES])
@@ -79,3 +79,9 @@ def test_single_large_batch_stays_in_its_file_for_a_reader(on_disk, max_bytes):
     read = on_disk.log.read(2, max_bytes=max_bytes, max_offset=3, at_least_one_batch=True, stored_bytes_min=PART_BYTES)
     assert (read.records, read.end_offset) == (b"", 3)
     assert [record.value for record in records_of(read.stored.read())] == [VALUES[1]]
+
+
+def test_roll_by_time_is_slow_too(on_disk):
+    appender = on_disk.log.appender
+    assert appender.would_roll_slowly(batch(b"late", timestamp=appender.roll_timestamp + 1))
+    assert not appender.would_roll_slowly(batch(b"in time", timestamp=appender.roll_timestamp))
