@@ -20,6 +20,7 @@ from typing import Protocol
 
 from millstream.broker.network.produce_bursts import BURST_BYTES_MIN
 from millstream.broker.network.request_budget import FREE_BYTES_MAX, OVERHEAD_BYTES, Account, RequestBudget
+from millstream.broker.network.short_tls_reads import shorten_tls_reads
 from millstream.protocol.api_keys import ApiKey
 
 # The smallest request is a header without a client id: API key, version, correlation id.
@@ -102,6 +103,8 @@ class FrameReader:
         """Call it when the connection is the transport's protocol."""
         self._unlimited = transport
         self._budget.join(self.account)
+        if self._budget.has_many_connections:
+            shorten_tls_reads(transport)
         self._choose_reads()
 
     def end(self) -> None:

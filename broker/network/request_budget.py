@@ -16,7 +16,8 @@ The read that reveals the size of a frame also has a part of its body, or severa
 all connections change to short reads.
 
 While others need the memory, a slow sender loses its reservation. It keeps what has arrived, and queues again with its
-next bytes. Only a client that holds memory and does nothing for `STALLED_CHECKS_MAX` checks is disconnected.
+next bytes. A client that does nothing for `STALLED_CHECKS_MAX` checks is disconnected only if others gain by that: it
+holds a part of the budget, or such clients fill half of the memory for slow senders.
 """
 
 from __future__ import annotations
@@ -42,6 +43,8 @@ CHECK_PERIOD_S = 0.25
 STALLED_CHECKS_MAX = 24
 # A sender is slow if less than this arrives between two checks, and less than its frame still lacks.
 SLOW_BYTES_MAX = 256 * 1024
+# The TLS buffers of this many connections take as much memory as one socket that has grown.
+TLS_CONNECTIONS_PER_SOCKET = 4
 
 
 class Reader(Protocol):
@@ -137,6 +140,12 @@ class RequestBudget:
         self._growing_sockets.discard(account)
         self.end_frame(account)
         self.release(account, 0)
+
+    @property
+    def has_many_connections(self) -> bool:
+        """Whether the memory is too small for further connections with full-size TLS buffers."""
+        sockets_max = self._growing_sockets_max
+        return sockets_max is not None and len(self._accounts) > sockets_max * TLS_CONNECTIONS_PER_SOCKET
 
     def lets_socket_grow(self, account: Account) -> bool:
         """Whether the socket may buffer megabytes while it waits. A control group counts them, too. Ask once."""
@@ -277,12 +286,17 @@ class RequestBudget:
     def check(self) -> None:
         """Take memory back from slow and stalled clients."""
         self.demands_short_reads &= self._has_read_too_much()
+        silent_bytes = 0
         for account in [each for each in self._accounts if each.holds_much]:
             progress = account.reader.client_progress()
             is_stalled = progress is not None and progress == account.progress
             account.progress, account.stalled_checks = progress, account.stalled_checks + 1 if is_stalled else 0
             if account.stalled_checks >= STALLED_CHECKS_MAX and self.queued_count:
-                account.reader.drop_stalled()
+                kept_bytes = silent_bytes + account.unreserved_bytes
+                if account.reserved_in or account.charges or 2 * kept_bytes > self._slow_bytes_max:
+                    account.reader.drop_stalled()
+                else:
+                    silent_bytes = kept_bytes
             elif account.reserved_in is not None:
                 self._withdraw_if_slow(account)
 

@@ -18,7 +18,13 @@ from support.network.served import LIMITS, Client, serve, until
 from millstream.broker.network import LoginRules, RequestBudget, TlsRules
 from millstream.broker.network.frame_reader import FIXED_SOCKET_BYTES
 from millstream.broker.network.produce_bursts import BURST_MS_MAX, ProduceBursts
-from millstream.broker.network.request_budget import FREE_BYTES_MAX, READ_BYTES_MAX, STALLED_CHECKS_MAX
+from millstream.broker.network.request_budget import (
+    FREE_BYTES_MAX,
+    READ_BYTES_MAX,
+    STALLED_CHECKS_MAX,
+    TLS_CONNECTIONS_PER_SOCKET,
+)
+from millstream.broker.network.short_tls_reads import TLS_READ_BYTES
 from millstream.broker.security import PlainServer
 from millstream.protocol import encode
 from millstream.protocol.messages.fetch import FetchRequest
@@ -267,6 +273,23 @@ def test_sender_is_disconnected_only_when_its_bytes_stop_and_others_wait(run, ca
     run(scenario)
 
 
+def test_silent_senders_stay_connected_until_they_fill_half_of_the_memory_for_slow_ones(run):
+    async def scenario(served):
+        kept, dropped = [await served.send_part(MB // 2, 300_000) for _ in range(2)]
+        served.check(2)
+        await served.hold(2 * MB)
+        await served.queue(MB)
+        served.check(2 * STALLED_CHECKS_MAX)
+        await until(lambda: dropped.connection not in served.listener.connections)
+        assert kept.connection in served.listener.connections
+
+        kept.writer.write(produce(MB // 2)[300_000:])
+        await served.answer(3)
+        assert sorted(served.sizes) == [MB // 2, MB, 2 * MB]
+
+    run(scenario)
+
+
 def test_clients_that_wait_for_the_node_or_a_quota_are_not_disconnected(run):
     async def scenario(served):
         await served.hold(3 * MB)
@@ -360,5 +383,28 @@ def test_small_request_passes_a_burst_only_if_that_takes_long(run, request_ms, i
         quiet.connection.data_received(produce(1))
         await served.answer(5)
         assert served.sizes[1:] == ([20_000, 1, 20_001, 20_002] if is_spread else [20_000, 20_001, 20_002, 1])
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("run", ["uvloop with TLS", "uvloop with TLS and SASL"], indirect=True)
+def test_tls_reads_are_short_only_beyond_the_first_connections(run):
+    async def scenario(served):
+        await served.hold(2 * MB)
+        early = await served.queue(MB)
+        assert received_bytes(early) > 2 * TLS_READ_BYTES
+        await served.answer(2)
+        served.check(1)
+        assert not served.budget.demands_short_reads
+
+        for _ in range(4 * TLS_CONNECTIONS_PER_SOCKET):
+            await served.send()
+        await served.hold(2 * MB)
+        late = await served.queue(MB)
+        assert received_bytes(late) <= 2 * TLS_READ_BYTES
+        late.writer.close()
+        served.produce[2].resolve(ProduceResponse())
+        await until(lambda: len(served.sizes) == 4)
+        assert served.sizes == [2 * MB, MB] * 2
 
     run(scenario)
