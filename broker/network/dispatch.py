@@ -250,6 +250,8 @@ class Dispatcher:
             self._close_malformed(pending.connection, context, error)
             return
         self._calls.handle(pending, route, context, request)
+        # A produce request that has arrived during the decoding need not wait for this response.
+        pending.connection.start_waiting_requests()
 
     def _route(self, key: int, version: int) -> Route | None:
         if not self.serves(key, version):
