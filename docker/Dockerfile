@@ -1,7 +1,7 @@
 # A small image with compiled parsers, but without a compiler; the broker does not run as root.
 # Build it from the project's root:
 #   docker build -f docker/Dockerfile -t millstream .
-# docs/guides/docker.md names another PYTHON_IMAGE, which has free-threaded Python.
+# docker/free-threaded-python.Dockerfile builds another PYTHON_IMAGE, which has free-threaded Python.
 ARG PYTHON_IMAGE=python:3.12-slim
 FROM $PYTHON_IMAGE AS build
 # For a mirror of PyPI: --build-arg PIP_INDEX_URL=...

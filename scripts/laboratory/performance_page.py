@@ -15,8 +15,8 @@ from laboratory.scenarios import CONSUMER_SCENARIOS, SCENARIOS, Scenario
 Stored = Mapping[str, Any]
 
 _OPERATIONS = ("start", "memory", "failover")
-# The loads that the README shows.
-_HEADLINE = ("equal", "batches", "zstd", "latency")
+# The loads that the README shows, in its order.
+_HEADLINE = ("cluster", "equal", "batches", "zstd", "latency")
 # The rows of the first table.
 _LOADS = [scenario for scenario in SCENARIOS if scenario.name not in _OPERATIONS]
 
@@ -29,7 +29,7 @@ def missing(stored: Stored, scenarios: Sequence[Scenario] = SCENARIOS) -> list[s
 
 def render(page: str, stored: Stored) -> str:
     makers: dict[str, Callable[[Stored], str]] = {
-        "loads": _loads, "costs": _costs, "operations": _operations, "machine": _machine, "speed": headline,
+        "loads": _loads, "costs": _costs, "operations": _operations, "machine": _machine, "speed": _speed,
     }  # fmt: skip
     return _fill(page, makers, stored)
 
@@ -41,6 +41,10 @@ def render_consumers(page: str, stored: Stored) -> str:
 def _fill(page: str, makers: Mapping[str, Callable[[Stored], str]], stored: Stored) -> str:
     pattern = rf"(<!-- ({'|'.join(makers)}) -->).*?(<!-- end -->)"
     return re.sub(pattern, lambda match: match[1] + makers[match[2]](stored) + match[3], page, flags=re.S)
+
+
+def _speed(stored: Stored) -> str:
+    return headline(stored) + "\nMeasured on {date} with commit {commit}.\n".format(**stored["about"])
 
 
 def headline(stored: Stored) -> str:
@@ -56,8 +60,8 @@ def headline(stored: Stored) -> str:
         ours = value_text(median(rounds, "durable", metric), metric)
         return [scenario.title, ours, *(text or "not measured" for text in both)]
 
-    titles = ["load", "Millstream", "ratio to Kafka as shipped", "ratio, both durable"]
-    table = _table(titles, [cells(each) for each in _LOADS if each.name in _HEADLINE])
+    titles = ["load", "Millstream", "ratio to Kafka as shipped", "ratio, both with fsync"]
+    table = _table(titles, [cells(each) for name in _HEADLINE for each in _LOADS if each.name == name])
     return f"\nMillstream is slower than Kafka as shipped in {len(slower)} of {len(_LOADS)} loads.\n{table}"
 
 
@@ -66,7 +70,7 @@ def _loads(stored: Stored) -> str:
         others = [ratios(rounds, *sides, scenario.metric) for sides in (("os", "kafka"), ("durable", "kafka-durable"))]
         return [*_beside_kafka(scenario, rounds), *map(ratio_text, others)]
 
-    titles = ["load", "Millstream", "Kafka as shipped", "ratio", "ratio, both in the page cache", "ratio, both durable"]
+    titles = ["load", "Millstream", "Kafka as shipped", "ratio", "ratio, both without fsync", "ratio, both with fsync"]
     return _table(titles, [cells(each, stored["scenarios"][each.name]) for each in _LOADS])
 
 
@@ -80,7 +84,7 @@ def _costs(stored: Stored) -> str:
             *(value_text(median(rounds, side, "p99_us"), "p99_us") for side in ("durable", "kafka")),
         ]
 
-    titles = ["load", "CPU: Millstream", "with `flush=os`", "Kafka", "ratio, both in the page cache"]
+    titles = ["load", "CPU: Millstream", "with `flush=os`", "Kafka", "ratio, both without fsync"]
     producing = [each for each in _LOADS if each.metric == "records_per_s" and each.name != "read"]
     rows = [cells(each, stored["scenarios"][each.name]) for each in producing]
     return _table([*titles, "p99: Millstream", "Kafka"], rows)

@@ -58,6 +58,15 @@ class HelpGroup(TyperGroup):
         _print_help(self, ctx, commands=commands)
 
 
+def parameter_rows(command: HelpCommand | HelpGroup) -> list[Row]:
+    """The name and explanation of each argument and option, for the reference of commands."""
+    hints = get_type_hints(command.callback) if command.callback else {}
+    parameters: list[Any] = [each for each in command.params if not getattr(each, "hidden", False)]
+    arguments = [(_argument_name(each), each) for each in parameters if isinstance(each, TyperArgument)]
+    options = [(_names(each, hints.get(each.name or "")), each) for each in parameters if isinstance(each, TyperOption)]
+    return [(name, _explanation(each)) for name, each in (*arguments, *options)]
+
+
 def _print_help(command: HelpCommand | HelpGroup, context: Any, *, commands: Sequence[Row]) -> None:
     # Imported late: most commands print no help.
     from rich.console import Console

@@ -21,6 +21,7 @@ from millstream.broker.config import (
 from millstream.broker.config.dynamic_broker_config import check_broker_changes
 from millstream.broker.config.group_configs import describe_group
 from millstream.protocol.errors import KafkaError
+from reference.configuration import DIFFERENCES
 
 RECORDING = json.loads((Path(__file__).parent / "kafka_configs.json").read_text())
 GIVEN = RECORDING["given"]
@@ -147,3 +148,7 @@ def test_kafkas_dynamic_settings_can_be_altered(started: BrokerConfig, name: str
         if name in ("log.flush.interval.ms", "log.retention.ms", "log.roll.jitter.ms", "log.roll.ms"):
             changes = {name: "5"}
         assert check_broker_changes(started, {}, changes) == changes
+
+
+def test_reference_explains_every_default_that_differs() -> None:
+    assert {name for name, reason in BROKER_DIFFERENCES.items() if reason == OTHER_DEFAULT} <= set(DIFFERENCES)

@@ -29,7 +29,7 @@ def millstream_image(name: str) -> str:
 
 
 def free_threaded_image(name: str) -> str:
-    """The same with free-threaded Python, as docs/guides/docker.md builds it."""
+    """The same with free-threaded Python, as docker/free-threaded-python.Dockerfile describes it."""
     _need_engine()
     _need_images("debian:trixie-slim", "mambaorg/micromamba:2")
     _build("docker/free-threaded-python.Dockerfile", f"{name}-python", "docker")

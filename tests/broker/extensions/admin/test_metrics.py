@@ -11,6 +11,7 @@ from collections.abc import Iterator
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
+from style.source_files import ROOT
 from support.waiting import wait_until
 
 import millstream
@@ -216,3 +217,13 @@ def test_stopped_node_shows_as_fenced_and_its_partitions_as_under_replicated(clu
     cluster.start(3)
     wait_until(lambda: total(cluster, "kafka_server_replicamanager_underreplicatedpartitions") == 0)
     wait_until(lambda: total(cluster, expands, left) >= expanded + 3)
+
+
+@pytest.mark.essential
+def test_reference_has_every_metric_that_a_node_serves(cluster: millstream.Cluster) -> None:
+    reference = (ROOT / "docs" / "reference" / "metrics.md").read_text(encoding="utf-8")
+    with urllib.request.urlopen(f"{address_of(cluster, 1)}/metrics", timeout=DEADLINE_S) as response:
+        served = re.findall(r"^# TYPE (\S+) (\w+)$", response.read().decode(), re.MULTILINE)
+
+    assert served
+    assert not [name for name, kind in served if f"| `{name}` | {kind} |" not in reference]

@@ -1,0 +1,131 @@
+"""The reference of health warnings. A `Kind` without an explanation here stops the generation."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from millstream.broker.health.findings import Kind
+from reference.markdown import GENERATED, table
+
+DISKS = "../operations/maintenance.md"
+SCALING = "../operations/maintenance.md"
+
+# What each kind means for clients, and what to do.
+EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
+    Kind.NO_CONTROLLER: (
+        "Topics, settings and leaders cannot change. A leader keeps serving while its ISR keeps fetching.",
+        "Check that a majority of the controllers runs, and that the nodes reach each other.",
+    ),
+    Kind.CONTROLLER_BEHIND: (
+        "A controller does not follow the metadata log. Clients are unaffected while a majority does.",
+        f"Start it, or check its host and network. If it is gone for good, [add another, then remove it]({SCALING}).",
+    ),
+    Kind.NO_SPARE_CONTROLLER: (
+        "If one more controller fails, the quorum is lost.",
+        f"Bring the missing controllers back, or [add one]({SCALING}).",
+    ),
+    Kind.NODE_UNAVAILABLE: (
+        "A broker is down or unreachable. Other replicas lead its partitions.",
+        f"Start it, or check its host and network. If it is gone for good, [remove it]({SCALING}).",
+    ),
+    Kind.NODE_SILENT: (
+        "A node did not answer the health request.",
+        "Check its log and network. If it hangs, [dump its stacks](../operations/maintenance.md).",
+    ),
+    Kind.NODE_STARTED_TWICE: (
+        "Two processes have the same `node.id`. The second one waits.",
+        "Stop one. It often has a copy of the other's data directory, while a new node needs an empty one.",
+    ),
+    Kind.PARTITIONS_OFFLINE: (
+        "Partitions have no leader, so they cannot be read or written.",
+        "Start the named node with its data, or [accept the loss](../operations/maintenance.md).",
+    ),
+    Kind.PARTITIONS_UNDER_MIN_ISR: ("Writes with `acks=all` fail.", "Bring the missing nodes back."),
+    Kind.PARTITIONS_UNDER_REPLICATED: (
+        "Replicas are outside the ISR. Clients are not affected yet.",
+        "Wait if a node has just started. Otherwise bring the missing nodes back.",
+    ),
+    Kind.STORAGE_FAILED: (
+        "The node acknowledges no writes.",
+        f"[Repair the disk]({DISKS}), then restart the node.",
+    ),
+    Kind.DISK_FULL: (
+        "The node refuses writes and serves reads. It stops if other replicas can take over.",
+        f"[Free space]({DISKS}).",
+    ),
+    Kind.DISK_NEARLY_FULL: (
+        "Less than 10 % and less than 10 GiB are free.",
+        "Shorten the retention of large topics, or enlarge the disk.",
+    ),
+    Kind.DISK_HANGS: (
+        "A disk operation does not return. Writes wait until other nodes take over.",
+        f"[Check the disk]({DISKS}). The node needs no restart.",
+    ),
+    Kind.FILES_REMOVED: (
+        "Another program removed files. Partitions refuse writes or lack old records, or the node cannot restart.",
+        f"[Put the files back]({DISKS}), and restart the node.",
+    ),
+    Kind.JOURNAL_NOT_TRIMMED: (
+        "The WAL (journal) grows until the disk is full.",
+        "The node's log says why checkpoints fail, or which partition is offline.",
+    ),
+    Kind.DISK_SLOW: (
+        "Writes are slow. Other nodes take over if their disks are far faster.",
+        f"[Check the disk]({DISKS}), and what else uses it.",
+    ),
+    Kind.NODE_DEMOTED: (
+        "The node has lost its leaderships and left the ISRs because of its disk.",
+        "Repair the disk. The node returns by itself.",
+    ),
+    Kind.REPLICAS_OFFLINE: (
+        "The node cannot open some of its replicas.",
+        f"Its log names the [missing or corrupt files]({DISKS}).",
+    ),
+    Kind.REPLICAS_DAMAGED: (
+        "Records are corrupt. If this node leads, consumers and new followers wait at the named offsets.",
+        f"Wait for the automatic repair, or see [Corrupt records]({DISKS}).",
+    ),
+    Kind.REPLICAS_STALLED: (
+        "A follower has made no progress for 30 seconds, or for a shorter `replica.lag.time.max.ms`.",
+        "The message has the offset and the reason. The logs of leader and follower say more.",
+    ),
+    Kind.ISOLATED: (
+        "No controller answers the node. It leads only partitions whose followers still fetch.",
+        "Check its network, and that a majority of the controllers runs.",
+    ),
+    Kind.CERTIFICATE_INVALID: (
+        "Clients and other nodes refuse connections.",
+        "Replace the key store or trust store. The node reloads it within seconds.",
+    ),
+    Kind.CERTIFICATE_EXPIRES: ("A certificate expires within 30 days.", "Replace the key store or trust store."),
+    Kind.CLOCK_JUMPED: (
+        "The clock jumped forward by more than a day. Retention and expiry ignore the jump for a day.",
+        "Correct the clock if it is wrong. If it is right, wait, or restart the node.",
+    ),
+    Kind.CLOCK_WRONG: (
+        "Records and offsets do not expire where this node leads, so disks fill up.",
+        "[Correct its clock](../operations/clocks.md). The node needs no restart.",
+    ),
+    Kind.MIRROR_FAILED: (
+        "A mirror has stopped copying some partitions.",
+        "[`millstream mirrors status`](../operations/mirrors.md#status) says why, and what to do.",
+    ),
+    Kind.SHARE_GROUPS_PAUSED: ("These share groups get no records.", "`millstream groups resume NAME`"),
+    Kind.SHARE_LOCKS_EXPIRED: (
+        "Workers of a share group did not acknowledge in time, so records may be processed twice.",
+        "[Give them fewer records, or longer locks](../guides/queues.md#slow-jobs).",
+    ),
+}
+
+
+def page() -> str:
+    """The text of docs/reference/health-warnings.md."""
+    rows = [[f"`{kind}`", *EXPLANATIONS[kind]] for kind in sorted(Kind)]
+    return f"""{GENERATED}
+# Health warnings
+
+`millstream cluster health`, the console and the metric `millstream_problems` report the same warnings. Scripts and
+alerts can rely on their `kind`, in `--json` and as a label. The severity is `critical` if client requests fail, and
+`warning` if they may fail soon or after one more failure.
+
+{table(["Kind", "Meaning", "What to do"], rows)}"""
