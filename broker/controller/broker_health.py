@@ -186,6 +186,7 @@ class BrokerHealth:
         """The broker is being fenced, or a new process is registering. What it has reported no longer applies."""
         broker = self._entry(node_id)
         broker.contact, broker.heartbeat, broker.unreachable_since_ms = State.SILENT, None, {}
+        broker.has_handed_over = broker.handovers > 0
 
     def relapsed(self, node_id: int) -> None:
         failures = self._entry(node_id).failures
@@ -267,8 +268,11 @@ class BrokerHealth:
     def may_move_leadership(self, node_id: int) -> bool:
         """Whether the followers have all that this leader acknowledged, or whether waiting for that is of no use."""
         broker = self._entry(node_id)
-        cannot_confirm = broker.heartbeat is None or broker.heartbeat.has_handed_over is None
-        return broker.has_handed_over or cannot_confirm or bool(self._reporters(node_id))
+        if broker.heartbeat is None:
+            # A new controller waits for the first heartbeat, as long as the session lasts.
+            return broker.has_handed_over or broker.renewed_ms is None
+        cannot_send = self.disk_of(node_id).hangs and bool(self._reporters(node_id))
+        return broker.has_handed_over or broker.heartbeat.has_handed_over is None or cannot_send
 
     @property
     def wants_probes(self) -> bool:

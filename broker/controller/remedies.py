@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -49,6 +50,8 @@ class _Remedy:
     level: int = logging.WARNING
     # A broker for which this counts as a failure, although it stays active.
     blamed: int | None = None
+    # How long the replaced leaders may take for their handover.
+    wait_ms_max: float = math.inf
 
 
 class Remedies:
@@ -88,15 +91,16 @@ class Remedies:
         inputs = (image.metadata_offset, [self._health.state(each) for each in image.brokers], findings)
         if subject in self._running or self._fruitless.get(subject) == inputs or not self._changes.has_majority:
             return
-        if records := decide().records:
-            task = asyncio.create_task(self._apply(subject, decide, replaced_leaders(image, records)), name=subject)
+        if (remedy := decide()).records:
+            leaders = replaced_leaders(image, remedy.records)
+            task = asyncio.create_task(self._apply(subject, decide, leaders, remedy.wait_ms_max), name=subject)
             self._running[subject] = task
             task.add_done_callback(lambda _: self._running.pop(subject))
         else:
             self._fruitless[subject] = inputs
 
-    async def _apply(self, subject: str, decide: Callable[[], _Remedy], leaders: set[int]) -> None:
-        async with self._handovers.of(leaders):
+    async def _apply(self, subject: str, decide: Callable[[], _Remedy], leaders: set[int], wait_ms_max: float) -> None:
+        async with self._handovers.of(leaders, wait_ms_max):
             remedy = decide()
             if not remedy.records or not replaced_leaders(self._changes.image, remedy.records) <= leaders:
                 return
@@ -114,7 +118,7 @@ class Remedies:
         successors = health.successors(Occasion.UNREACHABLE, image, leader)
         if moves := decide_unreachable_leader(image, leader, links, successors):
             message = f"moving the leadership of {len(moves)} partitions: no follower can fetch from broker {leader}"
-            return _Remedy(moves, message, blamed=leader)
+            return _Remedy(moves, message, blamed=leader, wait_ms_max=0)
         if not any(leader in named for named in health.broken_links(REPORTS_APART_MS).values()):
             return _Remedy()
         followers = sorted(node_id for node_id, named in links.items() if leader in named)

@@ -9,6 +9,7 @@ from millstream.broker.controller import Reassignment
 from millstream.protocol.errors import ErrorCode
 from simulation.blocking import SYNCS
 from simulation.clients import admin_move_replicas
+from simulation.cluster import CLIENT_PORT
 from simulation.scarce_resources import NarrowLink
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
 from simulation.test_leases import SESSION_S, lose_controller, others, produce
@@ -78,6 +79,19 @@ def test_successor_has_all_records_of_acks_1_when_the_leader_is_alive(cluster, r
     assert all(len(each.records(TOPIC, 0)) >= RECORDS for each in followers)
     cluster.world.run_for(5)
     assert not any(each.node._state.status.is_provisional for each in cluster.running)
+
+
+def test_leader_hands_over_although_a_third_broker_cannot_reach_it(cluster):
+    world, leader = cluster.world, leader_of(cluster)
+    successor, third = others(cluster, leader)
+    world.network.close_port(third.machine.name, leader.machine.name, CLIENT_PORT)
+    world.run_until(lambda: third.node_id not in leader.image.partition(TOPIC, 0).isr, within_s=10)
+    build_backlog(cluster, leader)
+
+    elect_preferred(cluster, leader)
+
+    world.run_until(lambda: successor.leads(TOPIC, 0), within_s=20)
+    assert len(successor.records(TOPIC, 0)) == RECORDS
 
 
 def test_followers_stay_in_sync_however_long_a_response_takes(cluster):

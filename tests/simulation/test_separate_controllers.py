@@ -6,10 +6,11 @@ import pytest
 
 from millstream.broker.metadata_log.fetching_broker import QUEUED_MAX
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages.internal import RaftMessagesRequest
+from millstream.protocol.messages.internal import FetchRaftMessagesRequest, RaftMessagesRequest
 from millstream.raft import encode_message
 from millstream.raft.messages import Heartbeat
 from simulation.clients import Connection
+from simulation.clients.connection import Disconnected
 from simulation.cluster import CLIENT_PORT, CONTROLLER_PORT, SimulatedCluster
 from simulation.internal_errors import InternalErrors
 from simulation.simulated_broker import SimulatedBroker
@@ -209,3 +210,14 @@ def test_listener_for_clients_takes_no_raft_message_and_hides_the_incarnation(st
     assert run(cluster, send([encode_message(Heartbeat(term + 1, 4, 1, 0, 0))])).error_code == ErrorCode.INVALID_REQUEST
     assert cluster.brokers[1].quorum.term == term
     assert run(cluster, send([])).incarnation_id == bytes(16)
+
+
+def test_listener_for_clients_does_not_serve_the_metadata_log(start):
+    cluster = start(controllers=0)
+
+    async def fetch():
+        connection = await Connection.open(cluster.bootstrap[0], "client", 0)
+        with pytest.raises(Disconnected):
+            await connection.call(FetchRaftMessagesRequest(node_id=9), version=0, within_s=2)
+
+    run(cluster, fetch())

@@ -161,17 +161,29 @@ def test_demoted_broker_returns_after_two_seconds_however_often_it_has_failed(co
     [
         lambda it: it.report(2, has_handed_over=True),
         lambda it: it.report(2, has_handed_over=None),
-        lambda it: it.report(3, unreachable_leaders={2}),
+        lambda it: it.report(2, disk=DiskReport(delay_ms=4000, hangs=True)),
         lambda it: it.health.fenced(2),
     ],
-    ids=["confirmed", "earlier release", "unreachable", "fenced"],
+    ids=["confirmed", "earlier release", "hangs and sends nothing", "fenced"],
 )
 def test_handover_needs_a_new_confirmation_of_a_leader_that_can_give_it(controller, end):
     controller.report(2, has_handed_over=True)
     controller.health.begin_handover(2)
     assert not controller.health.may_move_leadership(2)
     controller.report(2, has_handed_over=False)
+    controller.report(3, unreachable_leaders={2})
+    assert not controller.health.may_move_leadership(2)
 
     end(controller)
 
+    assert controller.health.may_move_leadership(2)
+
+
+def test_new_controller_waits_for_a_handover_until_the_session_of_a_silent_leader_ends(controller):
+    controller.health.reset(dict.fromkeys(controller.image.brokers, 0))
+    controller.health.begin_handover(2)
+
+    controller.run(3, silent={2})
+    assert not controller.health.may_move_leadership(2)
+    controller.run(2, silent={2})
     assert controller.health.may_move_leadership(2)
