@@ -30,8 +30,8 @@ class LeaderLacksRecords(KafkaError):
 
 def truncate_to_leader(
     partition: Partition, leader_epoch: int, leader_end_offset: int, *, leader_high_watermark: int
-) -> None:
-    """Truncate the log where it diverges from the leader's, see `truncation_offset`. Raises StorageError.
+) -> int:
+    """Truncate the log where it diverges from the leader's, and return that offset. Raises StorageError.
 
     Raises LeaderLacksRecords if that would delete committed records, and no unclean election has accepted the loss.
     `FollowerRole.on_stored` is called when the truncation is durable."""
@@ -46,7 +46,7 @@ def truncate_to_leader(
         # certainly not compacted.
         offset = log.truncation_offset(log.log_start_offset)
     logger.log(
-        logging.ERROR if is_loss else logging.INFO,
+        logging.ERROR if is_loss else logging.DEBUG,
         "%s: truncating from offset %d to %d, where it diverges from the leader's log%s",
         partition,
         log.log_end_offset,
@@ -55,6 +55,7 @@ def truncate_to_leader(
     )
     payload = journal_entries.encode_truncate(log.topic_id, log.partition, offset)
     partition.truncate(journal_entries.TRUNCATE, payload, Truncation(log, offset))
+    return offset
 
 
 def require_accepted(partition: Partition, offset: int, leader_high_watermark: int) -> None:

@@ -372,13 +372,16 @@ class Fetcher:
 
     def _received(self, response: FetchResponse, number: int) -> None:
         appended: list[tuple[Followed, PartitionData]] = []
+        truncated: list[str] = []
         for topic in response.responses:
             for data in topic.partitions:
                 followed = self._followed.get((topic.topic_id, data.partition_index))
                 if followed is None or number < followed.last_request or not followed.is_current:
                     continue
-                if self._append_or_truncate(followed, data):
+                if self._append_or_truncate(followed, data, truncated):
                     appended.append((followed, data))
+        if truncated:
+            logger.info("logs diverge from those of leader %d: %s", self.leader_id, name_some(truncated))
         if self._storing:
             self._write_out()
         # Apply the leader's offsets only after the write. If that failed, the leader's high watermark may be above the
@@ -387,9 +390,9 @@ class Fetcher:
             self._apply_leader_offsets(followed, data)
         self._send_next()
 
-    def _append_or_truncate(self, followed: Followed, data: PartitionData) -> bool:
+    def _append_or_truncate(self, followed: Followed, data: PartitionData, truncated: list[str]) -> bool:
         """Handle the records, divergence or error of one partition. Returns False if there was an error or a
-        divergence."""
+        divergence. `truncated` gets the description of a truncation."""
         diverges = data.diverging_epoch.epoch != -1 or data.diverging_epoch.end_offset != -1
         if (data.error_code or diverges) and followed in self._storing:
             # The error or divergence refers to an older fetch offset, from before the records that are now being
@@ -401,12 +404,14 @@ class Fetcher:
                 self._refused(followed, data)
                 return False
             if diverges:
-                truncate_to_leader(
+                end_offset = followed.partition.log.log_end_offset
+                offset = truncate_to_leader(
                     followed.partition,
                     data.diverging_epoch.epoch,
                     data.diverging_epoch.end_offset,
                     leader_high_watermark=data.high_watermark,
                 )
+                truncated.append(f"{followed.partition} (truncating from offset {end_offset} to {offset})")
                 self._storing.add(followed)
                 return False
             if data.records and read_batch_header(data.records).base_offset < followed.partition.log.log_end_offset:
@@ -506,7 +511,7 @@ class Fetcher:
         self._storing.discard(followed)
         self._to_fetch.pop(followed, None)
         followed.fetch_offset = followed.partition.log.log_end_offset
-        if followed.is_current and self._append_or_truncate(followed, data):
+        if followed.is_current and self._append_or_truncate(followed, data, truncated=[]):
             self._write_out()
             self._apply_leader_offsets(followed, data)
         self._send_next()

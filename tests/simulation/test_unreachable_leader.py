@@ -8,7 +8,9 @@ from simulation.clients import ClientContext, IdempotentProducer
 from simulation.cluster import CLIENT_PORT, SimulatedCluster
 from simulation.history import History
 from simulation.simulated_broker import SimulatedBroker
-from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
+from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, create_topic, leader_of
+from simulation.test_leases import produce
+from simulation.test_transaction_scenarios import move_replicas
 
 
 def close_data_port(cluster: SimulatedCluster, leader: SimulatedBroker) -> None:
@@ -71,4 +73,22 @@ def test_third_node_becomes_the_controller_when_the_link_to_the_active_one_is_cu
     world.run_for(8)
 
     assert cluster.is_ready() and third.quorum.term == term
+    world.close()
+
+
+def test_truncations_of_one_response_share_a_log_line(caplog) -> None:
+    cluster = cluster_with_topic()
+    world, leader, topics = cluster.world, cluster.brokers[1], (TOPIC, "other")
+    create_topic(cluster, "other")
+    for topic in topics:
+        move_replicas(cluster, topic, [1, 2, 3])
+    close_data_port(cluster, leader)
+    for topic in topics * 2:
+        produce(cluster, leader, acks=1, topic=topic)
+    caplog.set_level("INFO", "millstream")
+
+    world.run_for(8)
+
+    [line] = [message for message in caplog.messages if "truncating" in message]
+    assert all(f"{topic}-0 (truncating from offset 2 to" in line for topic in topics)
     world.close()
