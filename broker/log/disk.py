@@ -39,6 +39,7 @@ Buffer = bytes | bytearray | memoryview
 OPEN_FILES_DEFAULT = 256
 
 _NO_DESCRIPTOR_LEFT = frozenset({errno.EMFILE, errno.ENFILE})
+_NOT_OPENED = _NO_DESCRIPTOR_LEFT | {errno.ENOENT, errno.EACCES}
 _NO_RESERVE = DiskReserve("", 0)
 
 
@@ -424,7 +425,7 @@ class LogFilesystem:
 
     Open files stay usable. They belong to the log, even if its directory was renamed."""
 
-    __slots__ = ("_filesystem", "_is_closed", "_lock", "written")
+    __slots__ = ("_filesystem", "_is_closed", "_lock", "_sync_error", "written")
 
     def __init__(self, filesystem: Filesystem, written: dict[str, WrittenFile]) -> None:
         self._filesystem = filesystem
@@ -433,6 +434,8 @@ class LogFilesystem:
         # Held during each operation, so that `close` waits for running operations.
         self._lock = threading.Lock()
         self._is_closed = False
+        # The arguments of the OSError with which the sync of a directory has failed.
+        self._sync_error: tuple[object, ...] | None = None
 
     @property
     def is_closed(self) -> bool:
@@ -483,9 +486,18 @@ class LogFilesystem:
         self._locked(self._filesystem.rename, source, target)
 
     def sync_directory(self, path: str) -> None:
-        """Sync a directory without the lock: a sync is slow, and harmless even if another log has the path now."""
+        """Sync a directory without the lock: a sync is slow, and harmless even if another log has the path now.
+
+        After a failure, every later call fails, too. A checkpoint must not miss the error that a compaction got."""
         self._check(path)
-        self._filesystem.sync_directory(path)
+        if self._sync_error is not None:
+            raise OSError(*self._sync_error)
+        try:
+            self._filesystem.sync_directory(path)
+        except OSError as error:
+            if error.errno not in _NOT_OPENED:
+                self._sync_error = error.args
+            raise
 
     def free_bytes(self, path: str) -> int:
         return self._filesystem.free_bytes(path)

@@ -13,10 +13,11 @@ import pytest
 from simulation import SimulatedFilesystem
 from simulation.simulated_filesystem import SimulatedFile
 from support.exhaustive import mostly_exhaustive
-from support.log import batch
+from support.log.batches import NOW_MS, batch, keyed_batch
 from support.log.logs import DIRECTORY, LogOnDisk
 from support.log.lost_writes import run_lost_writes_seed
 
+from millstream.broker.log import LogConfig
 from millstream.broker.log.checkpointing import Checkpoint
 from millstream.broker.log.disk import Disk, LogDisk
 from millstream.broker.log.written_file import WrittenFile
@@ -53,6 +54,35 @@ def test_no_checkpoint_succeeds_after_a_failed_write_back(closes, first_sync):
         with pytest.raises(SyncFailed):
             sync()
     assert node.log.recovery_point == 0
+
+
+def node_whose_compaction_could_not_sync_the_directory(error):
+    """The name of its active segment is not durable yet."""
+    node = LogOnDisk(LogConfig(cleanup_policy=("compact",)))
+    node.append(keyed_batch([(b"key", b"compacted")]))
+    node.log.roll()
+    node.logs.checkpoint(0)
+    work = node.cleaner.choose(NOW_MS, lambda log: log.log_end_offset)
+    compaction = node.cleaner.begin(work, NOW_MS, expiry_ms=NOW_MS, is_replicated=True)
+    node.append(keyed_batch([(b"key", b"acknowledged")]))
+    node.log.roll()
+    node.disk.fail("sync_directory", error)
+    with pytest.raises(StorageError, match="sync directory"):
+        compaction.run()
+    return node
+
+
+def test_no_checkpoint_succeeds_until_a_restart_when_another_sync_of_the_directory_has_failed():
+    node = node_whose_compaction_could_not_sync_the_directory(errno.EIO)
+    with pytest.raises(SyncFailed, match="EIO"):
+        node.logs.checkpoint(9)
+    node.kill(power_loss=True)
+    assert (node.logs.checkpoint(9), node.log.recovery_point) == (9, 2)
+
+
+@pytest.mark.parametrize("error", [errno.EMFILE, errno.EACCES])
+def test_checkpoint_succeeds_when_another_sync_could_not_open_the_directory(error):
+    assert node_whose_compaction_could_not_sync_the_directory(error).logs.checkpoint(9) == 9
 
 
 def test_error_at_close_fails_the_sync_of_its_file_and_no_other_write():
