@@ -1,8 +1,8 @@
 """The checkpoint of a node: a few numbers for each log, which decide what a start skips and what it deletes.
 
 `logs-checkpoint` has all tables under one checksum, and is replaced atomically. Most tables also have a file of their
-own in Kafka's format, which is written first. A start relies on those only if `logs-checkpoint` is damaged, or does not
-exist because `metadata.version` still allows earlier releases. checkpoint_format.py has both formats.
+own in Kafka's format, which is written first. A start relies on those only if `logs-checkpoint` is damaged or outdated,
+or does not exist because `metadata.version` still allows earlier releases. checkpoint_format.py has both formats.
 """
 
 from __future__ import annotations
@@ -25,10 +25,11 @@ from millstream.broker.log.checkpoint_format import (
 )
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.log_checkpoint import LogCheckpoint
-from millstream.broker.log.own_files import classify_names
+from millstream.broker.log.own_files import classify_names, partition_files
 from millstream.broker.log.partition_directory import UNKNOWN_CREATION, LogIdentity
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.recovery_point import RecoverableLog
+from millstream.broker.log.segment import LOG_SUFFIX
 from millstream.protocol import TopicIdPartition, TopicPartition
 from millstream.wal import CorruptionError, Filesystem, StorageError
 
@@ -114,6 +115,8 @@ class CheckpointFiles:
         self._outdated: set[TopicPartition] = set()
         # Whether a file may differ from the contents in memory, as after a failed write.
         self._unwritten = False
+        # The tables of the separate files, if they differed from `logs-checkpoint` at the start.
+        self._separate: dict[str, Table] = {}
 
     def _files(self) -> list[tuple[str, dict[TopicPartition, int]]]:
         # Write the log start offsets before the recovery points. Otherwise, after a crash in between, a recovery point
@@ -143,12 +146,38 @@ class CheckpointFiles:
                 checked[CLOSED_SIZES] = {}
             for name in (name for name, table in tables.items() if table != checked[name]):
                 logger.warning("%s/%s is not used, because it differs from %s", self.directory, name, ALL_TABLES)
-                self._unwritten = True
+                self._unwritten, self._separate = True, tables
             tables = checked
         for name, table in self._tables().items():
             table.update(tables.get(name, {}))
         self.creation_ids = by_topic_id(tables[CREATION_IDS], CREATION_IDS)
         self._written_creation_ids = {} if self._unwritten else dict(self.creation_ids)
+
+    def replace_outdated(self, disk: Disk, identity: LogIdentity) -> None:
+        """Use the separate files for this log if its directory proves that they are newer than `logs-checkpoint`.
+
+        An old copy of that file has a valid checksum. Call it before the log is opened. Raises StorageError."""
+        if not self._separate or not self._is_outdated(disk, identity):
+            return
+        logger.info("%s: %s is older than this log, so the other checkpoint files are used", identity, ALL_TABLES)
+        key = (identity.topic, identity.partition)
+        with self.lock:
+            self._separate[CREATION_IDS].pop((identity.topic_id.hex(), identity.partition), None)
+            for name, table in self._tables().items():
+                table.pop(key, None)
+                if key in self._separate.get(name, ()):
+                    table[key] = self._separate[name].pop(key)
+
+    def _is_outdated(self, disk: Disk, identity: LogIdentity) -> bool:
+        """Whether only the separate files know this directory, or know that its first segments were deleted."""
+        creation_id = self._separate[CREATION_IDS].get((identity.topic_id.hex(), identity.partition))
+        if creation_id == identity.creation_id and (identity.topic_id, identity.partition) not in self.creation_ids:
+            return True
+        key = (identity.topic, identity.partition)
+        checked_start, separate_start = self.log_starts.get(key, 0), self._separate[LOG_START_OFFSETS].get(key, 0)
+        names = partition_files(disk, identity.directory) if checked_start < separate_start else []
+        first_offset = min((int(name[:20]) for name in names if name.endswith(LOG_SUFFIX)), default=0)
+        return checked_start < first_offset <= separate_start
 
     def _read_one(self, disk: Disk, name: str) -> Table:
         path = f"{self.directory}/{name}"

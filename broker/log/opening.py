@@ -119,6 +119,7 @@ class LogOpening:
                     "%s is a copy of %s, so it is not used: move it out of this directory", directory, original
                 )
                 return
+            self._files.replace_outdated(self._disk, identity)
             described_creation = self._files.creation_ids.get(id_partition, UNKNOWN_CREATION)
             is_returned = described_creation not in (UNKNOWN_CREATION, identity.creation_id)
             if is_returned:
