@@ -35,6 +35,7 @@ from millstream.broker.log.segment import (
     Segment,
     build_indexes,
 )
+from millstream.wal import CorruptionError
 
 CLEANED_SUFFIX = ".cleaned"
 SWAP_SUFFIX = ".swap"
@@ -105,6 +106,8 @@ def finish_or_undo_swaps(disk: Disk, directory: str, names: list[str]) -> list[s
         mine = [name for name in pending if name.startswith(stem)]
         undo = stem + LOG_SUFFIX + CLEANED_SUFFIX in mine
         covers = stem + LOG_SUFFIX + SWAP_SUFFIX in mine
+        if covers and not undo:
+            _check_end(disk, directory, stem, names)
         for name in mine:
             if undo or (name.endswith(CLEANED_SUFFIX) and not covers):
                 disk.remove(f"{directory}/{name}")
@@ -116,6 +119,27 @@ def finish_or_undo_swaps(disk: Disk, directory: str, names: list[str]) -> list[s
             finish_swap(disk, directory, int(stem))
     disk.sync_directory(directory)
     return partition_files(disk, directory)
+
+
+def _check_end(disk: Disk, directory: str, stem: str, names: list[str]) -> None:
+    """Raise CorruptionError if the `.swap` file would replace further segments, but does not end where one begins.
+
+    Its end offset decides which segments are removed, and no checksum covers the base offset of a batch."""
+    path, base_offset = f"{directory}/{stem}{LOG_SUFFIX}{SWAP_SUFFIX}", int(stem)
+    end_offset = _end_offset(disk, path, base_offset)
+    bases = {int(name[:20]) for name in names if name.endswith((LOG_SUFFIX, LOG_SUFFIX + SWAP_SUFFIX))}
+    if end_offset not in bases and any(base_offset < base < end_offset for base in bases):
+        raise CorruptionError(
+            f"{path} is damaged: it ends at offset {end_offset}, where no segment begins. To continue with the "
+            f"segments that it would replace, stop this node and move the *{SWAP_SUFFIX} files to another directory"
+        )
+
+
+def _end_offset(disk: Disk, path: str, base_offset: int) -> int:
+    end_offset = base_offset
+    for _, header in scan_headers(disk, path, 0, disk.size(path)):
+        end_offset = header.next_offset
+    return end_offset
 
 
 def begin_swap(disk: Disk, directory: str, base_offset: int) -> None:
@@ -147,9 +171,7 @@ def finish_swap(disk: Disk, directory: str, base_offset: int) -> None:
     stem = f"{directory}/{base_offset:020d}"
     swap_log = stem + LOG_SUFFIX + SWAP_SUFFIX
     if disk.exists(swap_log):
-        end_offset = base_offset
-        for _, header in scan_headers(disk, swap_log, 0, disk.size(swap_log)):
-            end_offset = header.next_offset
+        end_offset = _end_offset(disk, swap_log, base_offset)
         for name in partition_files(disk, directory):
             if name.endswith(SEGMENT_SUFFIXES) and base_offset < int(name[:20]) < end_offset:
                 disk.remove(f"{directory}/{name}")

@@ -7,7 +7,7 @@ import os
 
 import pytest
 from simulation import SimulatedFilesystem
-from support.log.batches import NOW_MS, batch
+from support.log.batches import NOW_MS, batch, keyed_batch
 from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
 from support.processes.data_node import DataNode
 from support.processes.metadata_node import MetadataNode
@@ -25,7 +25,7 @@ from millstream.broker.log import (
 from millstream.broker.log.partition_directory import decode_creation_id, encode_metadata
 from millstream.broker.partition import HIGH_WATERMARKS, HighWatermarkCheckpoint
 from millstream.protocol.records import ControlType, end_transaction_marker
-from millstream.wal import CorruptionError, Journal, OsFilesystem
+from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError
 
 HOUR_MS = 3_600_000
 
@@ -77,6 +77,29 @@ def test_next_checkpoint_deletes_the_segments_that_a_start_has_skipped():
     assert on_disk.disk.exists(first)
     on_disk.logs.checkpoint(0)
     assert not on_disk.disk.exists(first)
+
+
+@pytest.mark.parametrize("position", [6, 25], ids=["base offset", "last offset delta"])
+def test_interrupted_compaction_removes_no_later_segments_when_its_file_has_a_damaged(position):
+    on_disk = LogOnDisk(LogConfig(cleanup_policy=("compact",)))
+    for number in range(3):
+        if number:
+            on_disk.log.roll()
+        on_disk.append(keyed_batch([(b"key", b"value")]))
+    directory, paths = on_disk.log.directory, [segment.log_path for segment in on_disk.log.segments]
+    on_disk.disk.fail("remove", errno.EIO, path_part=f"{1:020d}.index")
+    assert not on_disk.compact(NOW_MS)
+    on_disk.entries.clear()
+    on_disk.disk.content(f"{paths[0]}.swap")[position] ^= 1
+
+    with pytest.raises(StorageError, match="where no segment begins"):
+        on_disk.kill()
+
+    for name in on_disk.disk.list(directory):
+        if name.endswith(".swap"):
+            on_disk.disk.remove(f"{directory}/{name}")
+    on_disk.kill()
+    assert ([segment.log_path for segment in on_disk.log.segments], on_disk.log.log_end_offset) == (paths, 3)
 
 
 def test_retention_reads_no_records_when_summaries_have_the_ages():
