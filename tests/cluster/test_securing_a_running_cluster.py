@@ -1,4 +1,4 @@
-"""Kafka's way to turn on TLS, SASL and ACLs without downtime, as in docs/operations/cluster.md."""
+"""Kafka's way to turn on TLS, SASL and ACLs without downtime, as in docs/operations/cluster-security.md."""
 
 from __future__ import annotations
 

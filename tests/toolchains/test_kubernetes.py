@@ -64,8 +64,8 @@ def test_claim_without_annotation_allows_upgrades_but_no_more_controllers(cluste
 
 
 def test_commands_of_the_manual_enlarge_the_claims_and_keep_the_pods(cluster: KubernetesControlPlane) -> None:
-    manual = (ROOT / "docs" / "operations" / "deployment.md").read_text()
-    [commands] = re.findall(r"### Larger volumes.*?```(.*?)```", manual, re.DOTALL)
+    manual = (ROOT / "docs" / "operations" / "kubernetes.md").read_text()
+    [commands] = re.findall(r"## Larger volumes.*?```(.*?)```", manual, re.DOTALL)
     create(cluster, "StorageClass", "grows", "storage.k8s.io/v1", provisioner="test", allowVolumeExpansion=True)
     volume = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "10Gi"}, "storageClassName": "grows"}
     for name in "abc":

@@ -54,7 +54,7 @@ def test_node_survives_forbidden_calls(tmp_path: Path) -> None:
 
 
 def test_service_starts_from_a_backup_that_root_has_restored(tmp_path: Path) -> None:
-    manual = (ROOT / "docs" / "operations" / "deployment.md").read_text()
+    manual = (ROOT / "docs" / "operations" / "systemd.md").read_text()
     [commands] = re.findall(r"```\n(systemctl stop millstream\n.*?)```", manual, re.DOTALL)
     with started_service(tmp_path, UNIT, processes=1) as service:
         address = service.clients[0]["bootstrap.servers"]
@@ -65,6 +65,18 @@ def test_service_starts_from_a_backup_that_root_has_restored(tmp_path: Path) -> 
         service.run("sh", "-ec", commands)
 
         assert [each.value() for each in confluent.read_partition(address, "orders")] == [b"saved"]
+
+
+def test_service_starts_with_the_first_user_that_root_has_created(tmp_path: Path) -> None:
+    manual = (ROOT / "docs" / "operations" / "systemd.md").read_text()
+    [command] = re.findall(r".* users set admin .*", manual)
+    with started_service(tmp_path, UNIT, processes=1) as service:
+        service.run("systemctl", "stop", "millstream")
+        service.run("rm", "-r", "/var/lib/millstream", "/var/lib/private/millstream")
+
+        service.run("sh", "-ec", f"echo secret | {command}; systemctl start millstream")
+
+        assert "admin" in service.run("millstream", "users", "list", "-b", service.clients[0]["bootstrap.servers"])
 
 
 def test_only_own_control_groups_are_removed(tmp_path: Path) -> None:

@@ -28,7 +28,7 @@ filesSecret: ""
 settingsSecret: ""
 
 persistence:
-  # `helm upgrade` alone cannot change it: see "Larger volumes" in docs/operations/deployment.md.
+  # `helm upgrade` alone cannot change it: see "Larger volumes" in docs/operations/kubernetes.md.
   size: 10Gi
   # Empty for the default class of the cluster.
   storageClass: ""

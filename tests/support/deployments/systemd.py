@@ -36,7 +36,7 @@ COMMAND = f"""#!/bin/sh
 export LD_LIBRARY_PATH=/opt/python/lib PYTHONPATH=/opt/source:/opt/packages
 exec /opt/python/bin/{Path(sys.executable).resolve().name} -m millstream "$@"
 """
-# The key is passed as docs/operations/deployment.md says. There is no journald.
+# The key is passed as docs/operations/systemd.md says. There is no journald.
 DROP_IN = """[Service]
 LoadCredential=node.pem:/etc/millstream/node.pem
 StandardOutput=append:/node.log

@@ -1,0 +1,298 @@
+"""Follows the pages in docs/operations on real nodes. Only addresses and paths differ from what a reader types."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from support.manual import PAGES, Page, matches, settings_of
+from support.processes import confluent
+from support.processes.broker_process import BrokerProcess
+from support.processes.cluster_process import ClusterProcess
+from support.processes.former_version import former_version
+from support.processes.ports import free_ports
+from support.waiting import wait_until
+
+from millstream.protocol import ErrorCode
+
+pytestmark = [pytest.mark.mostly_exhaustive, pytest.mark.timeout(600)]
+
+DATA = "/var/lib/millstream"
+RELEASE_0_5_0 = "71a15fa6"
+ORDERS = [b"first order", b"second order", b"third order"]
+needs_openssl = pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
+
+
+def addresses(cluster):
+    ports = {9092: cluster.client_ports, 9093: cluster.controller_ports}
+    return {f"kafka-{node}:{shown}": f"127.0.0.1:{port}" for shown in ports for node, port in ports[shown].items()}
+
+
+def configure(cluster, node_id, page, properties):
+    """Give a node the settings of a page, with its own data directory and ports on loopback."""
+    settings = settings_of(page.localized(properties))
+    settings["listeners"] = page.localized(settings["listeners"].replace("//:", f"//kafka-{node_id}:"))
+    cluster.nodes[node_id].settings = settings | {"log.dirs": str(cluster.nodes[node_id].data_directory)}
+
+
+def create_orders(page, bootstrap, options="--partitions 2"):
+    page.shell(f"millstream topics create orders {options}").check_returncode()
+    write(bootstrap, ORDERS)
+
+
+def write(bootstrap, values):
+    producer = confluent.producer(bootstrap)
+    for value in values:  # a batch for each
+        confluent.deliver(producer, "orders", [{"value": value, "partition": 0}])
+
+
+def orders(bootstrap):
+    return [record.value() for record in confluent.read_partition(bootstrap, "orders")]
+
+
+def segments(node):
+    return sorted((node.data_directory / "orders-0").glob("*.log"))
+
+
+def stores(node, value):
+    return any(value in segment.read_bytes() for segment in segments(node))
+
+
+def corrupt_second_order(node):
+    wait_until(lambda: stores(node, ORDERS[2]), "the node has all orders")
+    with segments(node)[0].open("r+b") as segment:
+        segment.seek(segment.read().index(ORDERS[1]))
+        segment.write(b"?")
+
+
+def wait_until_healthy(page):
+    wait_until(lambda: page.shell("millstream cluster health").returncode == 0, "a healthy cluster")
+
+
+@pytest.mark.essential
+def test_every_page_with_commands_is_followed_here():
+    followed = set(re.findall(r'Page\("(.+?\.md)"', Path(__file__).read_text(encoding="utf-8")))
+    pages = {page.name for page in PAGES.glob("*.md") if "```console" in page.read_text(encoding="utf-8")}
+    assert pages - {"console.md", "mirrors.md"} == followed
+
+
+@pytest.mark.essential
+def test_output_may_differ_only_in_numbers_spacing_and_omissions():
+    assert matches("Cluster … has  3 nodes.\n", "Cluster abc has 12 nodes.")
+    assert not matches("Cluster … is healthy.", "Cluster abc needs attention.")
+    assert not matches("", "a warning")
+
+
+@pytest.mark.essential
+def test_errors_of_the_troubleshooting_page_exist():
+    named = set(re.findall(r"`([A-Z]+_[A-Z_]+)`", (PAGES / "troubleshooting.md").read_text(encoding="utf-8")))
+    assert named
+    assert named <= set(ErrorCode.__members__)
+
+
+def test_printed_configurations_form_a_cluster(tmp_path):
+    cluster = ClusterProcess(tmp_path)
+    with Page("cluster.md", tmp_path, cluster.bootstrap) as page:
+        files = page.run_through("config example").split("\n\n")
+        page.places = addresses(cluster)
+        for node_id, properties in zip(cluster.nodes, files, strict=True):
+            configure(cluster, node_id, page, properties)
+        with cluster:
+            page.run_through("export")
+            page.repeat("cluster health")
+            page.run_through("topics create")
+            cluster.wait_until_applied()
+            assert page.run_through("consume") == "hello\n"
+            hosts = page.places | {f"kafka-{node_id}": "127.0.0.1" for node_id in cluster.nodes}
+            with Page("troubleshooting.md", tmp_path, cluster.bootstrap, hosts) as troubleshooting:
+                troubleshooting.repeat("cluster describe")
+
+
+@needs_openssl
+def test_secure_cluster_replicates_and_refuses_a_wrong_password(tmp_path):
+    cluster = ClusterProcess(tmp_path)
+    places = addresses(cluster) | {"DNS:kafka-1": "IP:127.0.0.1", "/etc/millstream": tmp_path, DATA: tmp_path / "users"}
+    with Page("cluster-security.md", tmp_path, cluster.bootstrap, places) as page, ExitStack() as running:
+        first, admin, *_ = page.blocks("properties")
+        page.run_through("users set admin")
+        for node_id, node in cluster.nodes.items():
+            own = first.replace("node.id=1", f"node.id={node_id}").replace("//kafka-1", f"//kafka-{node_id}")
+            configure(cluster, node_id, page, own)
+            shutil.copytree(tmp_path / "users", node.data_directory)
+            running.callback(node.kill)
+        with ThreadPoolExecutor(3) as pool:
+            list(pool.map(BrokerProcess.start, cluster.nodes.values()))
+        (tmp_path / "admin.properties").write_text(admin)
+        page.run_through("export")
+        page.repeat("cluster health")
+
+        page.shell("millstream topics create orders; echo hello | millstream produce orders").check_returncode()
+        wait_until(lambda: all(stores(node, b"hello") for node in cluster.nodes.values()))
+        (tmp_path / "admin.properties").write_text(admin.replace("ADMIN_PASSWORD", "wrong"))
+        assert page.shell("millstream topics list").returncode == 1
+
+
+@needs_openssl
+def test_user_of_a_secure_broker_writes_only_where_acls_allow_it(tmp_path):
+    node = BrokerProcess(tmp_path)
+    places = {"127.0.0.1:9093": node.bootstrap, "secure-data": node.data_directory, "broker.pem": tmp_path / "b.pem"}
+    with Page("security.md", tmp_path, node.bootstrap, places) as page:
+        broker, admin, _ = page.blocks("properties")
+        node.settings = settings_of(page.localized(broker))
+        (tmp_path / "admin.properties").write_text(admin)
+        (tmp_path / "alice.properties").write_text(admin.replace("admin", "alice").replace("ADMIN", "ALICE"))
+        page.run_through("users set admin")
+        as_admin = {"acls create": "acls create --command-config admin.properties"}
+        with node, Page("acls.md", tmp_path, node.bootstrap, as_admin) as acls:
+            page.run_through("users list")
+            acls.run_through("User:bob")
+
+            assert page.shell("echo 1 | millstream produce orders --command-config alice.properties").returncode == 0
+            assert page.shell("echo 1 | millstream produce other --command-config alice.properties").returncode == 1
+
+
+@pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
+def test_admin_port_answers_and_metrics_of_clients_are_subscribed(tmp_path):
+    [port] = free_ports(1)
+    node = BrokerProcess(tmp_path, {"admin.port": str(port)})
+    with node, Page("monitoring.md", tmp_path, node.bootstrap, {"9644": port}) as page:
+        page.repeat("/health/ready")
+        page.run_through("client-metrics")
+
+        assert "60000" in page.shell("millstream configs describe client-metrics latency").stdout
+
+
+def test_quotas_are_set_and_deleted(tmp_path):
+    with BrokerProcess(tmp_path) as node, Page("quotas.md", tmp_path, node.bootstrap) as page:
+        page.run_through("quotas delete")
+
+        assert "alice" not in page.shell("millstream quotas list").stdout
+
+
+def test_records_survive_reassignments_and_the_exchange_of_a_node(tmp_path):
+    with ClusterProcess(tmp_path) as cluster:
+        with Page("reassignment.md", tmp_path, cluster.bootstrap) as page:
+            create_orders(page, cluster.bootstrap, "--partitions 2 --replication-factor 1")
+            for words in ("--replicas 3", "--to 2,3", "partitions apply"):
+                cluster.wait_until_applied()
+                page.run_through(words)
+            page.repeat("partitions status")
+            page.shell("millstream partitions move orders --replicas 3 --execute").check_returncode()
+
+        listeners = "PLAINTEXT://127.0.0.1:{},CONTROLLER://127.0.0.1:{}".format(*free_ports(2))
+        page = Page("scaling.md", tmp_path, cluster.nodes[1].bootstrap, addresses(cluster))
+        own = {"node.id": "4", "listeners": listeners} | settings_of(page.localized(*page.blocks("properties")))
+        fourth = BrokerProcess(tmp_path / "node-4", cluster.nodes[1].settings | own)
+        del fourth.settings["controller.quorum.voters"]
+        with fourth, page:
+            cluster.wait_until_applied()
+            page.run_through("balance")
+            page.repeat("quorum add")
+            page.repeat("quorum remove")
+            wait_until_healthy(page)
+            page.run_through("drain")
+            cluster.nodes[3].stop()
+            cluster.wait_until_applied()
+            page.repeat("unregister")
+            page.repeat("cluster health")
+
+            assert orders(fourth.bootstrap) == ORDERS
+            assert segments(fourth)
+
+
+def test_backup_restores_a_node_and_a_deleted_topic(tmp_path):
+    node, copy = BrokerProcess(tmp_path / "node"), BrokerProcess(tmp_path / "copy")
+    places = {DATA: node.data_directory, "/backups": tmp_path, "/tmp/monday": copy.data_directory, "9192": copy.port}
+    with node, Page("backup.md", tmp_path, node.bootstrap, places) as page:
+        create_orders(page, node.bootstrap)
+        page.run_through("--check")
+        write(node.bootstrap, [b"after the backup"])
+        node.stop()
+        page.run_through("--as-new-cluster")
+        assert orders(node.start().bootstrap) == ORDERS
+
+        page.shell("millstream topics delete orders").check_returncode()
+        with copy:
+            page.run_through("produce")
+        assert orders(node.bootstrap) == ORDERS
+
+
+def test_runbook_replaces_a_disk_and_repairs_a_corrupt_batch(tmp_path):
+    cluster = ClusterProcess(tmp_path, settings={"min.insync.replicas": "2"})
+    node, [admin_port] = cluster.nodes[3], free_ports(1)
+    node.settings["admin.port"] = str(admin_port)
+    places = {"--safe-to-stop": f"--safe-to-stop --port {admin_port}"}
+    with cluster, Page("disk-failure.md", tmp_path, cluster.nodes[1].bootstrap, places) as page:
+        page.shell("millstream topics create clicks; seq 1000 | millstream produce logs").check_returncode()
+        create_orders(page, cluster.bootstrap)
+        page.run_through("--safe-to-stop")
+        node.stop()
+        shutil.rmtree(node.data_directory)
+        node.start()
+        cluster.wait_until_applied()
+        page.repeat("cluster health")
+
+        corrupt_second_order(node)
+        page.run_through("partitions check")
+
+        assert stores(node, ORDERS[1])
+
+
+def test_each_step_of_disaster_recovery_keeps_the_remaining_records(tmp_path):
+    cluster = ClusterProcess(tmp_path, settings={"log.segment.bytes": "1048576"})
+    node, large = cluster.nodes[1], [bytes(900_000), b"x" * 900_000]
+    places = {DATA: node.data_directory, "/backups": tmp_path}
+    with cluster, Page("disaster-recovery.md", tmp_path, node.bootstrap, places) as page:
+        create_orders(page, node.bootstrap, "--replica-assignment 1")
+        wait_until_healthy(page)
+        node.stop()
+        shutil.rmtree(node.data_directory)
+        node.start()
+        page.repeat("--unclean")
+        write(node.bootstrap, ORDERS + large)
+        assert orders(node.bootstrap) == ORDERS + large
+
+        node.restart()
+        wait_until_healthy(page)
+        corrupt_second_order(node)
+        page.run_through("--give-up")
+        assert orders(node.bootstrap) == [ORDERS[0], ORDERS[2], *large]
+
+        node.stop()
+        segments(node)[0].unlink()
+        page.run_through("sed")
+        node.start()
+        wait_until_healthy(page)
+        assert orders(node.bootstrap) == large[1:]
+
+        for each in cluster.nodes.values():
+            each.kill()
+        page.run_through("--as-new-cluster")
+        node.settings["controller.quorum.voters"] = f"1@127.0.0.1:{cluster.controller_ports[1]}"
+        assert orders(node.start().bootstrap) == large[1:]
+
+        node.stop()
+        shutil.rmtree(node.data_directory / "metadata")
+        page.run_through("--check")
+        page.run_through("recover")
+        assert orders(node.start().bootstrap) == large[1:]
+
+
+def test_rolling_upgrade_keeps_the_records(tmp_path):
+    cluster, former = ClusterProcess(tmp_path), former_version(RELEASE_0_5_0, tmp_path / "former")
+    for node in cluster.nodes.values():
+        node.source = former
+    with cluster, Page("upgrading.md", tmp_path, cluster.bootstrap) as page:
+        create_orders(page, cluster.bootstrap)
+        for node in cluster.nodes.values():
+            wait_until_healthy(page)
+            node.source = None
+            node.restart()
+        page.repeat("cluster health")
+        page.run_through("features upgrade")
+
+        assert orders(cluster.bootstrap) == ORDERS

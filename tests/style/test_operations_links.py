@@ -1,0 +1,55 @@
+"""Links into docs/operations that releases have shipped still lead somewhere, and so do those of today's files."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from style.source_files import ROOT, text_files
+from style.test_docs import anchors, without_code
+
+PAGES = ROOT / "docs" / "operations"
+# The pages of 0.5.0 with their anchors. Its unit file, README and changelog refer to them.
+RELEASED = {
+    "clocks.md": "in-a-cluster on-a-single-node waits limits",
+    "cluster.md": """
+        try-it configure check-its-health what-clients-notice-when-something-fails connections-between-nodes
+        ask-the-controllers-directly encryption-and-logins permissions-of-nodes
+    """,
+    "delegation-tokens.md": "",
+    "deployment.md": """
+        several-cores systemd kubernetes topics-and-users more-or-fewer-nodes several-cores-for-a-node encryption
+    """,
+    "kerberos.md": "the-broker names-of-users clients nodes-of-a-cluster",
+    "maintenance.md": """
+        what-needs-attention accept-the-loss-of-records upgrade replace-a-node-or-its-disk add-a-node remove-a-node
+        move-partitions change-the-controllers back-up when-a-node-hangs-or-is-slow when-the-disk-fails-or-is-full
+        other-programs-in-the-data-directory damaged-records keep-what-is-left-of-a-partition when-metadata-is-lost
+        when-most-controllers-are-lost
+    """,
+    "monitoring.md": """
+        health what-is-wrong metrics lag-of-groups many-partitions alerts metrics-of-clients what-it-costs
+    """,
+    "oauth.md": "log-in-with-a-token",
+    "quotas.md": "",
+    "security.md": """
+        a-secure-broker-step-by-step encryption-with-tls certificates-of-clients logins-with-sasl users-of-scram
+        clients-that-do-not-log-in failed-logins permissions-with-acls the-log-of-denied-and-allowed-requests
+        the-admin-port files-of-a-node between-nodes quotas kerberos tokens-of-an-identity-provider delegation-tokens
+        passwords-with-other-letters
+    """,
+}
+
+
+@pytest.mark.parametrize("page", RELEASED)
+def test_released_page_keeps_its_anchors(page: str) -> None:
+    assert set(RELEASED[page].split()) <= anchors(without_code((PAGES / page).read_text(encoding="utf-8")))
+
+
+def test_pages_that_source_and_deployment_files_name_exist() -> None:
+    unit = (ROOT / "examples" / "deployment" / "systemd" / "millstream.service").read_text(encoding="utf-8")
+    texts = [unit, *(file.text for file in text_files())]
+    named = {name for text in texts for name in re.findall(r"docs/operations/([\w-]+\.md)", text)}
+    assert "systemd.md" in named
+    assert not [name for name in named if not (PAGES / name).exists()]
