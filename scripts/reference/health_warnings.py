@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from millstream.broker.health.findings import Kind
 from reference.markdown import GENERATED, table
 
-DISKS = "../operations/maintenance.md"
-SCALING = "../operations/maintenance.md"
+DISKS = "../operations/disk-failure.md"
+SCALING = "../operations/scaling.md"
 
 # What each kind means for clients, and what to do.
 EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
@@ -30,7 +30,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.NODE_SILENT: (
         "A node did not answer the health request.",
-        "Check its log and network. If it hangs, [dump its stacks](../operations/maintenance.md).",
+        "Check its log and network. If it hangs, [dump its stacks](../operations/troubleshooting.md#a-node-hangs).",
     ),
     Kind.NODE_STARTED_TWICE: (
         "Two processes have the same `node.id`. The second one waits.",
@@ -38,7 +38,8 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.PARTITIONS_OFFLINE: (
         "Partitions have no leader, so they cannot be read or written.",
-        "Start the named node with its data, or [accept the loss](../operations/maintenance.md).",
+        "Start the named node with its data, or "
+        "[accept the loss](../operations/disaster-recovery.md#accept-the-loss-of-records).",
     ),
     Kind.PARTITIONS_UNDER_MIN_ISR: ("Writes with `acks=all` fail.", "Bring the missing nodes back."),
     Kind.PARTITIONS_UNDER_REPLICATED: (
@@ -47,11 +48,11 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.STORAGE_FAILED: (
         "The node acknowledges no writes.",
-        f"[Repair the disk]({DISKS}), then restart the node.",
+        f"[Repair the disk]({DISKS}#a-write-or-fsync-has-failed), then restart the node.",
     ),
     Kind.DISK_FULL: (
         "The node refuses writes and serves reads. It stops if other replicas can take over.",
-        f"[Free space]({DISKS}).",
+        f"[Free space]({DISKS}#the-disk-is-full).",
     ),
     Kind.DISK_NEARLY_FULL: (
         "Less than 10 % and less than 10 GiB are free.",
@@ -59,11 +60,11 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.DISK_HANGS: (
         "A disk operation does not return. Writes wait until other nodes take over.",
-        f"[Check the disk]({DISKS}). The node needs no restart.",
+        f"[Check the disk]({DISKS}#the-disk-hangs-or-is-slow). The node needs no restart.",
     ),
     Kind.FILES_REMOVED: (
         "Another program removed files. Partitions refuse writes or lack old records, or the node cannot restart.",
-        f"[Put the files back]({DISKS}), and restart the node.",
+        f"[Put the files back]({DISKS}#files-were-removed), and restart the node.",
     ),
     Kind.JOURNAL_NOT_TRIMMED: (
         "The WAL (journal) grows until the disk is full.",
@@ -71,7 +72,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.DISK_SLOW: (
         "Writes are slow. Other nodes take over if their disks are far faster.",
-        f"[Check the disk]({DISKS}), and what else uses it.",
+        f"[Check the disk]({DISKS}#the-disk-hangs-or-is-slow), and what else uses it.",
     ),
     Kind.NODE_DEMOTED: (
         "The node has lost its leaderships and left the ISRs because of its disk.",
@@ -79,11 +80,11 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.REPLICAS_OFFLINE: (
         "The node cannot open some of its replicas.",
-        f"Its log names the [missing or corrupt files]({DISKS}).",
+        f"Its log names the [missing or corrupt files]({DISKS}#a-replica-is-offline).",
     ),
     Kind.REPLICAS_DAMAGED: (
         "Records are corrupt. If this node leads, consumers and new followers wait at the named offsets.",
-        f"Wait for the automatic repair, or see [Corrupt records]({DISKS}).",
+        f"Wait for the automatic repair, or see [Corrupt records]({DISKS}#corrupt-records).",
     ),
     Kind.REPLICAS_STALLED: (
         "A follower has made no progress for 30 seconds, or for a shorter `replica.lag.time.max.ms`.",

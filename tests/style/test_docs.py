@@ -27,6 +27,13 @@ def test_every_setting_is_documented() -> None:
     assert not [name for name in BROKER_DEFINITIONS if f"| `{name}` |" not in manual]
 
 
+def test_index_links_to_every_page_of_the_manual() -> None:
+    index = (ROOT / "docs" / "README.md").read_text(encoding="utf-8")
+    pages = {f"{page.parent.name}/{page.name}" for page in ROOT.glob("docs/*/*.md") if page.parent.name != "decisions"}
+    only_for_old_links = {"operations/deployment.md", "operations/maintenance.md"}
+    assert not [page for page in pages - only_for_old_links if f"({page})" not in index]
+
+
 def test_every_missing_feature_named_by_a_handler_is_documented() -> None:
     manual = (ROOT / "docs" / "reference" / "compatibility.md").read_text(encoding="utf-8")
     gaps = {

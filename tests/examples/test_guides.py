@@ -1,0 +1,85 @@
+"""Runs the `console` blocks of the guides on real nodes, and compares their output."""
+
+import re
+from contextlib import closing
+
+import confluent_kafka
+import pytest
+from support.manual import PAGES, Page
+from support.toolchains.installs import need
+from support.waiting import wait_until
+
+import millstream
+
+pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(600)]
+
+
+def guide(name, directory, cluster, places=None):
+    return Page(f"../guides/{name}", directory, cluster.bootstrap, places)
+
+
+def test_command_line_guide_shows_the_real_output(tmp_path):
+    with millstream.Cluster() as cluster, guide("command-line.md", tmp_path, cluster) as page:
+        page.run_through("--from-beginning")
+
+
+def test_setup_guide_shows_the_real_output(tmp_path):
+    with millstream.Cluster() as cluster, guide("setup-file.md", tmp_path, cluster) as page:
+        (tmp_path / "setup.yaml").write_text(page.blocks("yaml")[0])
+        page.run_through("apply")
+        assert [record.value for record in cluster.records("orders")] == [b"one coffee"]
+
+
+def test_queue_guide_shows_the_real_output(tmp_path):
+    with millstream.Cluster() as cluster, guide("queues.md", tmp_path, cluster) as page:
+        (tmp_path / "queue.yaml").write_text(page.blocks("yaml")[0])
+        page.shell("millstream apply queue.yaml").check_returncode()
+        page.run_through("reset-offsets")
+        page.repeat("groups describe")
+        page.run_through("resume")
+        reject_a_photo(cluster)
+        page.run_through("redrive")
+        assert [record.value for record in cluster.records("photos")] == [b"beach.jpg"] * 2
+
+
+def reject_a_photo(cluster):
+    settings = {"group.id": "thumbnails", "share.acknowledgement.mode": "explicit"}
+    with closing(confluent_kafka.ShareConsumer({"bootstrap.servers": cluster.bootstrap, **settings})) as worker:
+        worker.subscribe(["photos"])
+        [photo] = wait_until(lambda: list(worker.poll(1.0)))
+        worker.acknowledge(photo, confluent_kafka.AcknowledgeType.REJECT)
+        worker.commit_sync()
+        wait_until(lambda: cluster.records("dlq.photos"))
+
+
+def test_registry_guide_shows_the_real_output(tmp_path):
+    need("curl")
+    with (
+        millstream.Cluster(settings={"schema.registry.enable": True}) as cluster,
+        guide("schema-registry.md", tmp_path, cluster, {"http://127.0.0.1:8081": cluster.schema_registry}) as page,
+    ):
+        page.run_through("/config")
+
+
+def test_tiered_storage_guide_shows_the_real_output(tmp_path):
+    text = (PAGES / "../guides/tiered-storage.md").read_text(encoding="utf-8").replace("/tmp/tiered", str(tmp_path))
+    with (
+        millstream.Cluster(settings=dict(re.findall(r"--set (\S+?)=(\S+)", text))) as cluster,
+        guide("tiered-storage.md", tmp_path, cluster) as page,
+    ):
+        page.run_through("produce")
+        first_segment = cluster.directory / "node-1" / "data" / "readings-0" / f"{0:020}.log"
+        wait_until(lambda: any((tmp_path / "old-records").rglob("*.log")) and not first_segment.exists())
+        page.repeat("describe")
+        assert page.run_through("consume") == "1\n"
+
+
+@pytest.mark.parametrize(("name", "last"), [("../guides/moving-from-kafka.md", "--to "), ("mirrors.md", "--once")])
+def test_page_on_mirrors_shows_the_real_output(tmp_path, name, last):
+    with millstream.Cluster() as source, millstream.Cluster() as cluster:
+        for topic in ("orders", "payments"):
+            source.produce(topic, ["coffee", "tea"])
+        with Page(name, tmp_path, cluster.bootstrap, {"kafka:9092": source.bootstrap}) as page:
+            page.run_through("create main")
+            page.repeat("status")
+            page.run_through(last)
