@@ -1,4 +1,12 @@
-"""Fetching: fetch sessions, collecting records, and waiting for them."""
+"""Fetching: fetch sessions, collecting records, and waiting for them.
+
+| module | contents |
+|---|---|
+| `news.py` | which partitions a reader has to read again |
+| `sessions.py`, `connection_session.py` | sessions of KIP-227, and those of consumers that use none |
+| `collector.py`, `first_record.py` | read whole batches for a response, past markers and empty batches |
+| `delayed_fetch.py` | waits for `min_bytes` or the deadline |
+"""
 
 from millstream.broker.fetching.collector import Collector, FetchLimits
 from millstream.broker.fetching.connection_session import ConnectionSession

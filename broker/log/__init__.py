@@ -2,6 +2,15 @@
 
 Public interface: `PartitionLog` is the log of one replica, `LogManager` has all logs of a node, and `journal_entries`
 defines what the logs write to the node's journal.
+
+| module | contents |
+|---|---|
+| `producer_state.py`, `first_batches.py`, `idle_producers.py` | duplicates, unknown producers and silent ones |
+| `newest_writes.py`, `stored_slices.py`, `cold_reads.py` | reads from memory, from the page cache and from the disk |
+| `segment_summary.py`, `checkpoint_files.py` | the stored state that decides, with checksums |
+| `segment_check.py`, `header_check.py` | find damaged batches |
+| `segment_repair.py`, `header_repair.py` | repair them |
+| `own_files.py`, `rescue.py` | which files are ours, and copies of those that another program has removed |
 """
 
 from millstream.broker.log import journal_entries

@@ -1,6 +1,17 @@
 """Listeners, client connections, request dispatch, and connections to other nodes.
 
 This package knows nothing of partitions, groups or files. It passes requests to the handlers that it is given.
+
+| module | contents |
+|---|---|
+| `tls.py`, `login.py` | what comes before the first request |
+| `connection.py`, `frame_reader.py`, `request_budget.py` | receive requests, within the memory of the node |
+| `produce_bursts.py`, `short_tls_reads.py` | spread bursts over iterations, and limit the read buffers of TLS |
+| `dispatch.py`, `handler_calls.py` | choose a handler, and call it |
+| `sending.py`, `client_quotas.py` | send responses, and throttle their clients |
+| `peer.py`, `peer_dialer.py`, `peer_watch.py` | a connection to another node, its addresses and its deadlines |
+| `connection_pool.py` | spreads independent requests to a node over several connections |
+| `http_server.py`, `http_connection.py`, `http_client.py` | HTTP for the admin port, the registry and tests |
 """
 
 from millstream.broker.network.client_quotas import NODE_SOFTWARE, ClientQuotas

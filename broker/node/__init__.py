@@ -1,1 +1,10 @@
-"""A node: builds, starts and stops all services, and runs them in a process."""
+"""A node: builds, starts and stops all services, and runs them in a process.
+
+| module | contents |
+|---|---|
+| `node.py`, `start_checks.py` | the steps of the start and the stop, and what can prevent a start |
+| `optional_parts.py` | adds the extensions to these steps |
+| `failover.py` | acts on the status of this node |
+| `security.py`, `token_keys.py` | follow changes of certificates, users and the keys of an OAuth provider |
+| `file_watch.py` | notices open files that another program has removed |
+"""

@@ -1,6 +1,11 @@
 """The transaction coordinator (KIP-98): transactional ids, their open transactions, and the markers that end them.
 
 Its state is in the internal topic `__transaction_state`, in Kafka's format.
+
+| module | contents |
+|---|---|
+| `verification.py` | a leader checks that its partition is in the transaction, or adds it |
+| `markers.py`, `marker_writer.py` | send markers to all partitions, and append those of this node |
 """
 
 from millstream.broker.transactions.broker_channel import BrokerChannel
