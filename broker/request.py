@@ -62,6 +62,8 @@ class Session:
     passed_over: Sequence[tuple[str | bytes, int]] = ()
     # When the client first and last asked for leaders while this node was cut off.
     search_ms: tuple[int, int] | None = None
+    # Whether a broker has fetched as a follower. Its fetches then wait together.
+    is_follower: bool = False
 
     @property
     def may_use_tokens(self) -> bool:

@@ -83,7 +83,10 @@ class ReplicationSettings:
         minimum=0,
     )
     replica_fetch_response_max_bytes: int = integer(
-        10485760, "The maximum size of a follower's fetch for all partitions together.", minimum=0
+        10485760,
+        "The maximum size of a follower's fetch for all partitions together, and of the records that it has received "
+        "but not yet acknowledged.",
+        minimum=0,
     )
     replica_fetch_wait_max_ms: int = integer(
         500, "How long the leader waits for new records before it answers a follower's fetch.", minimum=1

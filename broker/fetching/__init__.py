@@ -6,6 +6,7 @@
 | `sessions.py`, `connection_session.py` | sessions of KIP-227, and those of consumers that use none |
 | `collector.py`, `first_record.py` | read whole batches for a response, past markers and empty batches |
 | `delayed_fetch.py` | waits for `min_bytes` or the deadline |
+| `replica_sessions.py`, `replica_target.py`, `replica_waits.py` | what a leader sends to a follower, and when |
 """
 
 from millstream.broker.fetching.collector import Collector, FetchLimits
@@ -13,7 +14,8 @@ from millstream.broker.fetching.connection_session import ConnectionSession
 from millstream.broker.fetching.delayed_fetch import FetchWait, WaitingFetches, first_steps
 from millstream.broker.fetching.news import News
 from millstream.broker.fetching.replica_selection import replica_selector
-from millstream.broker.fetching.replica_sessions import Follower, ReplicaSessions
+from millstream.broker.fetching.replica_sessions import ReplicaSessions
+from millstream.broker.fetching.replica_target import Follower
 from millstream.broker.fetching.session import FetchSession, FetchTarget
 from millstream.broker.fetching.sessions import FetchSessions
 

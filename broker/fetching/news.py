@@ -1,4 +1,4 @@
-"""The partitions of a session that have news. Consumers, followers and share groups read only these.
+"""The partitions of a session that have news. Consumers and share groups read only these.
 
 A reader has many partitions, and few have anything new at a time. So no fetch iterates over all of them. A partition
 notifies its sessions when it changes, and stays in their news until a read finds nothing more to return.

@@ -1,10 +1,21 @@
 """Fetch sessions of followers. Responses contain only partitions with new records or offsets.
 
-As for consumers, only the partitions with news are read (news.py). For a follower, records are news once they are
+As for consumers, only the partitions with news are read. For a follower, records are news once they are
 written, before they are committed.
 
-A fetch request is also an acknowledgement: everything below the fetch offset is durable on the follower. After a
-response about a partition, the session does not return it again until the follower has requested it again.
+In a session with a *window* (protocol/replica_window.py), several fetches wait here, and the leader sends new records
+while earlier ones are unacknowledged: up to the `max_bytes` of a fetch. Without a window, one fetch waits, and the next
+one acknowledges its records, as in Kafka.
+
+A response costs both nodes as much as dozens of small records. So it keeps a distance from the previous one:
+
+| the news | is sent after |
+|---|---|
+| records or errors | no delay |
+| the same, while a response is unacknowledged | its acknowledgement, or `OVERLAP_MS` |
+| records for which no client waits, if the last response had many | `UNAWAITED_MS` |
+| only a high watermark or a log start offset | `OFFSETS_MS`, unless consumers wait at the follower |
+| what did not fit into the last response | no delay |
 
 Partitions are served in the order in which they got records. While responses are full, every second response begins
 with the partitions for which the follower is in sync. Producers wait until those partitions are replicated, and must
@@ -15,18 +26,17 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable
-from dataclasses import dataclass
-from functools import partial
-from typing import Protocol, cast
+from collections.abc import Callable, Iterable
+from typing import Protocol
 
-from millstream.broker.fetching.news import News
+from millstream.broker.event_loop.earliest_timer import EarliestTimer
 from millstream.broker.fetching.replica_loads import ReplicaLoads
-from millstream.broker.log import ColdRead, NotCached
+from millstream.broker.fetching.replica_target import Follower, ReplicaTarget
+from millstream.broker.fetching.replica_waits import ReplicaWaits
+from millstream.broker.log import NotCached
 from millstream.broker.partition import Partition
-from millstream.broker.partition.truncation import diverging_epoch, replica_divergence
 from millstream.broker.request import Deferred
-from millstream.protocol import TopicIdPartition
+from millstream.protocol import TopicIdPartition, replica_window
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import (
     EPOCH_MAX,
@@ -39,143 +49,21 @@ from millstream.protocol.messages.fetch import (
     PartitionData,
 )
 
-# KIP-1166: a follower's waiting fetch is answered this long after the high watermark moved. The follower needs the high
-# watermark soon, to serve consumers or to be elected. The delay lets new records go into the same response. Without it,
-# each commit would need a response of its own, which doubles the number of fetches under light load.
-HIGH_WATERMARK_DELAY_S = 0.02
-UNKNOWN_HIGH_WATERMARK = 2**63 - 1
+# A fast disk acknowledges sooner, so responses overlap only if the disk or the network is slow.
+OVERLAP_MS = 2
+UNAWAITED_MS = 5
+MANY_RECORDS_MIN = 8
+# KIP-1166: a follower needs the high watermark soon, to serve consumers or to be elected. Without a delay, each commit
+# would need a response of its own, which doubles the number of fetches under light load.
+OFFSETS_MS = 20
 # A session counts as in use for this long after a response. A healthy follower fetches again immediately.
 REQUESTS_APART_S_MAX = 2.0
 # While producers keep appending, the response to a follower's waiting fetch is delayed, so that it carries more
 # records. This is the longest delay, in event-loop iterations.
 ITERATIONS_GATHERED_MAX = 3
-# A batch of this size that exceeds the limit of a fetch is sent from its file, so that each follower needs no copy.
-STORED_BATCH_BYTES_MIN = 4 * 1024 * 1024
 
 FindPartition = Callable[[bytes, int], Partition]
-
-
-@dataclass(frozen=True, slots=True)
-class Follower:
-    """The follower that fetches: a broker, and the epoch of its current run."""
-
-    node_id: int
-    broker_epoch: int
-
-
-class ReplicaTarget:
-    """One partition of a session. It implements `ReplicaReader`, so the partition notifies it."""
-
-    __slots__ = ("awaits_request", "cold", "has_stale_role", "key", "partition", "request", "sent_offsets", "session")
-
-    def __init__(self, session: ReplicaSession, key: TopicIdPartition, partition: Partition) -> None:
-        self.session = session
-        self.key = key
-        self.partition = partition
-        self.request = FetchPartition()
-        self.awaits_request = False
-        # True if this node's leadership ended after the follower's last request for this partition. Reads then fail
-        # until the follower requests it again.
-        self.has_stale_role = False
-        # High watermark and log start offset that the follower already knows.
-        self.sent_offsets = (-1, -1)
-        # Set while the next records are not in the page cache.
-        self.cold: ColdRead | None = None
-
-    @property
-    def has_unsent_records(self) -> bool:
-        return not self.awaits_request and self.request.fetch_offset < self.partition.log.journalled_end_offset
-
-    def log_grew(self) -> None:
-        if not self.awaits_request:
-            self.session.has_records(self)
-
-    def offsets_moved(self) -> None:
-        if not self.awaits_request:
-            self.session.offsets_moved(self)
-
-    def role_ended(self) -> None:
-        self.awaits_request = False
-        self.has_stale_role = True
-        self.session.has_records(self)
-
-    def requested(self, request: FetchPartition, follower: Follower) -> None:
-        """Store the follower's new request for this partition.
-
-        A valid fetch offset acknowledges all records below it. Raises KafkaError."""
-        if request.current_leader_epoch != self.request.current_leader_epoch:
-            self.session.version += 1
-        self.request = request
-        self.awaits_request = self.has_stale_role = False
-        if request.high_watermark != UNKNOWN_HIGH_WATERMARK:
-            self.sent_offsets = (request.high_watermark, request.log_start_offset)
-        partition = self.partition
-        if not self._is_consistent():
-            return
-        if request.fetch_offset <= partition.log.journalled_end_offset:
-            partition.replica_fetched(
-                follower.node_id,
-                request.fetch_offset,
-                log_start_offset=request.log_start_offset,
-                broker_epoch=follower.broker_epoch,
-                session=self.session,
-            )
-        elif request.last_fetched_epoch >= 0:
-            # This node was elected while it was writing fetched records. The follower must keep its copy, and retry.
-            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
-
-    def _is_consistent(self) -> bool:
-        """Whether the follower's log is a prefix of this one. Only then is its fetch offset an acknowledgement."""
-        request = self.request
-        if self.partition.check_leader(request.current_leader_epoch) is not ErrorCode.NONE:
-            return False
-        return diverging_epoch(self.partition, request.last_fetched_epoch, request.fetch_offset).epoch == -1
-
-    def read(self, max_bytes: int, *, at_least_one_batch: bool) -> PartitionData | None:
-        """Return the partition's part of the response, or None if there is nothing new. Raises NotCached."""
-        partition, request = self.partition, self.request
-        data = PartitionData(partition_index=request.partition, high_watermark=-1, records=b"")
-        try:
-            error = partition.check_leader(request.current_leader_epoch)
-            if error is not ErrorCode.NONE or self.has_stale_role:
-                raise KafkaError(error or ErrorCode.NOT_LEADER_OR_FOLLOWER)
-            data.log_start_offset = partition.log.log_start_offset
-            data.high_watermark = partition.high_watermark
-            data.diverging_epoch = replica_divergence(partition, request.last_fetched_epoch, request.fetch_offset)
-            if data.diverging_epoch.end_offset == -1:
-                data.records = self._read_log(min(max_bytes, request.partition_max_bytes), at_least_one_batch)
-        except KafkaError as failure:
-            data.error_code = failure.code
-            if failure.code is ErrorCode.OFFSET_OUT_OF_RANGE and _is_tiered(partition, request.fetch_offset):
-                data.error_code = ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE
-        if data.records or data.error_code != ErrorCode.NONE or data.diverging_epoch.end_offset != -1:
-            self.awaits_request = True
-        elif (data.high_watermark, data.log_start_offset) == self.sent_offsets:
-            return None
-        self.sent_offsets = (data.high_watermark, data.log_start_offset)
-        return data
-
-    def _read_log(self, max_bytes: int, at_least_one_batch: bool) -> bytes | memoryview:
-        log, offset, read = self.partition.log, self.request.fetch_offset, self.partition.read_as_replica
-        end_offset = log.journalled_end_offset
-        newest = b"" if offset == end_offset else log.read_newest(offset, end_offset, max_bytes)
-        if newest is not None:
-            return newest
-        cold = self.cold = self.cold or ColdRead()
-        stored_min = max(STORED_BATCH_BYTES_MIN, max_bytes + 1)
-        found = cold.attempt(
-            log.disk,
-            partial(
-                read, offset, max_bytes=max_bytes, at_least_one_batch=at_least_one_batch, stored_bytes_min=stored_min
-            ),
-        )
-        self.cold = None
-        return found.records if found.stored is None else cast("memoryview", found.stored)
-
-
-def _is_tiered(partition: Partition, offset: int) -> bool:
-    """Whether the partition has older records only in object storage, and `offset` is below the local log's start."""
-    return partition.log_start_offset < partition.log.log_start_offset > offset
+_Topics = dict[bytes, FetchableTopicResponse]
 
 
 class ReplicaSession:
@@ -194,26 +82,32 @@ class ReplicaSession:
         self._targets: dict[TopicIdPartition, ReplicaTarget] = {}
         # Partitions with new records, in the order in which they got them. Those that did not fit into a response come
         # first in the next one.
-        self._with_records: News[ReplicaTarget] = News()
-        self._with_records.on_added = self._wake
-        self.has_records = self._with_records.add
+        self._with_records: dict[ReplicaTarget, None] = {}
         self._loads = ReplicaLoads(self.has_records)
         self._with_moved_offsets: dict[ReplicaTarget, None] = {}
-        self._refused: list[tuple[bytes, PartitionData]] = []
-        self._max_bytes = 0
+        self._refused: dict[TopicIdPartition, ErrorCode] = {}
+        self.has_window = False
+        self._max_bytes = self._unacknowledged_bytes = self._request_count = 0
         # Whether the next response begins with the partitions for which the follower is in sync. This alternates while
         # responses are full, so that partitions which are catching up do not delay producers.
         self._in_sync_first = False
-        self._waiting: ReplicaFetchWait | None = None
+        self._waits = ReplicaWaits(lambda: self._response(self._read_news()), loop)
+        # How long after the last response the most urgent news is due. None without news.
+        self._delay_ms: int | None = None
+        self._timer = EarliestTimer(loop, self._answer_if_due)
+        self._is_scheduled = False
+        # Whether the last response has left records behind, and how many offsets it had.
+        self._has_backlog = False
+        self._sent_count = 0
         self._answered_s = loop.time()
-        # A time after which the follower sent its last request: that of the response before it. The time of arrival
-        # proves nothing, because a request may wait in the network or in the socket for long.
+        # A time after which the follower sent its last request: that of a response that it had received. The time of
+        # arrival proves nothing, because a request may wait in the network or in the socket for long.
         self.requested_after_s = -math.inf
 
     @property
     def is_in_use(self) -> bool:
         """Whether a fetch of this session is waiting for records, or was answered a moment ago."""
-        return self._waiting is not None or self._loop.time() - self._answered_s <= REQUESTS_APART_S_MAX
+        return bool(self._waits) or self._loop.time() - self._answered_s <= REQUESTS_APART_S_MAX
 
     def follows(self, key: TopicIdPartition, leader_epoch: int, since_s: float) -> bool:
         """Whether the follower took this node for the partition's leader in this epoch at a time after `since_s`."""
@@ -222,29 +116,49 @@ class ReplicaSession:
         return is_current and self.requested_after_s >= since_s
 
     def fetch(self, request: FetchRequest, find: FindPartition) -> FetchResponse | Deferred:
-        if self.epoch != INITIAL_EPOCH:
-            self.requested_after_s = self._answered_s
-        if self._waiting is not None:
-            self._waiting.end()
+        """Raises KafkaError if the request is malformed."""
+        window = replica_window.read_request(request)
+        if self.epoch == INITIAL_EPOCH:
+            self.has_window = window is not None
+        else:
+            self.requested_after_s = self._answered_s if window is None else min(self._answered_s, window[0])
+        # A follower waits for a response before it relies on a partition being forgotten here.
+        if not self.has_window or request.max_wait_ms <= 0 or request.forgotten_topics_data:
+            self._waits.end_all()
         self.epoch = 1 if self.epoch == EPOCH_MAX else self.epoch + 1
+        self._request_count += 1
         self._max_bytes = max(1, request.max_bytes)  # the first batch is always returned (KIP-74)
+        if window is not None:
+            self._acknowledged(window[1])
         for forgotten in request.forgotten_topics_data:
             for index in forgotten.partitions:
                 self._forget((forgotten.topic_id, index))
         for topic in request.topics:
             for partition in topic.partitions:
                 self._requested((topic.topic_id, partition.partition), partition, find)
-        is_appending = request.max_wait_ms > 0 and self.is_appending
-        if not is_appending:
-            response = self._answer()
-            if response.responses or request.max_wait_ms <= 0:
-                return response
-        self._waiting = ReplicaFetchWait(self, request.max_wait_ms / 1000, self._loop)
-        if is_appending:
-            self._waiting.end_soon()
-        return self._waiting
+        if request.max_wait_ms <= 0:
+            return self._response(self._read_news())
+        wait = self._waits.add(request.max_wait_ms)
+        if request.topics or self._refused or not self.has_window:
+            self._delay_ms = 0
+        self._answer_if_due()
+        return wait
+
+    def _acknowledged(self, acknowledgements: Iterable[replica_window.Acknowledgement]) -> None:
+        for topic_id, index, end_offset, log_start_offset, has_consumers in acknowledgements:
+            target = self._targets.get((topic_id, index))
+            if target is None:
+                continue  # it was refused, and the follower does not know that yet
+            try:
+                if end_offset == replica_window.PAUSE:
+                    target.pause()
+                else:
+                    target.acknowledged(end_offset, log_start_offset, has_consumers)
+            except KafkaError as error:
+                self._refuse(target.key, error)
 
     def _requested(self, key: TopicIdPartition, request: FetchPartition, find: FindPartition) -> None:
+        self._refused.pop(key, None)
         try:
             target = self._targets.get(key)
             partition = find(*key)
@@ -252,77 +166,124 @@ class ReplicaSession:
                 self._forget(key)
                 target = self._targets[key] = ReplicaTarget(self, key, partition)
                 partition.readers.add_replica(target)
-            target.requested(request, self.follower)
+            if request.current_leader_epoch != target.request.current_leader_epoch:
+                self.version += 1
+            target.requested(request)
         except KafkaError as error:
-            self._forget(key)
-            refusal = PartitionData(partition_index=key[1], error_code=error.code, high_watermark=-1, records=b"")
-            self._refused.append((key[0], refusal))
+            self._refuse(key, error)
             return
         self._with_records[target] = None
+
+    def _refuse(self, key: TopicIdPartition, error: KafkaError) -> None:
+        self._forget(key)
+        self._refused[key] = error.code
 
     def _forget(self, key: TopicIdPartition) -> None:
         target = self._targets.pop(key, None)
         if target is not None:
             self.version += 1
+            target.pause()
             target.partition.readers.remove_replica(target)
             self._loads.forget(target)
             self._unqueue(target)
 
     # --- notifications -------------------------------------------------------------------------------------------
 
-    def _wake(self, target: ReplicaTarget) -> None:
-        if self._waiting is not None and not self._is_held_back(target):
-            self._waiting.end_soon()
+    def has_records(self, target: ReplicaTarget) -> None:
+        self._with_records[target] = None
+        if self._delay_ms != 0 and not self._is_held_back(target):
+            may_gather = self.has_window and self._sent_count >= MANY_RECORDS_MIN and not self._has_backlog
+            self._answer_within(UNAWAITED_MS if may_gather and not target.is_awaited else 0)
 
     def offsets_moved(self, target: ReplicaTarget) -> None:
         self._with_moved_offsets[target] = None
-        if self._waiting is not None:
-            self._waiting.end_in(HIGH_WATERMARK_DELAY_S)
+        self._answer_within(0 if target.has_consumers else OFFSETS_MS)
+
+    def use_window(self, size_bytes: int) -> None:
+        was_full = self._unacknowledged_bytes >= self._max_bytes
+        self._unacknowledged_bytes += size_bytes
+        if was_full:
+            self._answer_soon()
+
+    # --- when to respond -----------------------------------------------------------------------------------------
+
+    def _answer_within(self, delay_ms: int) -> None:
+        if self._delay_ms is None or delay_ms < self._delay_ms:
+            self._delay_ms = delay_ms
+            self._answer_soon()
+
+    def _answer_soon(self, iterations_left: int = ITERATIONS_GATHERED_MAX) -> None:
+        """Answer after this event-loop iteration at the earliest, with the records that other partitions get in it."""
+        if not self._is_scheduled and self._is_due():
+            self._is_scheduled = True
+            self._loop.call_soon(self._answer_scheduled, iterations_left)
+
+    def _answer_scheduled(self, iterations_left: int) -> None:
+        self._is_scheduled = False
+        self._answer_if_due(iterations_left)
+
+    def _answer_if_due(self, iterations_left: int = ITERATIONS_GATHERED_MAX) -> None:
+        if not self._is_due():
+            return
+        if iterations_left and any(target.partition.log.has_pending for target in self._with_records):
+            self._answer_soon(iterations_left - 1)
+        elif topics := self._read_news():
+            self._waits.popleft().resolve(self._response(topics))
+
+    def _is_due(self) -> bool:
+        """Whether to respond now. If only time must pass for that, this sets the timer."""
+        delay_ms = self._delay_ms
+        if delay_ms is None or not self._waits or self._unacknowledged_bytes >= self._max_bytes:
+            return False
+        if self._unacknowledged_bytes and delay_ms < OVERLAP_MS and not self._has_backlog:
+            delay_ms = OVERLAP_MS
+        left_ms = delay_ms and delay_ms - round((self._loop.time() - self._answered_s) * 1000)
+        if left_ms > 0:
+            self._timer.run_within(left_ms)
+        return left_ms <= 0
 
     # --- responses -----------------------------------------------------------------------------------------------
 
-    @property
-    def is_appending(self) -> bool:
-        """Whether a partition of this session has records that are appended, but not yet written and readable."""
-        return any(target.partition.log.has_pending for target in self._with_records)
-
-    def answer_waiting(self) -> FetchResponse:
-        self._waiting = None
-        return self._answer()
-
-    def stop_waiting(self) -> None:
-        self._waiting = None
-
-    def _answer(self) -> FetchResponse:
+    def _response(self, topics: _Topics) -> FetchResponse:
         self._answered_s = self._loop.time()
-        response = FetchResponse(session_id=self.session_id)
-        topics: dict[bytes, FetchableTopicResponse] = {}
-        refused, self._refused = self._refused, []
-        for topic_id, refusal in refused:
-            _add(response, topics, topic_id, refusal)
-        targets = [*self._with_records, *self._with_moved_offsets]
+        response = FetchResponse(session_id=self.session_id, responses=list(topics.values()))
+        if self.has_window:
+            replica_window.add_to_response(response, self._request_count, self._answered_s)
+        return response
+
+    def _read_news(self) -> _Topics:
+        """The caller must send the result, because the partitions continue after it."""
+        topics: _Topics = {}
+        while self._refused:
+            (topic_id, index), code = self._refused.popitem()
+            _add(
+                topics, topic_id, PartitionData(partition_index=index, error_code=code, high_watermark=-1, records=b"")
+            )
+        targets = list(self._with_records | self._with_moved_offsets)
         if self._in_sync_first:
             targets.sort(key=self._is_catching_up)
-        is_full = self._read(targets, response, topics)
+        self._delay_ms, self._sent_count, self._has_backlog = None, 0, False
+        is_full = self._read(targets, topics)
         self._in_sync_first = is_full and not self._in_sync_first
-        return response
+        if is_full or self._has_backlog:
+            self._has_backlog = True
+            self._answer_within(0)
+        return topics
 
     def _is_catching_up(self, target: ReplicaTarget) -> bool:
         leading = target.partition.leading
         return leading is not None and self.follower.node_id not in leading.isr
 
-    def _read(
-        self, targets: list[ReplicaTarget], response: FetchResponse, topics: dict[bytes, FetchableTopicResponse]
-    ) -> bool:
-        """Read `targets` into the response. Returns True if it is full, so that some must wait for the next one."""
-        remaining = self._max_bytes
+    def _read(self, targets: list[ReplicaTarget], topics: _Topics) -> bool:
+        """Read `targets` into a response. Returns True if it is full, so that some must wait for the next one."""
+        remaining = free_bytes = self._max_bytes - self._unacknowledged_bytes
         for target in targets:
             if remaining <= 0:
                 return True
-            if target.awaits_request:
+            if not target.may_send:
                 self._unqueue(target)
                 continue
-            must_wait, is_first = self._is_held_back(target), remaining == self._max_bytes
+            must_wait, is_first, offset = self._is_held_back(target), remaining == free_bytes, target.next_offset
             try:
                 data = target.read(0 if must_wait else remaining, at_least_one_batch=is_first and not must_wait)
             except NotCached:
@@ -330,21 +291,24 @@ class ReplicaSession:
                 self._loads.add(target, target.cold)
                 self._unqueue(target)
                 continue
+            size_bytes = 0
             if data is not None:
-                if data.records:
-                    remaining -= len(data.records)
-                    sent(self._throttle, target.partition, len(data.records))
-                _add(response, topics, target.key[0], data)
-            if target.has_unsent_records and not must_wait and not is_first:
+                _add(topics, target.key[0], data)
+                size_bytes = len(data.records or b"")
+            if not (size_bytes or must_wait or is_first) and target.has_unsent_records:
                 # The partition's next batch exceeds the space left in the response, or the limit per partition. Only
                 # the first batch of a response may exceed these limits. So keep the partition in the queue for the next
                 # response.
                 self._with_records[target] = None
                 return True
             self._unqueue(target)
-            if must_wait and not target.awaits_request:
-                # The replication throttle holds back the partition's records. Queue it again for the next request.
+            if size_bytes:
+                remaining -= size_bytes
+                self._sent_count += target.next_offset - offset
+                sent(self._throttle, target.partition, size_bytes)
+            if (size_bytes or must_wait) and target.has_unsent_records:
                 self._with_records[target] = None
+                self._has_backlog |= not must_wait
         return False
 
     def _unqueue(self, target: ReplicaTarget) -> None:
@@ -355,75 +319,16 @@ class ReplicaSession:
         return is_held_back(self._throttle, target.partition, self.follower.node_id)
 
     def close(self) -> None:
-        if self._waiting is not None:
-            self._waiting.end()
         for key in list(self._targets):
             self._forget(key)
+        self._waits.end_all()
 
 
-def _add(
-    response: FetchResponse, topics: dict[bytes, FetchableTopicResponse], topic_id: bytes, data: PartitionData
-) -> None:
+def _add(topics: _Topics, topic_id: bytes, data: PartitionData) -> None:
     topic = topics.get(topic_id)
     if topic is None:
         topic = topics[topic_id] = FetchableTopicResponse(topic_id=topic_id)
-        response.responses.append(topic)
     topic.partitions.append(data)
-
-
-class ReplicaFetchWait(Deferred):
-    """A fetch of a follower that waits for records.
-
-    The fetch is answered after the event-loop iteration in which a log grew, or at its deadline. If producers keep
-    appending, the response is delayed by up to `ITERATIONS_GATHERED_MAX` more iterations.
-    """
-
-    __slots__ = ("_ends_early", "_ends_soon", "_loop", "_session", "_timer")
-
-    def __init__(self, session: ReplicaSession, max_wait_s: float, loop: asyncio.AbstractEventLoop) -> None:
-        super().__init__()
-        self._session = session
-        self._loop = loop
-        self._timer: asyncio.Handle = loop.call_later(max_wait_s, self.end)
-        self._ends_early = False
-        self._ends_soon = False
-
-    def end_soon(self) -> None:
-        """Answer the fetch after this event-loop iteration, to include records that other partitions get until then."""
-        if not self._ends_soon:
-            self._ends_soon = True
-            self._timer.cancel()
-            self._timer = self._loop.call_soon(self._end_unless_appending, ITERATIONS_GATHERED_MAX)
-
-    def _end_unless_appending(self, iterations_left: int) -> None:
-        if iterations_left and self._session.is_appending:
-            self._timer = self._loop.call_soon(self._end_unless_appending, iterations_left - 1)
-        else:
-            self.end()
-
-    def end_in(self, delay_s: float) -> None:
-        if not self._ends_early and not self._ends_soon:
-            self._ends_early = True
-            self._timer.cancel()
-            self._timer = self._loop.call_later(delay_s, self.end)
-
-    def end(self) -> None:
-        if not self.resolved:
-            self._timer.cancel()
-            self.resolve(self._session.answer_waiting())
-
-    def next_request_arrived(self) -> None:
-        """Stop waiting, so that the follower's next request is not delayed. That request adds partitions to fetch."""
-        self.end_soon()
-
-    def node_is_stopping(self) -> None:
-        self.end()
-
-    def abandon(self) -> None:
-        if not self.resolved:
-            self._timer.cancel()
-            self._session.stop_waiting()
-            self.resolve(None)
 
 
 class ReplicaSessions:

@@ -214,7 +214,7 @@ def _add_leader_hints(services: Services, context: RequestContext, response: Fet
         response.node_endpoints = hints.endpoints
 
 
-# Fetch requests from followers. The offset that a follower fetches acknowledges all records before it.
+# Fetch requests from followers. They acknowledge the records that the follower has on its disk.
 #
 # v15 moves the replica id and the broker epoch into a tagged field (KIP-903), v17 adds the directory id, v18 the high
 # watermark that the follower knows (KIP-1166). Followers are brokers of this cluster, so that none uses a version below
@@ -245,11 +245,12 @@ def _serve_follower(
     refusal = _refusal(services, context, follower)
     if refusal is not ErrorCode.NONE:
         return FetchResponse(error_code=refusal)
+    context.session.is_follower = True
     try:
         session = services.replica_sessions.open(request, follower, context.session.client_id)
+        return session.fetch(request, partial(find_by_id, services))
     except KafkaError as error:
         return FetchResponse(error_code=error.code)
-    return session.fetch(request, lambda topic_id, index: find_by_id(services, topic_id, index))
 
 
 def _refusal(services: Services, context: RequestContext, follower: Follower) -> ErrorCode:

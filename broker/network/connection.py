@@ -2,8 +2,8 @@
 
 Order: Kafka serves one request of a connection at a time, and clients rely on it. This class does the same, with two
 exceptions. Consecutive produce requests start at once, in socket order, and wait for durability together. So they stay
-in order, and one group commit covers all of them. Consecutive offset commits do the same. And the independent requests
-of other nodes do not wait at all (`pipelined_keys`).
+in order, and one group commit covers all of them. Consecutive offset commits, or fetches of a follower, do the same.
+And the independent requests of other nodes do not wait at all (`pipelined_keys`).
 
 A client may close its connection without waiting for responses. As in Kafka, its complete requests are still served.
 Only those that wait for records are abandoned. Until then, the connection counts in all limits.
@@ -54,6 +54,7 @@ UNREAD_BYTES_MAX = 4 * 1024 * 1024
 LINGER_S_MAX = 30.0
 
 _PRODUCE = b"\0\0"
+_FETCH = b"\0\1"
 _OFFSET_COMMIT = b"\0\x08"
 # The encoding of a null client id in a request header: the size -1. Other ids are their size, then UTF-8.
 _NULL_CLIENT_ID = b"\xff\xff"
@@ -278,7 +279,8 @@ class Connection(asyncio.Protocol):
         else:
             self._waiting.append((data, start, end))
             self._waiting_bytes += end - start
-            if self._in_flight and (deferred := self._in_flight[-1].deferred) is not None:
+            deferred = self._in_flight[-1].deferred if self._in_flight else None
+            if deferred is not None and not self.is_follower_fetch(*self._waiting[0][:2]):
                 deferred.next_request_arrived()
 
     def _may_start(self, data: bytes | bytearray, start: int) -> bool:
@@ -288,11 +290,14 @@ class Connection(asyncio.Protocol):
             return False
         if not self._in_flight:
             return True
-        if data.startswith(_PRODUCE, start):
+        if data.startswith(_PRODUCE, start) or self.is_follower_fetch(data, start):
             return self._in_flight[-1].deferred is not None
         if data.startswith(_OFFSET_COMMIT, start):
             return self._in_flight[-1].deferred is APPENDED
         return data.startswith(self.dispatcher.pipelined_keys, start)
+
+    def is_follower_fetch(self, data: bytes | bytearray, start: int) -> bool:
+        return self.session.is_follower and data.startswith(_FETCH, start)
 
     def postpone(self, data: bytes | bytearray, start: int, end: int) -> None:
         """Queue a request for which this event-loop iteration has no time left.

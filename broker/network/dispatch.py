@@ -134,6 +134,7 @@ class Dispatcher:
             self._serves_postponed
             or end - start > DECODED_AT_ONCE_BYTES_MAX  # a large request is decoded in small steps anyway
             or data.startswith(_PRODUCE, start)
+            or connection.is_follower_fetch(data, start)
             or self._slices.has_time()
             or data.startswith(self.pipelined_keys, start)
         ):

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeVar, cast
 
 from millstream.broker.config import host_and_port
@@ -128,6 +129,14 @@ class PeerConnection:
         response = await link.send(request, response_type, version, slices, timeout_ms / 1000)
         self._has_answered = True
         return cast(R, response)
+
+    def begin(self, request: Request, response_type: type[R], *, version: int, timeout_ms: float) -> asyncio.Future[R]:
+        """Like `send`, but without a task if the connection is in use. The future has the errors."""
+        if self._link is not None and self._has_answered:
+            with suppress(PeerUnreachable):  # nothing was sent, and `send` reports it
+                sent = self._link.send(request, response_type, version, None, timeout_ms / 1000)
+                return cast("asyncio.Future[R]", sent)
+        return self._loop.create_task(self.send(request, response_type, version=version, timeout_ms=timeout_ms))
 
     def post(self, request: Request, *, version: int) -> bool:
         """Send a one-way message. Returns False if there is no connection, or if it is congested."""

@@ -3,8 +3,8 @@
 The leader proposes changes, and the controller decides about them. It also removes brokers that stop or fail, without a
 proposal (`controller/leadership.py`).
 
-These are pure functions; `leader.py` applies them. A follower fetches only from offsets up to which its log is durable,
-so its fetch offset is its acknowledgement.
+These are pure functions; `leader.py` applies them. A follower reports only offsets up to which its log is durable.
+Here, an acknowledgement counts as a fetch from that offset.
 
 | term | meaning |
 |---|---|

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from dataclasses import dataclass
 
 from millstream.broker.partition import Partition
-from millstream.protocol import TopicIdPartition
+from millstream.protocol import TopicIdPartition, replica_window
+from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import (
     EPOCH_MAX,
     INITIAL_EPOCH,
     NO_SESSION,
     FetchPartition,
     FetchRequest,
+    FetchResponse,
     FetchTopic,
     ForgottenTopic,
     ReplicaState,
@@ -26,6 +29,8 @@ class FetchBounds:
     max_wait_ms: int
     max_bytes: int
     partition_max_bytes: int
+    # Whether to ask for records while up to `max_bytes` of earlier ones are unacknowledged.
+    wants_window: bool = False
 
 
 class FetchSessionHandler:
@@ -35,6 +40,10 @@ class FetchSessionHandler:
         self._replica = ReplicaState(replica_id=node_id, replica_epoch=broker_epoch)
         self.session_id = NO_SESSION
         self._epoch = INITIAL_EPOCH
+        # Whether the leader has agreed to a window, see protocol/replica_window.py.
+        self.has_window = False
+        self._leader_s = -math.inf
+        self._answered_count = 0
         self._fetched: set[TopicIdPartition] = set()
         self._forgotten: dict[TopicIdPartition, None] = {}
 
@@ -53,7 +62,27 @@ class FetchSessionHandler:
             self._fetched.discard(key)
             self._forgotten[key] = None
 
-    def request(self, partitions: Iterable[Partition], bounds: FetchBounds) -> FetchRequest:
+    def received(self, response: FetchResponse) -> int:
+        """Returns how many requests after the answered one the leader had applied to this response.
+
+        Raises KafkaError if the session has failed."""
+        if response.error_code:
+            raise KafkaError(ErrorCode(response.error_code))
+        self.session_id = response.session_id
+        self._answered_count += 1
+        window = replica_window.read_response(response)
+        if window is None:
+            return 0
+        self.has_window = True
+        request_count, self._leader_s = window
+        return request_count - self._answered_count
+
+    def request(
+        self,
+        partitions: Iterable[Partition],
+        acknowledgements: Iterable[replica_window.Acknowledgement],
+        bounds: FetchBounds,
+    ) -> FetchRequest:
         """Build the next request, with the new fetch offsets of `partitions`. The leader remembers the others."""
         request = FetchRequest(
             replica_state=self._replica,
@@ -68,6 +97,8 @@ class FetchSessionHandler:
                 ForgottenTopic(topic_id=topic_id, partitions=[index]) for topic_id, index in self._forgotten
             ],
         )
+        if self.has_window or (bounds.wants_window and not self.is_open):
+            replica_window.add_to_request(request, self._leader_s, acknowledgements)
         topics: dict[bytes, FetchTopic] = {}
         for partition in partitions:
             topic = topics.get(partition.topic_id)

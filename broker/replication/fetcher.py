@@ -1,12 +1,16 @@
 """A fetcher: replicates partitions from one leader, over one connection and one fetch session.
 
-    fetch ──request──> leader ──records──> append, write ──durable──> fetch from the new end
+    fetch offset ──> leader ──records──> append, write ──durable──> acknowledge
+                            ──records──> append, write ──durable──> acknowledge
 
-A fetch from the end of the log also acknowledges the records before it. So a partition is only included in the next
-request when its records are durable here.
+With a window, the leader continues after each response by itself. Every request lets it send one more, so under load
+up to `SPARE_REQUESTS` wait there. Without a window, the next fetch offset is the acknowledgement. Nothing polls, and
+idle partitions cost nothing.
 
-One request waits at the leader for new records. If partitions are added meanwhile, a second request follows, and the
-leader then answers the first at once. Nothing polls, and idle partitions cost nothing.
+Invariants:
+- Only durable records are acknowledged. A fetch offset acknowledges, too, so it is sent only for a durable log.
+- After anything unusual, a partition ignores all responses until its next fetch offset.
+- Records must begin where the log ends. Compaction leaves gaps, but only the answer to a fetch offset may skip one.
 
 A partition with an error is retried after a back-off, while the others continue. Typical causes are a leader that does
 not know yet that it leads, or a full disk. If a partition makes no progress for long, it is reported as stalled.
@@ -24,6 +28,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from typing import Protocol
 
@@ -39,7 +44,7 @@ from millstream.broker.partition import (
     truncate_to_leader,
 )
 from millstream.broker.replication.fetch_session_handler import FetchBounds, FetchSessionHandler
-from millstream.broker.replication.followed import Followed
+from millstream.broker.replication.followed import NEVER, Followed
 from millstream.broker.replication.throttle import ReplicationThrottle
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -50,7 +55,10 @@ from millstream.wal import StorageError
 logger = logging.getLogger(__name__)
 
 FETCH_VERSION = 18
+SPARE_REQUESTS = 16
+# The limits of unanswered requests. Without a window, the leader answers the first as soon as the second arrives.
 REQUESTS_MAX = 2
+WINDOW_REQUESTS_MAX = 48
 # The first pause after an error. It is short: usually one of the two brokers has not applied a metadata change yet,
 # which takes only a moment.
 BACKOFF_S_MIN = 0.01
@@ -70,12 +78,10 @@ class FetcherLimits:
 class Peer(Protocol):
     """One ordered connection to a leader's listener. `PeerConnection` implements it."""
 
-    async def send(
+    def begin(
         self, request: FetchRequest, response_type: type[FetchResponse], *, version: int, timeout_ms: float
-    ) -> FetchResponse:
-        """Send a request and return its response.
-
-        Raises PeerUnreachable. All requests in flight have failed then, and the next call connects again."""
+    ) -> asyncio.Future[FetchResponse]:
+        """Send a request. If the future fails with PeerUnreachable, the next call connects again."""
         ...
 
     @property
@@ -143,11 +149,12 @@ class Fetcher:
         self._loop = loop
         self._followed: dict[TopicIdPartition, Followed] = {}
         self._to_fetch: dict[Followed, None] = {}
+        self._to_acknowledge: dict[Followed, None] = {}
         self._storing: set[Followed] = set()
         self._session = new_session()
-        self._requests_in_flight: dict[asyncio.Task[None], None] = {}
+        self._requests_in_flight: dict[asyncio.Future[FetchResponse], None] = {}
         self._requests = 0
-        # The numbers of the last request that was sent, and of the last one that was answered.
+        # The numbers of the last request that was sent, and of the last one that the leader has applied.
         self._sent = self._answered = self._answered_at_check = 0
         # Whether the leader owes a response. A failed connection does not end that.
         self.awaits_leader = False
@@ -172,11 +179,7 @@ class Fetcher:
             followed.progress = former.progress
         self._followed[followed.key] = followed
         role.on_stored = lambda: self._stored(followed)
-        if partition.is_stored:
-            self._to_fetch[followed] = None
-            self._send_soon()
-        else:
-            self._storing.add(followed)
+        self._fetch_when_stored(followed)
 
     def remove(self, key: TopicIdPartition, *, forget: bool = True) -> Followed | None:
         followed = self._followed.pop(key, None)
@@ -184,6 +187,7 @@ class Fetcher:
             return None
         followed.role.on_stored = None
         self._to_fetch.pop(followed, None)
+        self._to_acknowledge.pop(followed, None)
         self._held_back.pop(followed, None)
         if followed.retry is not None:
             followed.retry.cancel()
@@ -193,7 +197,7 @@ class Fetcher:
             self._storing.discard(followed)
             self._send_soon()
         if forget:
-            if followed.is_current and self._answered < followed.last_request <= self._sent:
+            if followed.is_current and self._answered < followed.last_request:
                 self._moved[key] = followed.last_request
             # Tell the leader at once. If it cannot reach a controller, this ends its lease (leases.py).
             self._session.forget(key)
@@ -204,8 +208,30 @@ class Fetcher:
         """Repeat a partition's fetch offset: an older one from its former fetcher may have reached the leader later."""
         followed = self._followed.get(key)
         if followed is not None and self._may_fetch(followed):
+            self._fetch_when_stored(followed)
+
+    def _fetch_when_stored(self, followed: Followed) -> None:
+        """Send a new fetch offset as soon as the whole log is durable."""
+        self._interrupt(followed)
+        if followed.partition.is_stored:
             self._to_fetch[followed] = None
             self._send_soon()
+        else:
+            self._storing.add(followed)
+
+    def _interrupt(self, followed: Followed) -> None:
+        """Ignore the responses about a partition until its next fetch offset, and ask the leader to send none."""
+        if followed.valid_from != NEVER and self._session.has_window:
+            self._to_acknowledge[followed] = None
+            self._send_soon()
+        followed.valid_from = NEVER
+
+    def _acknowledge(self, followed: Followed) -> None:
+        """Tell the leader the durable end and the start of the log with the next request."""
+        if followed.valid_from != NEVER and self._session.has_window:
+            self._to_acknowledge[followed] = None
+        elif self._may_fetch(followed):
+            self._fetch_when_stored(followed)
 
     def _may_fetch(self, followed: Followed) -> bool:
         return followed not in self._storing and followed not in self._restarting and followed.retry is None
@@ -254,7 +280,7 @@ class Fetcher:
         log = followed.partition.log
         # Report the last failure only while its retry is pending. `failures` alone is not enough: it stays above 0
         # after a successful retry if the response left out the partition, as it does when there are no new records.
-        is_retrying = followed.retry is not None or followed in self._to_fetch or followed.last_request > self._answered
+        is_retrying = followed.retry is not None or followed.valid_from > self._answered
         if followed.failures and is_retrying:
             return followed.last_problem
         if followed in self._storing:
@@ -282,26 +308,34 @@ class Fetcher:
     def _send_next(self) -> None:
         """Send the next request, unless one is waiting at the leader and there is nothing to add to it."""
         self._is_send_scheduled = False
-        if self._is_stopped or self._storing:
+        session = self._session
+        if self._is_stopped or (self._storing and not session.has_window):
             return
         self._hold_back()
-        has_news = self._to_fetch or self._session.has_forgotten
+        has_news = self._to_fetch or self._to_acknowledge or session.has_forgotten
         if not (has_news or self._followed or self._moved or self.awaits_leader):
             return
-        if self._requests and (not has_news or self._requests >= REQUESTS_MAX or not self._session.is_open):
-            return
-        limits = self._limits()
-        self._sent += 1
+        requests_max = WINDOW_REQUESTS_MAX if session.has_window else REQUESTS_MAX
+        if not self._requests or (has_news and self._requests < requests_max and session.is_open):
+            self._send()
+
+    def _send(self) -> None:
+        limits, session = self._limits(), self._session
+        number = self._sent = self._sent + 1
+        acknowledgements = [followed.acknowledgement() for followed in self._to_acknowledge]
+        for followed in self._to_acknowledge:
+            followed.last_request = number
         for followed in self._to_fetch:
-            followed.fetch_offset, followed.last_request = followed.partition.log.log_end_offset, self._sent
-        request = self._session.request([followed.partition for followed in self._to_fetch], limits.bounds)
-        self._to_fetch = {}
+            followed.fetch_offset = followed.next_offset = followed.partition.log.log_end_offset
+            followed.valid_from = followed.last_request = number
+        request = session.request([followed.partition for followed in self._to_fetch], acknowledgements, limits.bounds)
+        self._to_fetch, self._to_acknowledge = {}, {}
         self._requests += 1
         if self._followed:
             self.awaits_leader = True
-        exchange = self._loop.create_task(self._exchange(request, self._sent, self._session, limits))
+        exchange = self._peer.begin(request, FetchResponse, version=FETCH_VERSION, timeout_ms=limits.timeout_ms)
         self._requests_in_flight[exchange] = None
-        exchange.add_done_callback(self._requests_in_flight.pop)
+        exchange.add_done_callback(partial(self._exchange_ended, number, session))
 
     def _hold_back(self) -> None:
         """Leave throttled partitions out of the request while the replication rate is exceeded. In-sync replicas are
@@ -321,47 +355,53 @@ class Fetcher:
     def _resume_held_back(self) -> None:
         self._pause = None
         held_back, self._held_back = self._held_back, {}
-        self._to_fetch |= held_back
-        self._send_soon()
+        for followed in held_back:
+            self.fetch_again(followed.key)
 
-    async def _exchange(
-        self, request: FetchRequest, number: int, session: FetchSessionHandler, limits: FetcherLimits
+    def _exchange_ended(
+        self, number: int, session: FetchSessionHandler, exchange: asyncio.Future[FetchResponse]
     ) -> None:
-        try:
-            response = await self._peer.send(
-                request, FetchResponse, version=FETCH_VERSION, timeout_ms=limits.timeout_ms
-            )
-        except PeerUnreachable as error:
-            if session is self._session:
-                self._log_problem(f"cannot fetch from leader {self.leader_id}: {error}")
-                # Wait a little: requests that could not even be sent (no common version, too many in flight) fail
-                # immediately.
-                self._begin_session(BACKOFF_S_MIN)
+        del self._requests_in_flight[exchange]
+        if exchange.cancelled():
             return
         if session is not self._session:
+            exchange.exception()  # marks an error as retrieved, so asyncio does not log it
             return
-        self._requests -= 1
-        self.awaits_leader = bool(self._requests and self._followed)
-        if response.error_code:
-            self._log_problem(f"leader {self.leader_id} refuses the fetch: {ErrorCode(response.error_code).name}")
-            self._loop.call_later(BACKOFF_S_MIN, self._begin_session)
+        try:
+            response = exchange.result()
+            self._requests -= 1
+            if number != self._sent - self._requests:
+                raise PeerUnreachable("the responses of two connections overtook each other")
+            self.awaits_leader = bool(self._requests and self._followed)
+            number += session.received(response)
+        except PeerUnreachable as error:
+            self._begin_session(f"cannot fetch from leader {self.leader_id}: {error}")
+            return
+        except KafkaError as error:
+            self._begin_session(f"leader {self.leader_id} refuses the fetch: {error.code.name}")
             return
         self._problem = ""
         self._answered = number
-        session.session_id = response.session_id
-        self._received(response, number)
+        try:
+            self._received(response, number)
+        except Exception:
+            # The next response would continue after records that were not appended.
+            self._begin_session(f"a response of leader {self.leader_id} caused an internal error")
+            raise
         for key in [key for key, last in self._moved.items() if last <= number] if self._moved else ():
             del self._moved[key]
             self._on_forgotten(key)
 
-    def _begin_session(self, delay_s: float = 0.0) -> None:
+    def _begin_session(self, problem: str) -> None:
         """Start a new session that fetches every partition again."""
-        self._session = self._new_session()
-        self._requests = 0
+        self._log_problem(problem)
+        self._session, self._requests, self._to_acknowledge = self._new_session(), 0, {}
+        # Wait a little, because the next request may fail immediately, too.
+        self._is_send_scheduled = True
+        self._loop.call_later(BACKOFF_S_MIN, self._send_next)
         for followed in self._followed.values():
-            if self._may_fetch(followed):
-                self._to_fetch[followed] = None
-        self._loop.call_later(delay_s, self._send_next)
+            self._interrupt(followed)
+            self.fetch_again(followed.key)
 
     def _log_problem(self, problem: str) -> None:
         if problem != self._problem and not self._is_stopped:
@@ -376,7 +416,7 @@ class Fetcher:
         for topic in response.responses:
             for data in topic.partitions:
                 followed = self._followed.get((topic.topic_id, data.partition_index))
-                if followed is None or number < followed.last_request or not followed.is_current:
+                if followed is None or number < followed.valid_from or not followed.is_current:
                     continue
                 if self._append_or_truncate(followed, data, truncated):
                     appended.append((followed, data))
@@ -388,23 +428,35 @@ class Fetcher:
         # end of this log.
         for followed, data in appended:
             self._apply_leader_offsets(followed, data)
-        self._send_next()
+        is_short = self._session.has_window and self._requests < SPARE_REQUESTS
+        if is_short and any(data.records for _, data in appended):
+            self._send()
+        else:
+            self._send_next()
 
     def _append_or_truncate(self, followed: Followed, data: PartitionData, truncated: list[str]) -> bool:
         """Handle the records, divergence or error of one partition. Returns False if there was an error or a
         divergence. `truncated` gets the description of a truncation."""
         diverges = data.diverging_epoch.epoch != -1 or data.diverging_epoch.end_offset != -1
-        if (data.error_code or diverges) and followed in self._storing:
-            # The error or divergence refers to an older fetch offset, from before the records that are now being
-            # stored. Ignore it: the next fetch reports it again if it still applies. The journal must get these records
-            # before it can get a truncation.
-            return False
+        end_offset = followed.partition.log.log_end_offset
         try:
-            if data.error_code != ErrorCode.NONE:
+            base_offset = read_batch_header(data.records).base_offset if data.records else end_offset
+            if end_offset != followed.next_offset or base_offset > end_offset != followed.fetch_offset:
+                self._fetch_when_stored(followed)  # the disk has refused earlier records, or there is a gap
+                return False
+            overlaps = base_offset < end_offset
+            if data.error_code or diverges or overlaps:
+                self._interrupt(followed)
+                followed.next_offset = -1
+                if followed in self._storing:
+                    # The journal must get these records before it can get a truncation. The next fetch reports the
+                    # problem again if it still applies.
+                    return False
+                followed.fetch_offset = end_offset
+            if data.error_code:
                 self._refused(followed, data)
                 return False
             if diverges:
-                end_offset = followed.partition.log.log_end_offset
                 offset = truncate_to_leader(
                     followed.partition,
                     data.diverging_epoch.epoch,
@@ -414,7 +466,7 @@ class Fetcher:
                 truncated.append(f"{followed.partition} (truncating from offset {end_offset} to {offset})")
                 self._storing.add(followed)
                 return False
-            if data.records and read_batch_header(data.records).base_offset < followed.partition.log.log_end_offset:
+            if overlaps:
                 self._overlaps(followed, data)
                 return False
             if data.records:
@@ -449,8 +501,8 @@ class Fetcher:
             followed.role.has_all = not followed.role.has_all
             self._loop.call_soon(self._on_lag_changed, partition)
         if log.log_start_offset != start_offset and followed not in self._storing:
-            # Report the new log start offset with another fetch. A DeleteRecords request at the leader waits for it.
-            self._to_fetch[followed] = None
+            # Report the new log start offset. A DeleteRecords request at the leader waits for it.
+            self._acknowledge(followed)
 
     def _apply_after_write(self, followed: Followed, data: PartitionData) -> None:
         """Called in each event-loop iteration while a long write continues."""
@@ -461,9 +513,6 @@ class Fetcher:
     def _overlaps(self, followed: Followed, data: PartitionData) -> None:
         """Handle a response whose first batch begins before the end of this log. Raises KafkaError and StorageError."""
         log, first = followed.partition.log, read_batch_header(data.records or b"")
-        if followed in self._storing or log.log_end_offset != followed.fetch_offset:
-            # The response belongs to an earlier fetch. Ignore it: the log has these records, and another fetch follows.
-            return
         has_only_deleted = log.log_end_offset <= max(log.log_start_offset, data.log_start_offset)
         if not has_only_deleted or first.last_offset < log.log_end_offset:
             raise KafkaError(
@@ -478,26 +527,36 @@ class Fetcher:
         log = followed.partition.log
         if log.new_files.paths and self._directory_sync is not None and self._directory_sync.is_pending(log):
             # The write would sync the new directory on the event loop, and a slow disk would stop the whole node.
+            self._interrupt(followed)
             self._directory_sync.when_synced(log, lambda: self.fetch_again(followed.key))
             return
         self._append_records(followed.partition, records)
         if self._throttle is not None and self._throttle.covers(log.topic, log.partition):
             self._throttle.record(len(records))
         self._storing.add(followed)
+        followed.next_offset = log.log_end_offset
+        if not self._session.has_window:
+            self._interrupt(followed)
 
     def _stored(self, followed: Followed) -> None:
-        if followed not in self._storing or not followed.partition.is_stored:
+        """Called when a part of the log became durable, was truncated, or could not be written."""
+        if followed not in self._storing:
             return
-        if followed.first_response is not None:
-            self._loop.call_soon(self._append_first, followed)  # deferred: do not append within the journal's callback
-            return
-        self._storing.discard(followed)
-        if followed.partition.log.log_end_offset == followed.fetch_offset:
+        partition = followed.partition
+        if partition.is_stored:
+            if followed.first_response is not None:
+                self._loop.call_soon(self._append_first, followed)  # do not append within the journal's callback
+                return
+            self._storing.discard(followed)
+        end_offset = partition.log.log_end_offset
+        if end_offset < followed.next_offset or (end_offset == followed.fetch_offset and partition.is_stored):
             self._back_off(followed, "the disk refused the fetched records")
         else:
             followed.failures, followed.problem = 0, ""
-            self._to_fetch[followed] = None
-        if not self._storing:
+            self._acknowledge(followed)
+        if self._storing:
+            self._send_soon()  # the same commit may cover other partitions
+        else:
             self._send_next()
 
     def _append_first(self, followed: Followed) -> None:
@@ -510,7 +569,7 @@ class Fetcher:
             return
         self._storing.discard(followed)
         self._to_fetch.pop(followed, None)
-        followed.fetch_offset = followed.partition.log.log_end_offset
+        followed.fetch_offset = followed.next_offset = followed.partition.log.log_end_offset
         if followed.is_current and self._append_or_truncate(followed, data, truncated=[]):
             self._write_out()
             self._apply_leader_offsets(followed, data)
@@ -540,6 +599,7 @@ class Fetcher:
         The leader has the records before `leader_start` only in object storage."""
         try:
             earlier = await find(followed.partition, leader_start)
+            del self._restarting[followed]
             if followed.is_current:
                 restart_at(followed.partition, leader_start if earlier is None else earlier.end_offset, earlier)
                 self._storing.add(followed)
@@ -548,6 +608,10 @@ class Fetcher:
 
     def _back_off(self, followed: Followed, problem: str) -> None:
         """Fetch this partition again after a delay, which grows with each failure."""
+        self._interrupt(followed)
+        self._storing.discard(followed)
+        followed.fetch_offset = followed.next_offset = -1
+        followed.first_response = None
         self._to_fetch.pop(followed, None)
         followed.failures += 1
         followed.last_problem = problem
@@ -555,16 +619,10 @@ class Fetcher:
             followed.problem = problem
             self._to_log.setdefault(problem, []).append(str(followed.partition))
         delay_s = growing_pause_s(followed.failures, BACKOFF_S_MIN, self._limits().backoff_s_max)
+        if followed.retry is not None:
+            followed.retry.cancel()
         followed.retry = self._loop.call_later(delay_s, self._retry, followed)
 
     def _retry(self, followed: Followed) -> None:
         followed.retry = None
-        if self._followed.get(followed.key) is not followed:
-            return
-        if followed.partition.is_stored:
-            self._to_fetch[followed] = None
-            self._send_soon()
-        else:
-            # Some appended batches are not durable yet, for example those that preceded an invalid batch. Delay the
-            # retry, because the next fetch would acknowledge them to the leader.
-            followed.retry = self._loop.call_later(BACKOFF_S_MIN, self._retry, followed)
+        self.fetch_again(followed.key)

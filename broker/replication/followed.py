@@ -7,9 +7,9 @@ import asyncio
 from millstream.broker.partition import FollowerRole, Partition
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.messages.fetch import PartitionData
+from millstream.protocol.replica_window import PAUSE, Acknowledgement
 
-# The value of `last_request` before a partition's first request. It is above every request number, so all responses
-# about the partition are ignored until then.
+# The value of `valid_from` while a partition needs a new fetch offset. It is above every request number.
 NEVER = 2**63 - 1
 
 
@@ -23,11 +23,13 @@ class Followed:
         "key",
         "last_problem",
         "last_request",
+        "next_offset",
         "partition",
         "problem",
         "progress",
         "retry",
         "role",
+        "valid_from",
     )
 
     def __init__(self, partition: Partition, role: FollowerRole) -> None:
@@ -35,9 +37,13 @@ class Followed:
         self.role = role
         self.key: TopicIdPartition = (partition.topic_id, partition.index)
         self.fetch_offset = -1
-        # Number of the last request that contained this partition. Responses to earlier requests are ignored: the
-        # replica may have been removed and created again since.
-        self.last_request = NEVER
+        # Where the log must end when the leader's next records arrive.
+        self.next_offset = -1
+        # Number of the request with `fetch_offset`. Responses from before it are ignored: they continue at another
+        # offset, and the replica may have been removed and created again since.
+        self.valid_from = NEVER
+        # Number of the last request with a fetch offset or an acknowledgement of this partition.
+        self.last_request = 0
         self.failures = 0
         # `problem` is the last error that was logged, so that it is not logged again. `last_problem` is the last error,
         # logged or not.
@@ -52,6 +58,12 @@ class Followed:
     @property
     def is_current(self) -> bool:
         return self.partition.following is self.role
+
+    def acknowledgement(self) -> Acknowledgement:
+        partition = self.partition
+        is_receiving = self.valid_from != NEVER and partition.following is self.role
+        end_offset = partition.durable_end_offset if is_receiving else PAUSE
+        return *self.key, end_offset, partition.log.log_start_offset, partition.readers.waiting_count > 0
 
 
 class Progress:

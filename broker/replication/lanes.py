@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from zlib import crc32
 
 from millstream.broker.config import BrokerConfig
@@ -33,7 +34,9 @@ class Lanes:
     """Assigns each followed partition to a lane: the group of one leader's partitions that share a fetcher.
 
     Mirrored partitions have a lane of their own. The others are spread over `num.replica.fetchers` lanes. Those that
-    catch up have as many lanes again, so that their large responses do not delay records for which producers wait."""
+    catch up have as many lanes again, so that their large responses do not delay records for which producers wait.
+
+    Only the lanes for which producers wait have a window. The others fetch again when their records are durable."""
 
     def __init__(
         self, config: Callable[[], BrokerConfig], bulk_appends: BulkAppends, is_in_sync: Callable[[Partition], bool]
@@ -47,16 +50,18 @@ class Lanes:
             return self._bulk
         number = crc32(partition.topic_id + partition.index.to_bytes(4)) % self._config().num_replica_fetchers
         has_all = partition.following is not None and partition.following.has_all
-        name = str(number) if has_all or self._is_in_sync(partition) else f"{number}-catch-up"
-        return Lane(name, self._limits, Partition.append_as_follower)
+        if has_all or self._is_in_sync(partition):
+            return Lane(str(number), partial(self._limits, wants_window=True), Partition.append_as_follower)
+        return Lane(f"{number}-catch-up", self._limits, Partition.append_as_follower)
 
-    def _limits(self) -> FetcherLimits:
+    def _limits(self, *, wants_window: bool = False) -> FetcherLimits:
         config = self._config()
         return FetcherLimits(
             FetchBounds(
                 max_wait_ms=config.replica_fetch_wait_max_ms,
                 max_bytes=config.replica_fetch_response_max_bytes,
                 partition_max_bytes=config.replica_fetch_max_bytes,
+                wants_window=wants_window,
             ),
             timeout_ms=max(config.replica_socket_timeout_ms, 2 * config.replica_fetch_wait_max_ms),
             backoff_s_max=config.replica_fetch_backoff_ms / 1000,

@@ -15,7 +15,7 @@ from millstream.broker.controller.proposals import Proposals
 from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.coordination.partition_runtime import PartitionRuntime, _deliver
 from millstream.broker.durability import Committer
-from millstream.broker.fetching import replica_sessions
+from millstream.broker.fetching import replica_target
 from millstream.broker.groups.consumer.group import ConsumerGroup
 from millstream.broker.groups.offset_store import OffsetStore
 from millstream.broker.log import PartitionLog, producer_state
@@ -111,11 +111,12 @@ def followers_acknowledge_unsynced_records(patch: pytest.MonkeyPatch) -> None:
         fetcher._stored(followed)
 
     patch.setattr(Partition, "is_stored", property(lambda partition: True))
+    patch.setattr(Partition, "durable_end_offset", property(lambda partition: partition.log.log_end_offset))
     patch.setattr(Fetcher, "_append", append)
 
 
 def diverging_logs_are_not_truncated(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(replica_sessions, "diverging_epoch", lambda partition, epoch, offset: EpochEndOffset())
+    patch.setattr(replica_target, "diverging_epoch", lambda partition, epoch, offset: EpochEndOffset())
 
 
 def truncation_ignores_leader_epochs(patch: pytest.MonkeyPatch) -> None:

@@ -14,11 +14,13 @@ from support.processes.partition_host import NODE_ID, StandaloneHost
 from millstream.broker.durability import PageCache
 from millstream.broker.fetching import Follower, ReplicaSessions
 from millstream.broker.fetching.replica_sessions import ITERATIONS_GATHERED_MAX
+from millstream.broker.fetching.replica_waits import WAITING_MAX
 from millstream.broker.log import LogManager
 from millstream.broker.metadata import PartitionImage
 from millstream.broker.partition import Partition
 from millstream.broker.request import Deferred
-from millstream.protocol.errors import ErrorCode
+from millstream.protocol import replica_window
+from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from millstream.protocol.records import iterate_batches
 
@@ -56,8 +58,11 @@ class Leader:
             session_epoch=self._epoch,
             topics=[FetchTopic(topic_id=TOPIC_ID, partitions=[partition])],
         )
+        return self.send(request)
+
+    def send(self, request: FetchRequest) -> asyncio.Future[FetchResponse]:
         self._epoch += 1
-        session = self._sessions.open(request, Follower(FOLLOWER, 1), "fetcher")
+        session = self.session = self._sessions.open(request, Follower(FOLLOWER, 1), "fetcher")
         response = session.fetch(request, lambda topic_id, index: self.partition)
         future: asyncio.Future[FetchResponse] = self._loop.create_future()
         if isinstance(response, Deferred):
@@ -67,16 +72,40 @@ class Leader:
         return future
 
 
+class WindowLeader(Leader):
+    """Its follower has asked for a window."""
+
+    def send(self, request):
+        if request.unknown_tagged_fields is None:
+            replica_window.add_to_request(request, 0.0, [])
+        for topic in request.topics:
+            topic.partitions[0].current_leader_epoch = 1
+        return super().send(request)
+
+    def acknowledge(self, *end_offsets, sent_s=0.0, max_wait_ms=0):
+        request = FetchRequest(max_wait_ms=max_wait_ms, session_id=7, session_epoch=self._epoch)
+        replica_window.add_to_request(request, sent_s, [(TOPIC_ID, 0, each, 0, False) for each in end_offsets])
+        return self.send(request)
+
+    def write(self):
+        self.append()
+        self.partition.write_out()
+
+    @property
+    def acknowledged_offset(self):
+        return self.partition.leading.followers[FOLLOWER].end_offset
+
+
 def offsets(response: FetchResponse) -> list[int]:
     (topic,) = response.responses
     records = topic.partitions[0].records
     return [header.base_offset for _, header in iterate_batches(records or b"")]
 
 
-def run_with_leader(scenario: Callable[[Leader], Awaitable[None]]) -> None:
+def run_with_leader(scenario: Callable[[Leader], Awaitable[None]], kind: type[Leader] = Leader) -> None:
     async def run() -> None:
         async with asyncio.timeout(60):
-            await scenario(Leader())
+            await scenario(kind())
 
     asyncio.run(run())
 
@@ -144,6 +173,76 @@ def test_follower_keeps_records_that_its_new_leader_is_still_writing(max_wait_ms
         assert partition.leading is not None and partition.leading.followers[FOLLOWER].end_offset == 1
 
     run_with_leader(scenario)
+
+
+def test_follower_of_an_earlier_release_gets_records_only_for_a_fetch_offset():
+    async def scenario(leader):
+        leader.append()
+        response = await leader.fetch(0)
+        assert response.unknown_tagged_fields is None
+        leader.append()
+        leader.partition.write_out()
+        assert not (await leader.send(FetchRequest(session_id=7, session_epoch=2))).responses
+
+    run_with_leader(scenario)
+
+
+def test_paused_partition_continues_at_its_next_fetch_offset():
+    async def scenario(leader):
+        for offset in range(2):
+            leader.write()
+            assert offsets(await leader.acknowledge()) == [offset]
+        leader.write()
+        assert not (await leader.acknowledge(replica_window.PAUSE)).responses
+        assert leader.acknowledged_offset == 0
+        assert offsets(await leader.fetch(1)) == [1, 2]
+
+    run_with_leader(scenario, WindowLeader)
+
+
+@pytest.mark.parametrize(
+    ("leader_epoch", "end_offset", "error", "counted"),
+    [(1, 1, ErrorCode.NONE, 1), (1, 2, ErrorCode.INVALID_REQUEST, 0), (2, 1, ErrorCode.FENCED_LEADER_EPOCH, -1)],
+)
+def test_acknowledgement_counts_only_for_records_that_were_sent_in_this_epoch(leader_epoch, end_offset, error, counted):
+    async def scenario(leader):
+        leader.write()
+        await leader.acknowledge()
+        leader.write()
+        replicas = (NODE_ID, FOLLOWER)
+        leader.partition.lead(
+            PartitionImage(0, replicas, replicas, leader=NODE_ID, leader_epoch=leader_epoch, partition_epoch=1)
+        )
+        (data,) = (await leader.acknowledge(end_offset)).responses[0].partitions
+        assert (data.error_code, leader.acknowledged_offset) == (error, counted)
+
+    run_with_leader(scenario, WindowLeader)
+
+
+def test_lease_counts_from_the_last_response_that_the_follower_had_received():
+    async def scenario(leader):
+        _, sent_s = replica_window.read_response(await leader.acknowledge())
+        await leader.acknowledge()
+        await leader.acknowledge(sent_s=sent_s)
+        assert leader.session.requested_after_s == sent_s
+
+    run_with_leader(scenario, WindowLeader)
+
+
+def test_oldest_fetch_is_answered_when_too_many_wait():
+    async def scenario(leader):
+        responses = [leader.acknowledge(max_wait_ms=60_000) for _ in range(WAITING_MAX + 1)]
+        assert [each.done() for each in responses] == [True] + [False] * WAITING_MAX
+
+    run_with_leader(scenario, WindowLeader)
+
+
+@pytest.mark.parametrize("size_bytes", [0, 7, 9, 44])
+def test_malformed_acknowledgements_are_refused(size_bytes):
+    request = FetchRequest()
+    request.unknown_tagged_fields = [(replica_window.TAG, bytes(size_bytes))]
+    with pytest.raises(KafkaError, match=f"{size_bytes} bytes"):
+        replica_window.read_request(request)
 
 
 class Backlog:

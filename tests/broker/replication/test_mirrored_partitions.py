@@ -32,12 +32,12 @@ class Leader:
         self.fetch_offsets: list[int] = []
         self.answers: list[asyncio.Future[FetchResponse]] = []
 
-    async def send(
+    def begin(
         self, request: FetchRequest, response_type: type[FetchResponse], *, version: int, timeout_ms: float
-    ) -> FetchResponse:
+    ) -> asyncio.Future[FetchResponse]:
         self.fetch_offsets += [each.fetch_offset for topic in request.topics for each in topic.partitions]
         self.answers.append(asyncio.get_running_loop().create_future())
-        return await self.answers[-1]
+        return self.answers[-1]
 
     async def answer(self, number: int, partition: Partition, **data: Any) -> None:
         """Answer the request with this number, as soon as it has arrived. `data` is that of the partition."""

@@ -89,17 +89,18 @@ class DirectPeer:
         self._sessions = ReplicaSessions(choose_id=lambda: 7, loop=loop)
         self.fetched = asyncio.Event()
 
-    async def send(
+    def begin(
         self, request: FetchRequest, response_type: type[FetchResponse], *, version: int, timeout_ms: float
-    ) -> FetchResponse:
+    ) -> asyncio.Future[FetchResponse]:
         session = self._sessions.open(request, Follower(FOLLOWER, 1), "fetcher")
         response = session.fetch(request, lambda topic_id, index: self._leader.partition)
         self.fetched.set()
-        if not isinstance(response, Deferred):
-            return response
         future: asyncio.Future[FetchResponse] = self._loop.create_future()
-        response.deliver_to(lambda result: future.set_result(result))  # type: ignore[arg-type]
-        return await future
+        if isinstance(response, Deferred):
+            response.deliver_to(future.set_result)  # type: ignore[arg-type]
+        else:
+            future.set_result(response)
+        return future
 
     def close(self) -> None:
         """Nothing to close."""

@@ -1,0 +1,238 @@
+"""One partition in the fetch session of a follower: what the leader has sent, and what the follower has acknowledged.
+
+A fetch offset sets the position, and acknowledges all records below it. Each response with records moves the position
+to their end. A partition is *paused* until its next fetch offset after an error, a divergence or a follower's PAUSE. In
+a session without a window, it is also paused after each response with records.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+from functools import partial
+from typing import Protocol, cast
+
+from millstream.broker.log import ColdRead
+from millstream.broker.partition import Partition
+from millstream.broker.partition.isr import FollowerSession
+from millstream.broker.partition.truncation import diverging_epoch, replica_divergence
+from millstream.protocol import TopicIdPartition
+from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.messages.fetch import FetchPartition, PartitionData
+
+UNKNOWN_HIGH_WATERMARK = 2**63 - 1
+# A batch of this size that exceeds the limit of a fetch is sent from its file, so that each follower needs no copy.
+STORED_BATCH_BYTES_MIN = 4 * 1024 * 1024
+# The window of one partition, in multiples of `replica.fetch.max.bytes`: one response can travel while the follower
+# syncs another. With more, a partition's backlog would delay the others on a slow link.
+PARTITION_WINDOW_RESPONSES = 2
+
+
+@dataclass(frozen=True, slots=True)
+class Follower:
+    """The follower that fetches: a broker, and the epoch of its current run."""
+
+    node_id: int
+    broker_epoch: int
+
+
+class TargetSession(FollowerSession, Protocol):
+    """What a target needs from its session. `ReplicaSession` implements it."""
+
+    follower: Follower
+    has_window: bool
+
+    def has_records(self, target: ReplicaTarget) -> None: ...
+
+    def offsets_moved(self, target: ReplicaTarget) -> None: ...
+
+    def use_window(self, size_bytes: int) -> None:
+        """Count unacknowledged bytes. A negative size releases them."""
+
+
+class ReplicaTarget:
+    """It implements `ReplicaReader`, so the partition notifies it."""
+
+    __slots__ = (
+        "_has_stale_role",
+        "_is_compared",
+        "_is_paused",
+        "_sent_offsets",
+        "_session",
+        "_unacknowledged",
+        "_unacknowledged_bytes",
+        "cold",
+        "has_consumers",
+        "key",
+        "may_send",
+        "next_offset",
+        "partition",
+        "request",
+    )
+
+    def __init__(self, session: TargetSession, key: TopicIdPartition, partition: Partition) -> None:
+        self._session = session
+        self.key = key
+        self.partition = partition
+        self.request = FetchPartition()
+        self.next_offset = 0
+        self._is_paused = False
+        # False while the partition is paused, or its window is full.
+        self.may_send = True
+        # Whether a read has found that the follower's log is a prefix of this one.
+        self._is_compared = False
+        # True if this node's leadership ended after the follower's last fetch offset. Reads fail until the next one.
+        self._has_stale_role = False
+        # High watermark and log start offset that the follower already knows.
+        self._sent_offsets = (-1, -1)
+        # The first offset and the size of each unacknowledged response. None saves idle partitions the memory.
+        self._unacknowledged: deque[tuple[int, int]] | None = None
+        self._unacknowledged_bytes = 0
+        # Whether consumers waited at the follower at its last acknowledgement (KIP-392).
+        self.has_consumers = False
+        # Set while the next records are not in the page cache.
+        self.cold: ColdRead | None = None
+
+    @property
+    def has_unsent_records(self) -> bool:
+        return self.may_send and self.next_offset < self.partition.log.journalled_end_offset
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a producer or a consumer waits for the high watermark, or the follower must learn of an error."""
+        role = self.partition.leading
+        return role is None or bool(role.committed or self.has_consumers or self.partition.readers.waiting_count)
+
+    # --- from the partition --------------------------------------------------------------------------------------
+
+    def log_grew(self) -> None:
+        if self.may_send:
+            self._session.has_records(self)
+
+    def offsets_moved(self) -> None:
+        if self.may_send:
+            self._session.offsets_moved(self)
+
+    def role_ended(self) -> None:
+        self._begin_again()
+        self._has_stale_role = True
+        self._session.has_records(self)
+
+    # --- from the follower ---------------------------------------------------------------------------------------
+
+    def requested(self, request: FetchPartition) -> None:
+        """Continue at a fetch offset. If it is valid, it acknowledges all records below it. Raises KafkaError."""
+        self._begin_again()
+        self.request, self.next_offset, self._has_stale_role = request, request.fetch_offset, False
+        if request.high_watermark != UNKNOWN_HIGH_WATERMARK:
+            self._sent_offsets = (request.high_watermark, request.log_start_offset)
+        partition = self.partition
+        if (
+            partition.check_leader(request.current_leader_epoch)
+            or diverging_epoch(partition, request.last_fetched_epoch, request.fetch_offset).epoch != -1
+        ):
+            return
+        if request.fetch_offset <= partition.log.journalled_end_offset:
+            self._follower_has(request.fetch_offset, request.log_start_offset)
+        elif request.last_fetched_epoch >= 0:
+            # This node was elected while it was writing fetched records. The follower must keep its copy, and retry.
+            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
+
+    def acknowledged(self, end_offset: int, log_start_offset: int, has_consumers: bool) -> None:
+        """The follower has the records before `end_offset` on its disk. Raises KafkaError."""
+        if error := self.partition.check_leader(self.request.current_leader_epoch):
+            raise KafkaError(error)
+        if not self._is_compared:
+            return  # this node has resigned in between, and the next response says so
+        if end_offset > self.next_offset:
+            raise KafkaError(ErrorCode.INVALID_REQUEST, f"offset {end_offset} was not sent")
+        self.has_consumers = has_consumers
+        responses, size_bytes, was_full = self._unacknowledged, 0, not self.may_send
+        while responses and responses[0][0] < end_offset:
+            size_bytes += responses.popleft()[1]
+        self._use_window(-size_bytes)
+        self._follower_has(end_offset, log_start_offset)
+        if was_full:
+            self.log_grew()
+
+    def pause(self) -> None:
+        self._is_paused = True
+        self._use_window(-self._unacknowledged_bytes)
+
+    def _begin_again(self) -> None:
+        self._is_paused = self._is_compared = False
+        self._use_window(-self._unacknowledged_bytes)
+
+    def _follower_has(self, end_offset: int, log_start_offset: int) -> None:
+        follower = self._session.follower
+        self.partition.replica_fetched(
+            follower.node_id,
+            end_offset,
+            log_start_offset=log_start_offset,
+            broker_epoch=follower.broker_epoch,
+            session=self._session,
+        )
+
+    def _use_window(self, size_bytes: int) -> None:
+        self._session.use_window(size_bytes)
+        used_bytes = self._unacknowledged_bytes = self._unacknowledged_bytes + size_bytes
+        if used_bytes:
+            self.may_send = used_bytes < PARTITION_WINDOW_RESPONSES * self.request.partition_max_bytes
+        else:
+            self.may_send, self._unacknowledged = not self._is_paused, None
+
+    # --- responses -----------------------------------------------------------------------------------------------
+
+    def read(self, max_bytes: int, *, at_least_one_batch: bool) -> PartitionData | None:
+        """Return the partition's part of the response, or None if there is nothing new. Raises NotCached."""
+        partition, request, offset = self.partition, self.request, self.next_offset
+        data = PartitionData(partition_index=request.partition, high_watermark=-1, records=b"")
+        try:
+            error = partition.check_leader(request.current_leader_epoch)
+            if error or self._has_stale_role:
+                raise KafkaError(error or ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            data.log_start_offset = partition.log.log_start_offset
+            data.high_watermark = partition.high_watermark
+            if not self._is_compared:
+                data.diverging_epoch = replica_divergence(partition, request.last_fetched_epoch, offset)
+                self._is_compared = data.diverging_epoch.end_offset == -1
+            if self._is_compared:
+                data.records = self._read_log(min(max_bytes, request.partition_max_bytes), at_least_one_batch)
+        except KafkaError as failure:
+            data.error_code = failure.code
+            if failure.code is ErrorCode.OFFSET_OUT_OF_RANGE and _is_tiered(partition, offset):
+                data.error_code = ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE
+        if data.records and self._session.has_window:
+            self._unacknowledged = self._unacknowledged or deque()
+            self._unacknowledged.append((offset, len(data.records)))
+            self._use_window(len(data.records))
+        elif data.records or data.error_code or not self._is_compared:
+            self.pause()
+        elif (data.high_watermark, data.log_start_offset) == self._sent_offsets:
+            return None
+        self._sent_offsets = (data.high_watermark, data.log_start_offset)
+        return data
+
+    def _read_log(self, max_bytes: int, at_least_one_batch: bool) -> bytes | memoryview:
+        """Read at `next_offset`, and move it to the end of the result."""
+        log, offset, read = self.partition.log, self.next_offset, self.partition.read_as_replica
+        end_offset = log.journalled_end_offset
+        newest = b"" if offset == end_offset else log.read_newest(offset, end_offset, max_bytes)
+        if newest is not None:
+            self.next_offset = end_offset
+            return newest
+        cold = self.cold = self.cold or ColdRead()
+        stored_min = max(STORED_BATCH_BYTES_MIN, max_bytes + 1)
+        found = cold.attempt(
+            log.disk,
+            partial(
+                read, offset, max_bytes=max_bytes, at_least_one_batch=at_least_one_batch, stored_bytes_min=stored_min
+            ),
+        )
+        self.cold, self.next_offset = None, found.end_offset
+        return found.records if found.stored is None else cast("memoryview", found.stored)
+
+
+def _is_tiered(partition: Partition, offset: int) -> bool:
+    """Whether the partition has older records only in object storage, and `offset` is below the local log's start."""
+    return partition.log_start_offset < partition.log.log_start_offset > offset
