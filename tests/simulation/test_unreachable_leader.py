@@ -82,6 +82,7 @@ def test_truncations_of_one_response_share_a_log_line(caplog) -> None:
     create_topic(cluster, "other")
     for topic in topics:
         move_replicas(cluster, topic, [1, 2, 3])
+    world.run_for(1)  # each follower then has one fetch at the leader, so both receive the same records
     close_data_port(cluster, leader)
     for topic in topics * 2:
         produce(cluster, leader, acks=1, topic=topic)
