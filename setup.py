@@ -1,9 +1,13 @@
-"""Compiles the parsers if a C compiler is present, and refuses Windows. pyproject.toml describes the package."""
+"""Compiles the hot modules if a C compiler is present, and refuses Windows. pyproject.toml describes the package.
+
+`python setup.py -q build_ext --inplace` compiles only the modules of a checkout that have changed.
+"""
 
 import glob
 import os
 import runpy
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from importlib.machinery import EXTENSION_SUFFIXES
 
 if sys.platform == "win32":
@@ -12,10 +16,12 @@ if sys.platform == "win32":
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 
-COMPILED = runpy.run_path("millstream/protocol/compiled.py")
-SUFFIX = f".{COMPILED['digest_of_sources']()}{EXTENSION_SUFFIXES[0]}"
+COMPILED = runpy.run_path("millstream/compiled.py")
+# By the last part of the module's name, because setuptools also asks with that alone.
+SUFFIXES = {module.rpartition(".")[2]: COMPILED["suffix_of"](module) for module in COMPILED["MODULES"]}
+assert len(SUFFIXES) == len(COMPILED["MODULES"]), "two compiled modules have the same file name"
 # More optimization and debugging information only make the build longer.
-OPTIONS = ["-O2", "-g0"]
+OPTIONS = ["-O1", "-g0"]
 DIRECTIVES = {
     "language_level": 3,
     "boundscheck": True,  # the parsers read what clients send
@@ -26,18 +32,18 @@ DIRECTIVES = {
 }
 
 
-class BuildParsers(build_ext):
+class BuildHotModules(build_ext):
     """Builds all modules or none. Without them, their sources run."""
 
     def get_ext_filename(self, fullname: str) -> str:
-        return os.path.join(*fullname.split(".")) + SUFFIX
+        return os.path.join(*fullname.split(".")) + SUFFIXES[fullname.rpartition(".")[2]]
 
     def build_extensions(self) -> None:
         try:
             self._try_compiler()
-            self.parallel = True
-            self._translate_to_c()
-            super().build_extensions()
+            # The compiler works on other cores while this thread translates the next module.
+            with ThreadPoolExecutor(os.cpu_count()) as pool:
+                list(pool.map(self.build_extension, map(self._translated_to_c, self.extensions)))
         except Exception as error:  # noqa: BLE001 - not even a missing or broken Cython may stop the installation
             self.warn(f"the parsers are not compiled, so their Python sources will run: {error!r}")
             self.extensions = []
@@ -49,29 +55,32 @@ class BuildParsers(build_ext):
             file.write("#include <Python.h>\n")
         self.compiler.compile([path], output_dir=self.build_temp)
 
-    def _translate_to_c(self) -> None:
+    def _translated_to_c(self, extension: Extension) -> Extension:
         from Cython.Build import cythonize
 
-        translated = cythonize(
-            self.extensions, build_dir=self.build_temp, compiler_directives=DIRECTIVES, force=True, quiet=True
+        [translated] = cythonize(
+            [extension], build_dir=self.build_temp, compiler_directives=DIRECTIVES, force=True, quiet=True
         )
-        for extension, result in zip(self.extensions, translated, strict=True):
-            extension.sources = result.sources
+        extension.sources = translated.sources
+        return extension
 
     def run(self) -> None:
         for module in COMPILED["MODULES"]:
             stem = COMPILED["stem_of"](module)
             for built in (os.path.join(self.build_lib, stem), *([stem] if self.inplace else [])):
                 for path in glob.glob(f"{glob.escape(built)}.*{EXTENSION_SUFFIXES[0]}"):
-                    if not path.endswith(SUFFIX):
+                    if not path.endswith(self.get_ext_filename(module)):
                         os.remove(path)  # the build of other sources
+        # An installation builds everything, because the files may be those of another system.
+        if self.inplace and not self.editable_mode and not self.force:
+            self.extensions = [each for each in self.extensions if not os.path.exists(self.get_ext_filename(each.name))]
         super().run()
 
 
 setup(
-    cmdclass={"build_ext": BuildParsers},
+    cmdclass={"build_ext": BuildHotModules},
     ext_modules=[
-        Extension(f"{COMPILED['PACKAGE']}.{module}", [COMPILED["stem_of"](module) + ".py"], extra_compile_args=OPTIONS)
+        Extension(module, [COMPILED["stem_of"](module) + ".py"], extra_compile_args=OPTIONS)
         for module in COMPILED["MODULES"]
     ],
 )

@@ -3,3 +3,7 @@
 `extensions/` has its optional parts, and `tools/` the programs that start brokers or talk to them. `client/` is a
 library that all three use. Every other package is part of the broker itself.
 """
+
+from millstream.compiled import install_finder
+
+install_finder()

@@ -5,15 +5,12 @@ decoding, encoding compile one function per message class and version
 error_versions     the error codes that older versions of an API do not have
 headers, framing   request and response headers, and the size in front of each message
 records            record batches and the older message sets
-compiled           chooses between the sources of the parsers and their compiled build
 """
 
 from __future__ import annotations
 
-import sys
-
+from millstream.compiled import NO_EXTENSIONS, install_finder, is_compiled
 from millstream.protocol.api_keys import ApiKey
-from millstream.protocol.compiled import IS_COMPILED, NO_EXTENSIONS, CompiledFinder
 from millstream.protocol.decoding import Decoder, decode, decoder, sliced_decoder
 from millstream.protocol.encoding import (
     Encoder,
@@ -28,8 +25,8 @@ from millstream.protocol.primitives import ZERO_UUID, TopicIdPartition, TopicPar
 from millstream.protocol.schema import Message, Request, Response, Struct
 
 # The finder must be installed before the first compiled parser is imported. The imports above load none.
-if IS_COMPILED:
-    sys.meta_path.insert(0, CompiledFinder())
+install_finder()
+IS_COMPILED = is_compiled()
 
 __all__ = [
     "IS_COMPILED",

@@ -74,7 +74,7 @@ install_editable() {
 inputs_of_parsers() {
     local types
     {
-        for types in "$ROOT"/protocol/*.pxd "$ROOT"/protocol/*/*.pxd; do
+        find "$ROOT/protocol" "$ROOT/broker" -name '*.pxd' | LC_ALL=C sort | while IFS= read -r types; do
             cat "$types" "${types%.pxd}.py"
         done
         command -v "${CC:-cc}" || true

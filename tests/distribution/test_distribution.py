@@ -71,6 +71,7 @@ def test_wheel_installs_one_package_with_all_modules(wheel: Path) -> None:
         "millstream/__init__.py",
         "millstream/__main__.py",
         "millstream/checksum.py",
+        "millstream/compiled.py",
         "millstream/py.typed",
         "millstream/pytest_plugin.py",
     }

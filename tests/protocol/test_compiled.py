@@ -9,6 +9,7 @@ import subprocess
 import sys
 import sysconfig
 import threading
+from importlib import import_module
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -18,7 +19,8 @@ from hypothesis import strategies as st
 from style.source_files import ROOT
 from support.parsers import installed_parsers, source_parsers
 
-from millstream.protocol import IS_COMPILED, compiled, encode
+from millstream import compiled
+from millstream.protocol import IS_COMPILED, encode
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from millstream.protocol.records import Compression, Record, assemble, build_batch, compress, read_batch_header
 
@@ -95,14 +97,14 @@ def test_parsers_are_compiled_when_a_compiler_is_present():
         pytest.skip("needs a C compiler and Python's headers")
     is_wanted = not os.environ.get(compiled.NO_EXTENSIONS)
 
-    assert {module.__file__.endswith(".so") for module in INSTALLED.modules.values()} == {is_wanted}
+    assert {import_module(name).__file__.endswith(".so") for name in compiled.MODULES} == {is_wanted}
     assert is_wanted == IS_COMPILED
 
 
 def test_every_file_with_types_belongs_to_a_compiled_module():
-    found = {path.relative_to(ROOT / "protocol").with_suffix("").parts for path in (ROOT / "protocol").rglob("*.pxd")}
+    found = [path.relative_to(ROOT) for folder in ("broker", "protocol") for path in (ROOT / folder).rglob("*.pxd")]
 
-    assert found == {tuple(module.split(".")) for module in compiled.MODULES}
+    assert {".".join(("millstream", *path.with_suffix("").parts)) for path in found} == set(compiled.MODULES)
 
 
 @pytest.mark.parametrize("parser", ["walk", "outlines"])
@@ -131,7 +133,7 @@ def test_other_threads_run_while_a_long_batch_is_read(parser):
     "change", ["nothing", "records/walk.py", "produce_bytes.pxd", "a missing build", "a build for another system"]
 )
 def test_sources_run_when_the_build_is_outdated_or_incomplete(tmp_path, change):
-    others = shutil.ignore_patterns("broker", "raft", "wal", "__pycache__")
+    others = shutil.ignore_patterns("extensions", "tools", "raft", "wal", "__pycache__")
     protocol = shutil.copytree(ROOT / "millstream", tmp_path / "millstream", ignore=others) / "protocol"
     if change == "a missing build":
         for build in protocol.glob("produce_bytes.*.so"):

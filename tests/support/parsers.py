@@ -5,17 +5,19 @@ from __future__ import annotations
 from importlib import import_module
 from importlib.util import module_from_spec, spec_from_file_location
 
-from millstream.protocol import KafkaError, compiled
+from millstream import compiled
+from millstream.protocol import KafkaError
 from millstream.protocol.records import HEADERS_MAX, PLAIN_BATCH_BYTES_MIN, read_batch_header
 
 UNPACKED_BYTES_MAX = 1 << 22
+PACKAGE = "millstream.protocol."
 
 
 class Parsers:
     """`load` returns the module for a name in `compiled.MODULES`."""
 
     def __init__(self, load):
-        self.modules = {name: load(name) for name in compiled.MODULES}
+        self.modules = {name.removeprefix(PACKAGE): load(name) for name in compiled.MODULES if name.startswith(PACKAGE)}
         self.walk = self.modules["records.walk"]
         self.plain_batch = self.modules["records.plain_batch"]
         self.decoding = self.modules["records.decoding"]
@@ -55,7 +57,7 @@ class Parsers:
 
 def installed_parsers():
     """Those that the broker uses."""
-    return Parsers(lambda name: import_module(f"{compiled.PACKAGE}.{name}"))
+    return Parsers(import_module)
 
 
 def source_parsers():
