@@ -9,6 +9,7 @@ from __future__ import annotations
 import datetime
 import os
 import platform
+import shutil
 import signal
 import subprocess
 import sys
@@ -23,16 +24,27 @@ import typer
 from laboratory import results
 from laboratory.noise import IN_MEMORY, filesystem_of
 from laboratory.peer import KAFKA_VERSION, java_version, why_no_peer
-from laboratory.performance_page import missing, render, render_consumers
-from laboratory.scenarios import COMPARISONS, CONSUMER_SCENARIOS, SCENARIOS, SIDES, Scenario
+from laboratory.performance_page import missing, render, render_consumers, render_single_records
+from laboratory.scenarios import (
+    ALL_SCENARIOS,
+    COMPARISONS,
+    CONSUMER_SCENARIOS,
+    SCENARIOS,
+    SIDES,
+    SINGLE_RECORD_SCENARIOS,
+    Scenario,
+)
 from laboratory.suite import Suite
 from millstream.protocol import IS_COMPILED
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = (ROOT / "docs" / "PERFORMANCE.md", ROOT / "README.md")
-STORED = ROOT / "docs" / "performance.json"
-STORED_OF_CONSUMERS = ROOT / "docs" / "performance-consumers.json"
-ALL_SCENARIOS = (*SCENARIOS, *CONSUMER_SCENARIOS)
+# Each file of results, with its scenarios and the function that fills their tables.
+GROUPS = (
+    (ROOT / "docs" / "performance.json", SCENARIOS, render),
+    (ROOT / "docs" / "performance-single-records.json", SINGLE_RECORD_SCENARIOS, render_single_records),
+    (ROOT / "docs" / "performance-consumers.json", CONSUMER_SCENARIOS, render_consumers),
+)
 # The source folders. The commit is marked if one of them has uncommitted changes.
 MEASURED = ("millstream", "broker", "protocol", "raft", "wal")
 
@@ -59,8 +71,12 @@ def main(
         raise typer.BadParameter(f"invalid --against {against}: use kafka or none")
     scenarios = [each for each in ALL_SCENARIOS if not only or each.name in only]
     if list_only:
-        say("\n".join(f"{each.name:<12}{each.title}" for each in scenarios))
+        say("\n".join(f"{each.name:<14}{each.title}" for each in scenarios))
         return
+    if shutil.which("cc") is None:
+        for skipped in [each for each in scenarios if each.needs_compiler]:
+            say(f"{skipped.name} is skipped: it needs a C compiler (cc)")
+            scenarios.remove(skipped)
     left_out = set() if baseline else {"baseline"}
     if against == "none":
         left_out.add("kafka")
@@ -79,7 +95,8 @@ def main(
                 continue
             print_ratios(scenario, found)
             if write:
-                results.save(STORED if scenario in SCENARIOS else STORED_OF_CONSUMERS, about, scenario.name, found)
+                path = next(path for path, group, _ in GROUPS if scenario in group)
+                results.save(path, about, scenario.name, found)
     if has_failed:
         raise typer.Exit(2)
     if write:
@@ -87,16 +104,15 @@ def main(
 
 
 def print_ratios(scenario: Scenario, found: results.Rounds) -> None:
+    latencies = {name: title for name, title in results.LATENCIES.items() if name in found["durable"][0]}
     for ours, theirs in COMPARISONS:
-        if text := results.ratio_text(results.ratios(found, ours, theirs, scenario.metric)):
-            say(f"{scenario.name:<11}{ours} beside {theirs}: {text}")
+        for metric, title in {scenario.metric: results.UNITS[scenario.metric][0], **latencies}.items():
+            if text := results.ratio_text(results.ratios(found, ours, theirs, metric)):
+                say(f"{scenario.name:<14}{ours} beside {theirs}, {title}: {text}")
 
 
 def write_pages() -> None:
-    for path, scenarios, fill in (
-        (STORED, SCENARIOS, render),
-        (STORED_OF_CONSUMERS, CONSUMER_SCENARIOS, render_consumers),
-    ):
+    for path, scenarios, fill in GROUPS:
         stored = results.load(path)
         if names := missing(stored, scenarios):
             say(f"Some tables stay as they are until the rest is measured: --only {' --only '.join(names)}")

@@ -17,6 +17,7 @@ from typing import Any
 
 import confluent_kafka
 
+from laboratory.cluster_servers import NODES, ClusterServers
 from laboratory.peer import java_command
 from laboratory.servers import UnderTest
 from laboratory.turn import Figures, Turn, require_all_records
@@ -28,7 +29,7 @@ from millstream.broker.tools.bench.load import Second
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.payload import EVENTS_MAX
 from millstream.broker.tools.bench.results import BenchResult, SilentObserver
-from millstream.broker.tools.bench.run import prepare_topic, run_benchmark
+from millstream.broker.tools.bench.run import client_for, prepare_topic, run_benchmark
 from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.records import Record
@@ -58,6 +59,15 @@ def _produce(turn: Turn, meter: Meter, fields: dict[str, Any]) -> Figures:
         "records_per_cpu_s": meter.records_per_cpu_s(),
         "stored_bytes_per_s": stored_bytes * result.throughput_msg_per_sec,
     }
+
+
+def produce_to_replicas(turn: Turn, **fields: Any) -> Figures:
+    """`produce` to one partition with three replicas, which must be equal afterwards."""
+    assert isinstance(turn.server, ClusterServers), "replicas need a cluster"
+    configs = {"min.insync.replicas": "2", **turn.topic_configs}
+    figures = produce(turn, replication_factor=NODES, topic_configs=configs, **fields)
+    turn.server.require_equal_replicas(turn.topic)
+    return figures
 
 
 def replicate(turn: Turn) -> Figures:
@@ -185,7 +195,7 @@ def _figures_of(result: BenchResult) -> Figures:
 
 
 def create_topic(options: BenchOptions) -> None:
-    with closing(new_client(options.bootstrap_servers)) as client:
+    with closing(client_for(options)) as client:
         prepare_topic(client, options)
 
 

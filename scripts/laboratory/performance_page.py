@@ -9,8 +9,8 @@ from dataclasses import replace
 from typing import Any
 
 from laboratory.noise import NOISY_CORES
-from laboratory.results import Rounds, median, ratio_text, ratios, value_text
-from laboratory.scenarios import CONSUMER_SCENARIOS, SCENARIOS, Scenario
+from laboratory.results import LATENCIES, Rounds, median, ratio_text, ratios, value_text
+from laboratory.scenarios import CONSUMER_SCENARIOS, SCENARIOS, SINGLE_RECORD_SCENARIOS, Scenario
 
 Stored = Mapping[str, Any]
 
@@ -36,6 +36,10 @@ def render(page: str, stored: Stored) -> str:
 
 def render_consumers(page: str, stored: Stored) -> str:
     return _fill(page, {"consumers": _consumers}, stored)
+
+
+def render_single_records(page: str, stored: Stored) -> str:
+    return _fill(page, {"single-records": _single_records}, stored)
 
 
 def _fill(page: str, makers: Mapping[str, Callable[[Stored], str]], stored: Stored) -> str:
@@ -96,14 +100,17 @@ def _operations(stored: Stored) -> str:
 
 
 def _consumers(stored: Stored) -> str:
-    names = {
-        "p50_us": "median",
-        "p99_us": "p99",
-        "cores": "CPU of the broker",
-        "read_bytes_per_s": "the consumer reads",
-    }
+    names = {**LATENCIES, "cores": "CPU of the broker", "read_bytes_per_s": "the consumer reads"}
+    return _row_for_each_metric(stored, CONSUMER_SCENARIOS, names)
+
+
+def _single_records(stored: Stored) -> str:
+    return _row_for_each_metric(stored, SINGLE_RECORD_SCENARIOS, {"records_per_s": "rate", **LATENCIES})
+
+
+def _row_for_each_metric(stored: Stored, scenarios: Sequence[Scenario], names: Mapping[str, str]) -> str:
     rows = []
-    for scenario in CONSUMER_SCENARIOS:
+    for scenario in scenarios:
         rounds = stored["scenarios"][scenario.name]
         for number, metric in enumerate(each for each in names if each in rounds["durable"][0]):
             title, *cells = _beside_kafka(replace(scenario, metric=metric), rounds)
@@ -116,8 +123,11 @@ def _beside_kafka(scenario: Scenario, rounds: Rounds) -> list[str]:
     metric = scenario.metric
     others = max(statistics.median(figures["others_cores"] for figures in turns) for turns in rounds.values())
     remark = f" (other programs used {others:.1f} cores)" if others > NOISY_CORES else ""
+    title = f"`{scenario.name}`: {scenario.title}{remark}"
+    if "kafka" not in rounds:
+        return [title, value_text(median(rounds, "durable", metric), metric), "not measured", ""]
     return [
-        f"`{scenario.name}`: {scenario.title}{remark}",
+        title,
         *(value_text(median(rounds, side, metric), metric) for side in ("durable", "kafka")),
         f"**{ratio_text(ratios(rounds, 'durable', 'kafka', metric))}**",
     ]

@@ -28,6 +28,8 @@ UNITS = {
     "resident_mb": ("MB", 1.0),
 }
 
+LATENCIES = {"p50_us": "median", "p99_us": "p99"}
+
 
 def median(rounds: Rounds, side: str, metric: str) -> float:
     return statistics.median(figures[metric] for figures in rounds[side])
@@ -57,6 +59,9 @@ def value_text(value: float, metric: str) -> str:
 
 def describe_turn(metric: str, figures: Figures) -> str:
     text = value_text(figures[metric], metric)
+    for name, title in LATENCIES.items():
+        if name in figures and name != metric:
+            text += f", {title} {value_text(figures[name], name)}"
     if "records_per_cpu_s" in figures:
         text += f", {1e6 / figures['records_per_cpu_s']:.2f} µs of CPU per record"
     text += "".join(f", {value_text(figures[name], name)}" for name in ("cores", "read_bytes_per_s") if name in figures)

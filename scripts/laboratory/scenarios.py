@@ -7,9 +7,12 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from laboratory import loads
+from laboratory.cluster_servers import NODES, ClusterServers
+from laboratory.cluster_variants import SYNC_DELAY_MS, SecureCluster, SlowSyncCluster
 from laboratory.consumer_loads import read_from_disk, wait_for_records
 from laboratory.failover import fail_over
 from laboratory.turn import Figures, Turn
+from millstream.protocol.messages.produce import ACKS_ALL
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +37,7 @@ COMPARISONS = (("durable", "kafka"), ("os", "kafka"), ("durable", "kafka-durable
 class Scenario:
     """`metric` is the main one of the figures that `load` returns.
 
+    `cluster` is None for a single node.
     `writes_much`: a turn writes hundreds of megabytes, so the free memory is prepared for it (free_memory.py).
     `round_factor` multiplies the number of rounds, for loads whose rounds differ the most."""
 
@@ -42,16 +46,24 @@ class Scenario:
     load: Callable[[Turn], Figures]
     metric: str = "records_per_s"
     sides: tuple[str, ...] = ("durable", "kafka", "baseline")
-    nodes: int = 1
+    cluster: type[ClusterServers] | None = None
     warms_up: bool = True
     needs_java: bool = False
+    needs_compiler: bool = False
     writes_much: bool = False
     round_factor: int = 1
 
+    @property
+    def nodes(self) -> int:
+        return 1 if self.cluster is None else NODES
+
 
 _ALL = ("durable", "os", "kafka", "kafka-durable", "baseline")
+_OURS = ("durable", "baseline")
 _events = partial(loads.produce, payload_pattern="events")
 _eight = partial(_events, concurrency=32, partitions=8, partitions_per_request=8)
+_round_trip = partial(_events, mode="round-trip", concurrency=16, partitions=8, consumers=8)
+_headline = partial(loads.produce_to_replicas, concurrency=128, message_size=256)
 
 # In the order in which they run. The first two need brokers that have had no load.
 SCENARIOS = (
@@ -84,17 +96,42 @@ SCENARIOS = (
     Scenario("read", "four consumers that each read all events", loads.read),
     Scenario(
         "latency", "p99 from producer to consumer at 2,000 events/s",
-        partial(_events, mode="round-trip", concurrency=16, partitions=8, consumers=8, rate_limit=2000.0),
-        "p99_us", ("durable", "os", "kafka", "baseline"),
+        partial(_round_trip, rate_limit=2000.0), "p99_us", ("durable", "os", "kafka", "baseline"),
     ),
     Scenario("compaction", "compaction of events", loads.compact, "records_per_cpu_s", writes_much=True),
     Scenario(
-        "cluster", "three nodes, 1 KB events, acks=all, with consumers", loads.replicate, nodes=3, writes_much=True,
+        "cluster", "three nodes, 1 KB events, acks=all, with consumers",
+        loads.replicate, cluster=ClusterServers, writes_much=True,
     ),
-    Scenario("failover", "pause of writers after `kill -9` of the leader", fail_over, "gap_s", nodes=3, warms_up=False),
+    Scenario(
+        "failover", "pause of writers after `kill -9` of the leader",
+        fail_over, "gap_s", cluster=ClusterServers, warms_up=False,
+    ),
 )  # fmt: skip
 
-# These have a table and a file of results of their own, so they can be measured without the others.
+# Each further group has its own table and file of results, so it can be measured without the others.
+SINGLE_RECORD_SCENARIOS = (
+    Scenario("headline", "three nodes, 128 connections, 256 B, acks=1", _headline, cluster=ClusterServers),
+    Scenario("headline-all", "`headline` with acks=all", partial(_headline, acks=ACKS_ALL), cluster=ClusterServers),
+    Scenario(
+        "secure", "`headline` with idempotence, ACLs, metrics and TLS",
+        partial(_headline, idempotent=True), sides=_OURS, cluster=SecureCluster,
+    ),
+    Scenario(
+        "secure-all", "`secure` with acks=all",
+        partial(_headline, idempotent=True, acks=ACKS_ALL), sides=_OURS, cluster=SecureCluster,
+    ),
+    Scenario(
+        "slow-syncs", f"three nodes, fsyncs of {SYNC_DELAY_MS} ms, acks=all, idempotent, 500 records/s",
+        partial(_headline, concurrency=64, idempotent=True, acks=ACKS_ALL, rate_limit=500.0),
+        "p50_us", _OURS, cluster=SlowSyncCluster, needs_compiler=True,
+    ),
+    Scenario(
+        "latency-5000", "one node, from producer to consumer at 5,000 events/s",
+        partial(_round_trip, rate_limit=5000.0), "p50_us",
+    ),
+)  # fmt: skip
+
 CONSUMER_SCENARIOS = (
     Scenario(
         "partitions", "one consumer of 1,000 partitions, of which one gets 50 records/s",
@@ -109,3 +146,5 @@ CONSUMER_SCENARIOS = (
         read_from_disk, "p99_us", writes_much=True,
     ),
 )  # fmt: skip
+
+ALL_SCENARIOS = (*SCENARIOS, *SINGLE_RECORD_SCENARIOS, *CONSUMER_SCENARIOS)

@@ -11,6 +11,7 @@ import socket
 import subprocess
 import sys
 import time
+import zlib
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -42,11 +43,13 @@ class Place:
     node_id: int
     port: int
     controller_port: int
+    tls_port: int
+    admin_port: int
 
 
 def free_places(count: int) -> list[Place]:
-    ports = free_ports(2 * count)
-    return [Place(number + 1, ports[2 * number], ports[2 * number + 1]) for number in range(count)]
+    ports = free_ports(4 * count)
+    return [Place(number + 1, *ports[number::count]) for number in range(count)]
 
 
 class UnderTest(Protocol):
@@ -54,6 +57,8 @@ class UnderTest(Protocol):
 
     @property
     def bootstrap(self) -> str: ...
+    @property
+    def load_options(self) -> dict[str, str]: ...
     def prepare(self) -> None: ...
     def start(self) -> float: ...
     def stop(self) -> float: ...
@@ -80,12 +85,18 @@ class Server:
         self.place = place or free_places(1)[0]
         self.nodes = nodes or (self.place,)
         self.port = self.place.port
+        self.environment: dict[str, str] | None = None
         self.process: subprocess.Popen[bytes] | None = None
         self._log: IO[bytes] | None = None
 
     @property
     def bootstrap(self) -> str:
         return f"127.0.0.1:{self.port}"
+
+    @property
+    def load_options(self) -> dict[str, str]:
+        """The fields of `BenchOptions` with which a load connects."""
+        return {"bootstrap_servers": self.bootstrap}
 
     def prepare(self) -> None:
         """Preparation before the first start, which is not part of the measured start time."""
@@ -107,6 +118,7 @@ class Server:
         self.process = subprocess.Popen(
             command,
             cwd=self.directory,  # in a checkout, `python -m` would run that instead of its own installation
+            env=self.environment,
             stdin=subprocess.DEVNULL,
             stdout=self._log,
             stderr=subprocess.STDOUT,
@@ -172,6 +184,13 @@ class Server:
                 with suppress(FileNotFoundError):
                     total += path.stat().st_size
         return total
+
+    def checksums(self, topic: str) -> dict[str, int]:
+        """A checksum of the batches in each partition directory of the topic, wherever its segments end."""
+        found: dict[str, int] = {}
+        for path in sorted(self.directory.glob(f"data/{topic}-*/*.log")):
+            found[path.parent.name] = zlib.crc32(path.read_bytes(), found.get(path.parent.name, 0))
+        return found
 
     def resident_mb(self) -> float:
         """Resident memory, or 0 if the process has exited."""

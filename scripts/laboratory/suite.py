@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from laboratory.cluster_servers import ClusterServers, MakeNode
+from laboratory.cluster_servers import MakeNode
 from laboratory.free_memory import warm_free_memory
 from laboratory.noise import NoiseMeter
 from laboratory.peer import Kafka
@@ -52,14 +52,14 @@ class Suite:
 
     def run(self, scenarios: Sequence[Scenario]) -> Generator[tuple[Scenario, Rounds | None]]:
         """Yields each scenario with its figures, or with None if it has failed. The next one then gets new brokers."""
-        for nodes, same_size in itertools.groupby(scenarios, lambda scenario: scenario.nodes):
-            left = list(same_size)
+        for _, same_brokers in itertools.groupby(scenarios, lambda scenario: scenario.cluster):
+            left = list(same_brokers)
             while left:
                 scenario = left[0]
                 try:
                     with TemporaryDirectory(prefix="millstream-bench-") as name:
                         directory = Path(name)
-                        with self._brokers(left, nodes, directory) as servers:
+                        with self._brokers(left, directory) as servers:
                             while left:
                                 scenario = left[0]
                                 yield scenario, self._measure(scenario, servers, directory)
@@ -73,14 +73,15 @@ class Suite:
         return [side for side in scenario.sides if side in self.sides]
 
     @contextmanager
-    def _brokers(self, scenarios: list[Scenario], nodes: int, directory: Path) -> Iterator[dict[str, UnderTest]]:
+    def _brokers(self, scenarios: list[Scenario], directory: Path) -> Iterator[dict[str, UnderTest]]:
         makers: dict[str, MakeNode] = {"kafka": Kafka, "baseline": partial(Millstream, python=self.baseline)}
         servers: dict[str, UnderTest] = {}
+        cluster = scenarios[0].cluster
         with ExitStack() as running:
             for name in sorted({SIDES[side].broker for each in scenarios for side in self._sides_of(each)}):
                 make = makers.get(name, Millstream)
                 place = directory / name, {**_WITHOUT_WAITING, **BROKER_SETTINGS[name]}
-                server = servers[name] = make(*place, None, ()) if nodes == 1 else ClusterServers(*place, make)
+                server = servers[name] = make(*place, None, ()) if cluster is None else cluster(*place, make)
                 running.callback(server.kill)
                 server.prepare()
                 server.start()
@@ -93,7 +94,7 @@ class Suite:
             turn = Turn(servers[SIDES[side].broker], topic, SIDES[side].topic_configs, duration_s, directory)
             with time_limit(TURN_LIMIT_S + duration_s, f"the turn of {side}"):
                 figures = _take_turn(scenario, turn, servers.values())
-            self.say(f"{scenario.name:<11}{label:<9}{side:<14}{describe_turn(scenario.metric, figures)}")
+            self.say(f"{scenario.name:<14}{label:<9}{side:<14}{describe_turn(scenario.metric, figures)}")
             return figures
 
         sides = self._sides_of(scenario)

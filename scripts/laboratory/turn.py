@@ -30,7 +30,7 @@ class Turn:
 
     def options(self, **fields: Any) -> BenchOptions:
         usual = {"warmup_s": LEAD_IN_S, "duration_s": self.duration_s, "topic_configs": self.topic_configs}
-        return BenchOptions(bootstrap_servers=self.server.bootstrap, topic=self.topic, **{**usual, **fields})
+        return BenchOptions(topic=self.topic, **{**self.server.load_options, **usual, **fields})
 
 
 def require_all_records(verification: Verification | None) -> None:

@@ -12,6 +12,7 @@ from laboratory.cluster_servers import NODES, ClusterServers
 from laboratory.peer import Kafka
 from laboratory.servers import FIRST_PORT, LAST_PORT, Millstream, free_ports
 from laboratory.time_limit import TimeIsUp, time_limit
+from millstream.broker.tools.bench.cluster import BenchError
 
 
 def test_free_ports_are_outside_the_range_for_outgoing_connections() -> None:
@@ -40,6 +41,27 @@ def test_cluster_finds_nodes_by_port_and_lists_all_as_bootstrap_servers(tmp_path
     for node in cluster.nodes:
         assert cluster.at(node.port) is node
         assert f":{node.port}" in cluster.bootstrap
+
+
+def cluster_with_segments(directory: Path, replicas: list[list[bytes]]) -> ClusterServers:
+    cluster = ClusterServers(directory, {}, Millstream)
+    for node, segments in zip(cluster.nodes, replicas, strict=True):
+        (partition := node.directory / "data" / "orders-0").mkdir(parents=True)
+        for number, contents in enumerate(segments):
+            (partition / f"{number:020}.log").write_bytes(contents)
+    return cluster
+
+
+def test_replicas_are_equal_when_only_their_segments_end_elsewhere(tmp_path: Path) -> None:
+    cluster = cluster_with_segments(tmp_path, [[b"abc"], [b"a", b"bc"], [b"abc", b""]])
+
+    cluster.require_equal_replicas("orders", limit_s=0)
+
+
+@pytest.mark.parametrize("replicas", [[[b"ab"], [b"ab"], last] for last in ([b"a"], [b"ax"], [])] + [[[], [], []]])
+def test_comparison_fails_when_a_replica_differs_or_is_missing(tmp_path: Path, replicas: list[list[bytes]]) -> None:
+    with pytest.raises(BenchError, match="differ or are missing"):
+        cluster_with_segments(tmp_path, replicas).require_equal_replicas("orders", limit_s=0)
 
 
 def test_memory_and_cpu_are_0_when_no_node_is_running(tmp_path: Path) -> None:

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import dataclasses
+import shutil
 
 import pytest
 from style.source_files import ROOT
 
 from laboratory import results
-from laboratory.performance_page import headline, missing, render, render_consumers
-from laboratory.scenarios import CONSUMER_SCENARIOS, SCENARIOS, SIDES
+from laboratory.performance_page import headline, missing, render, render_consumers, render_single_records
+from laboratory.scenarios import ALL_SCENARIOS, CONSUMER_SCENARIOS, SCENARIOS, SIDES, SINGLE_RECORD_SCENARIOS
 from laboratory.suite import COMPILING_CORES_MAX, Suite, warm_up
 from laboratory.turn import require_all_records
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.verify import Verification
 
-BY_NAME = {scenario.name: scenario for scenario in (*SCENARIOS, *CONSUMER_SCENARIOS)}
+BY_NAME = {scenario.name: scenario for scenario in ALL_SCENARIOS}
 
 
 def rounds_of(metric, **values):
@@ -23,9 +24,9 @@ def rounds_of(metric, **values):
 
 
 def test_scenarios_have_unique_names_known_sides_and_units():
-    assert len(BY_NAME) == len(SCENARIOS) + len(CONSUMER_SCENARIOS)
+    assert len(BY_NAME) == len(ALL_SCENARIOS)
     assert all({"durable", "kafka"} <= set(each.sides) <= set(SIDES) for each in SCENARIOS)
-    assert all(each.metric in results.UNITS for each in SCENARIOS)
+    assert all(each.metric in results.UNITS for each in ALL_SCENARIOS)
 
 
 @pytest.mark.parametrize(("metric", "expected"), [("records_per_s", [2.0, 0.25]), ("p99_us", [0.5, 4.0])])
@@ -96,6 +97,16 @@ def test_table_of_consumers_has_a_row_for_each_figure():
     assert page.count("| 0.1 cores | 0.5 cores | **5.00 (5.00–5.00)** |") == len(CONSUMER_SCENARIOS)
 
 
+def test_table_of_single_records_says_where_kafka_was_not_measured():
+    about = {"date": "2026-01-01", "commit": "a", "rounds": 1, "cores": 2, "cpu": "x"}
+    found = {each.name: rounds_of("p50_us", **{side: [1e3] for side in each.sides}) for each in SINGLE_RECORD_SCENARIOS}
+
+    page = render_single_records("<!-- single-records --><!-- end -->", {"about": about, "scenarios": found})
+
+    assert f"{BY_NAME['headline'].title} | median | 1 ms | 1 ms | **1.00 (1.00–1.00)** |" in page
+    assert f"{BY_NAME['secure'].title} | median | 1 ms | not measured |  |" in page
+
+
 def test_turn_fails_when_a_record_was_lost():
     with pytest.raises(BenchError, match="not the acknowledged ones"):
         require_all_records(Verification(acknowledged=2, read_back=1, lost=1))
@@ -119,8 +130,10 @@ def test_sides_take_turns_in_changing_order_and_a_failed_scenario_does_not_end_t
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("name", ["lz4", "compaction", "consumers"])
+@pytest.mark.parametrize("name", ["lz4", "compaction", "consumers", "secure-all", "slow-syncs"])
 def test_scenario_measures_millstream(name):
+    if BY_NAME[name].needs_compiler and shutil.which("cc") is None:
+        pytest.skip("needs a C compiler")
     lines = []
 
     [(scenario, rounds)] = Suite(sides=["durable"], rounds=1, duration_s=2, say=lines.append).run([BY_NAME[name]])

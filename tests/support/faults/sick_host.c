@@ -27,7 +27,8 @@ static int delay(const char *name) {
     for (long waited_ms = 0; stat(path, &file) == 0; waited_ms += POLL_MS) {
         if (waited_ms >= file.st_size)
             return 1;
-        usleep(POLL_MS * 1000);
+        long left_ms = file.st_size - waited_ms;
+        usleep((left_ms < POLL_MS ? left_ms : POLL_MS) * 1000);
     }
     return 0;
 }
