@@ -1,8 +1,8 @@
-"""Durability of the journal: the committer thread, and the callbacks that wait for it.
+"""Durability of the journal: when a commit begins, and the callbacks that wait for it.
 
-Group commit has no timer. Entries collect while one sync runs, and the next sync covers all of them. The event loop's
-thread enqueues entries, and the committer's thread writes and syncs them. One `call_soon_threadsafe` for each commit
-reports back to the event loop.
+Entries collect while one sync runs, and the next sync covers all of them. The event loop's thread enqueues entries, and
+`platform/commit_threads.py` writes and syncs them. One `call_soon_threadsafe` for each commit reports back to the event
+loop.
 """
 
 from __future__ import annotations
@@ -11,15 +11,16 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Protocol
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.event_loop.earliest_timer import EarliestTimer
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
-from millstream.broker.platform.core_sharing import FollowingThread
+from millstream.broker.platform.commit_threads import CommitThreads
 from millstream.broker.platform.early_syncs import EarlySyncs
-from millstream.broker.platform.platform import Worker, WorkerThread
+from millstream.broker.platform.platform import Platform, WorkerThread
 from millstream.wal import Buffer, Journal, StorageError
 
 logger = logging.getLogger(__name__)
@@ -71,8 +72,8 @@ class Durability(Protocol):
         ...
 
     def wake(self) -> None:
-        """Start a commit as soon as the previous one is done. Called when all appends of an event-loop iteration are in
-        the journal and the segments.
+        """Start a commit as soon as possible. Called when all appends of an event-loop iteration are in the journal
+        and the segments.
 
         Callbacks that do not wait for the disk run before this returns.
         """
@@ -93,50 +94,52 @@ class Committer:
         loop: asyncio.AbstractEventLoop,
         end_of_iteration: EndOfIteration,
         on_failure: Callable[[StorageError], None],
-        worker: Worker | None = None,
-        commit: Callable[[], int] | None = None,
+        platform: Platform | None = None,
+        on_timed: Callable[[float], None] | None = None,
     ) -> None:
-        """`commit` is called instead of `journal.commit`, for example to measure it."""
+        """`on_timed` gets the seconds that each commit took, on the thread that made it."""
+        platform = platform or Platform()
         self.journal = journal
-        self._commit_journal = commit or journal.commit
-        self._committed = journal.durable_sequence
         self._loop = loop
         self._on_failure = on_failure
         self._waiting: deque[tuple[int, OnDurable]] = deque()
         self._catch_up_waits: dict[asyncio.Future[None], None] = {}
         self.has_failed = False
         self._end_of_iteration = end_of_iteration
-        self._worker = worker or WorkerThread("journal-committer")
-        self._wake_worker = self._worker.wake
-        self._wake_anywhere = worker.wake_on_any_core if isinstance(worker, FollowingThread) else self._wake_worker
+        on_loop: Callable[..., object] = loop.call_soon_threadsafe
+        self._threads = CommitThreads(
+            journal,
+            platform,
+            loop=loop,
+            on_committed=partial(on_loop, end_of_iteration.run, self._resume),
+            on_failure=partial(on_loop, self._fail),
+            on_timed=on_timed,
+        )
+        self.activity = self._threads.activity
         # Size of the entries that were appended since the last `wake`.
         self._new_bytes = 0
-        # The bytes that the disk was given to sync since the start.
-        self.appended_bytes = 0
         # For how many more iterations with appends the event loop counts as busy, see BUSY_BYTES_MIN.
         self._busy_iterations = 0
         # For how many event-loop iterations the next commit has been delayed. None if no commit is being delayed.
         self._delays: int | None = None
         # None in a simulation, which has no threads.
-        self._early_syncs = EarlySyncs() if isinstance(self._worker, WorkerThread) else None
-        # Whether the committer's thread is committing, or already has a segment to sync.
-        self._is_busy = False
+        self._early_syncs = EarlySyncs() if platform.new_worker is WorkerThread else None
+        # The sequence of the newest entry of `append_reference`.
+        self._last_reference = 0
 
     @property
     def references(self) -> Committer:
         return self
 
     def start(self) -> None:
-        self._worker.start(self._commit)
+        self._threads.start()
 
     def stop(self) -> None:
-        """Commit the remaining entries, then end the thread. Call it after the last append. Blocks for one sync."""
-        self._worker.stop()
+        """Commit the remaining entries, then end the threads. Call it after the last append. Blocks."""
+        self._threads.stop()
         if self._early_syncs is not None:
             self._early_syncs.stop()
         self._resume(self.journal.durable_sequence)
-
-    # --- on the event loop -------------------------------------------------------------------------------------
 
     def append(self, kind: int, parts: Sequence[Buffer], on_durable: OnDurable, *, record_count: int = 1) -> None:
         self._waiting.append((self.journal.enqueue(kind, parts), on_durable))
@@ -164,11 +167,12 @@ class Committer:
         `is_optional`: the data can be found without the entry, so the entry may be lost after it was acknowledged."""
         sequence = self.journal.enqueue_reference(kind, [payload], sync, size_bytes, is_optional=is_optional)
         self._waiting.append((sequence, on_durable))
-        self.appended_bytes += size_bytes
-        if not self._is_busy:
-            self._is_busy = True
-        elif self._early_syncs is not None:
+        threads = self._threads
+        threads.appended_bytes += size_bytes
+        # An idle committer syncs the first segment itself.
+        if self._early_syncs is not None and (threads.writing or self._last_reference > self.journal.begun_sequence):
             self._early_syncs.begin(sync)
+        self._last_reference = sequence
 
     def append_durably(self, kind: int, payload: Buffer, on_durable: OnDurable) -> None:
         self.append(kind, [payload], on_durable)
@@ -182,7 +186,7 @@ class Committer:
 
         A commit costs as much processor time as many small requests, so fewer, larger commits raise the throughput."""
         new_bytes, self._new_bytes = self._new_bytes, 0
-        self.appended_bytes += new_bytes
+        self._threads.appended_bytes += new_bytes
         if new_bytes >= BUSY_BYTES_MIN:
             self._busy_iterations = BUSY_ITERATIONS
         elif self._busy_iterations:
@@ -203,7 +207,7 @@ class Committer:
             self._begin_commit()
 
     def _begin_commit(self) -> None:
-        (self._wake_anywhere if self._busy_iterations else self._wake_worker)()
+        self._threads.wake(is_loop_busy=self._busy_iterations > 0)
 
     def after_all(self, on_durable: OnDurable) -> None:
         if self._waiting:
@@ -230,36 +234,18 @@ class Committer:
         waiting = self._waiting
         while waiting and waiting[0][0] <= durable_sequence:
             resume(waiting.popleft()[1])
+        if waiting:
+            self._threads.wake_another()
 
     def _fail(self, error: StorageError) -> None:
         if self.has_failed:
             return
         self.has_failed = True
-        self._wake_worker = self._wake_anywhere = _no_wake
         self._waiting.clear()
         for caught_up in self._catch_up_waits:
             if not caught_up.done():
                 caught_up.set_exception(error)
         self._on_failure(error)
-
-    # --- on the committer's thread --------------------------------------------------------------------------------
-
-    def _commit(self) -> bool:
-        self._is_busy = True
-        try:
-            while (committed := self._commit_journal()) > self._committed:
-                self._committed = committed
-                self._loop.call_soon_threadsafe(self._end_of_iteration.run, self._resume, committed)
-        except StorageError as error:
-            self._loop.call_soon_threadsafe(self._fail, error)
-            return False
-        except Exception as error:  # whatever ends this thread must be reported to the waiting requests
-            logger.exception("the journal's committer thread failed")
-            self._loop.call_soon_threadsafe(self._fail, StorageError(f"the committer failed: {error!r}"))
-            return False
-        finally:
-            self._is_busy = False
-        return True
 
 
 class IntervalCommitter:
@@ -480,12 +466,6 @@ def resume(waiter: Callable[[], None]) -> None:
 def resume_all(waiters: Iterable[Callable[[], None]]) -> None:
     for waiter in waiters:
         resume(waiter)
-
-
-def _no_wake() -> None:
-    """Replaces `_wake_worker` after the journal's thread has ended, and does nothing.
-
-    Otherwise each request would add an item to that thread's queue, which is no longer read."""
 
 
 def _complete(waiting: asyncio.Future[None]) -> None:

@@ -30,7 +30,7 @@ damage.
 
 Guarantees after a crash at any moment:
 - Every entry covered by a successful `commit` is present, once, in order and without gaps.
-- The commit that was in progress is either completely present, directly after those entries, or completely absent.
+- Each commit that was in progress is either completely present, after all earlier ones, or completely absent.
 - Opening the journal a second time gives the same result.
 
 Assumptions about the disk:
@@ -42,7 +42,8 @@ Assumptions about the disk:
 4. A CRC-32C detects accidental damage. It does not protect against deliberate changes.
 
 Known limitations:
-- Damage to the last acknowledged frame looks like a torn commit, so recovery truncates it.
+- Damage to the last acknowledged frame looks like a torn commit, so recovery truncates it. If syncs overlapped, this
+  applies to each frame that was still running when the last one began.
 - An entry is at most 4 GiB.
 - Only one process may use a directory. The caller holds the lock.
 - After a failed write or sync, the journal must be reopened. A failed fsync is never retried.
@@ -55,14 +56,16 @@ from millstream.wal.dump import DumpedEntry, DumpProblem, committed_kinds, dump,
 from millstream.wal.entry_format import SALT_BYTES, Entry
 from millstream.wal.errors import CorruptionError, JournalPoisoned, StorageError, SyncFailed, storage_error, sync_error
 from millstream.wal.filesystem import Buffer, File, Filesystem, OsFile, OsFilesystem, WriteWatch, sync_data
-from millstream.wal.journal import Journal, replace_journal
+from millstream.wal.journal import RUNNING_COMMITS_MAX, Commit, Journal, replace_journal
 from millstream.wal.limits import PROFILES, JournalLimits
 from millstream.wal.linux import filesystem_type, sync_filesystem
 
 __all__ = [
     "PROFILES",
+    "RUNNING_COMMITS_MAX",
     "SALT_BYTES",
     "Buffer",
+    "Commit",
     "CorruptionError",
     "DumpProblem",
     "DumpedEntry",

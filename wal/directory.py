@@ -167,7 +167,7 @@ class JournalDirectory:
             source = path + TEMPORARY_SUFFIX
         file = self.filesystem.open(source, create=True)
         try:
-            # A whole block of a spare is overwritten, for the same reason as in `SegmentFile.write_frame`.
+            # A whole block of a spare is overwritten, for the same reason as in `SegmentFile.place_frame`.
             sector = header.encode()
             file.write_durably([sector.ljust(BLOCK_BYTES, b"\0") if file.size() >= BLOCK_BYTES else sector], 0)
             self.filesystem.rename(source, path)

@@ -19,7 +19,7 @@ The checksum and the sequence belong to the frame, not to each entry, because a 
 - The salt is that of the segment. Clients do not know it, so no payload can pass for a frame.
 - The durable sequence is the last entry that was synced when the frame was written. Recovery needs it to tell damage
   from a torn commit.
-- The padding ends on a sector boundary. A writer whose syncs overlap can extend it, so that frames share no block.
+- The padding ends on a sector boundary. While syncs overlap, it fills the block, so that frames share none.
 
 A frame of an unsalted segment has the magic "MSWF", and its header ends at byte 24. It was written after all earlier
 entries were synced, and is padded to the next sector.
@@ -128,10 +128,12 @@ def take_entries(queue: deque[QueuedEntry], *, bytes_max: int, entries_max: int)
     return FrameBody(pieces, body_bytes, count)
 
 
-def encode_frame(body: FrameBody, first_sequence: int, salt: bytes, durable_sequence: int) -> tuple[list[Buffer], int]:
-    """Return the buffers of a frame with its padding, and their size."""
+def encode_frame(
+    body: FrameBody, first_sequence: int, salt: bytes, durable_sequence: int, size_bytes: int = 0
+) -> tuple[list[Buffer], int]:
+    """Return the buffers of a frame with its padding, and their size. A salted frame can be padded to `size_bytes`."""
     length = (FRAME_HEADER_BYTES if salt else _UNSALTED_HEADER_BYTES) + body.size_bytes
-    padding = -length % SECTOR_BYTES
+    padding = size_bytes - length if size_bytes else -length % SECTOR_BYTES
     if salt:
         fields = _FIELDS.pack(body.size_bytes, body.entry_count, first_sequence, salt, durable_sequence, padding)
     else:

@@ -4,8 +4,12 @@
     enqueue(kind, parts) -> sequence         commit() -> highest durable sequence
     enqueue(kind, parts) -> sequence         (writes the queued entries as one frame and waits for the disk)
 
-There is no lock: `enqueue` appends to a deque, and `commit` pops from its other end. Entries queue up while a commit
+`enqueue` needs no lock: it appends to a deque, and `commit` pops from its other end. Entries queue up while a commit
 waits for the disk, so commits grow with the load and need no timer.
+
+A commit has three steps: `begin_commit`, `write_commit` and `end_commit`. Only the second waits for the disk, and
+several threads may be in it at once. Commits count as durable in the order in which they began. A commit runs alone if
+it does more than write a frame, or if the segment has no salt.
 
 Invariant: every entry up to `durable_sequence` has been written and synced.
 
@@ -18,6 +22,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from hashlib import blake2b
 from itertools import pairwise
 
@@ -38,6 +43,7 @@ from millstream.wal.limits import DEFAULT_LIMITS, JournalLimits
 from millstream.wal.recovery import Recovered, SealedSegment, recover
 from millstream.wal.segment_file import (
     SEGMENT_HEADER_BYTES,
+    PlacedFrame,
     SegmentFile,
     SegmentHeader,
     read_frames,
@@ -47,6 +53,8 @@ from millstream.wal.segment_file import (
 # A callback that syncs the data in other files to which a journal entry refers. It raises StorageError on failure.
 Sync = Callable[[], None]
 
+# The most commits that can overlap. Each needs a descriptor.
+RUNNING_COMMITS_MAX = 8
 
 # An optional entry (see `enqueue_reference`) may be acknowledged before it is written to the journal. Once this
 # many entries are queued, a commit writes them.
@@ -67,9 +75,26 @@ _PREPARED_BYTES_MAX = 64 * 1024 * 1024
 # Create a zero-filled spare only if the free disk space is at least this many times the spare's size.
 _FREE_FACTOR_MIN = 8
 
+_INTERRUPTED = "a commit was interrupted"
+
+
+@dataclass(slots=True)
+class Commit:
+    """A commit between `Journal.begin_commit` and `Journal.end_commit`."""
+
+    last_sequence: int
+    # None if it writes no entries, but only syncs the data of optional ones, or begins a salted segment.
+    body: FrameBody | None = None
+    size_bytes: int = 0
+    expects_overlap: bool = False
+    # Whether it only writes one salted frame. Any other commit runs alone.
+    is_plain: bool = False
+    frame: PlacedFrame | None = None
+    has_ended: bool = False
+
 
 class Journal:
-    """A write-ahead log for up to three threads: one enqueues, one commits, one trims and prepares spares.
+    """A write-ahead log for several threads: one enqueues, some commit, one trims and prepares spares.
 
     The docstring of each method names the thread that may call it.
     """
@@ -85,10 +110,12 @@ class Journal:
         "_queue",
         "_references",
         "_required_sequence",
+        "_running",
         "_salt_seed",
         "_sealed",
         "_synced_sequence",
         "_unwritten_bytes",
+        "begun_sequence",
         "durable_sequence",
         "limits",
         "truncated_bytes",
@@ -99,6 +126,10 @@ class Journal:
         self.limits = limits
         # The highest durable sequence, or 0 in an empty journal.
         self.durable_sequence = recovered.next_sequence - 1
+        # The highest sequence that a commit has taken from the queue.
+        self.begun_sequence = self.durable_sequence
+        # The commits that have begun, in order, from the oldest one that has not ended.
+        self._running: deque[Commit] = deque()
         # Bytes that recovery truncated: a torn commit, or the unused rest of a reused segment.
         self.truncated_bytes = recovered.truncated_bytes
         self._directory = directory
@@ -210,57 +241,114 @@ class Journal:
         """Make the queued entries durable, within the limits of one commit. Returns the last sequence that may be
         acknowledged.
 
-        Committer thread only. Call again until the result stays the same: optional entries are written after they were
-        acknowledged.
+        For a journal with one committer thread. Call again until the result stays the same: optional entries are
+        written after they were acknowledged.
         Raises StorageError if the write fails, and JournalPoisoned on every later call.
         """
+        commit = self.begin_commit()
+        if commit is None:
+            return self.durable_sequence
+        self.write_commit(commit)
+        return self.end_commit(commit)
+
+    def can_overlap(self, running_max: int) -> bool:
+        """Whether the queued entries need not wait for the running commits. Only a hint outside `begin_commit`."""
+        running = self._running.copy()
+        return 0 < len(running) < running_max and running[0].is_plain and self._active.can_overlap and self._is_plain(0)
+
+    def begin_commit(self, running_max: int = 1) -> Commit | None:
+        """Take the entries of the next commit. No I/O. One thread at a time may be here or in `end_commit`.
+
+        Returns None if there is nothing to do, or if a running commit must end first.
+        Raises JournalPoisoned."""
         if self._failure is not None:
             raise JournalPoisoned(self._failure)
-        if self._salt_seed and not self._active.header.salt:
-            self._begin_salted_segment()
-        if not self._queue:
-            return self.durable_sequence
-        last_sequence = self._next_sequence - 1
-        # Any exception below loses the entries taken from the queue, so the journal is poisoned unless the commit
-        # succeeds.
-        failure: str = "a commit was interrupted"
-        committed = False
-        try:
-            if (
-                self._required_sequence <= self.durable_sequence
-                and self._synced_sequence < last_sequence
-                and len(self._queue) < _OPTIONAL_ENTRIES_MAX
-            ):
-                self._sync_references(last_sequence)
-                self._synced_sequence = last_sequence
-                committed = True
-                return last_sequence
-            limits = self.limits
-            body = take_entries(self._queue, bytes_max=limits.commit_bytes_max, entries_max=limits.commit_entries_max)
-            has_references = self._synced_sequence > self.durable_sequence
-            if self._references:
-                has_references |= self._sync_references(self.durable_sequence + body.entry_count)
-            self._write(body, has_references=has_references)
-            self._active.referenced_bytes += self._unwritten_bytes
-            self._unwritten_bytes = 0
-            committed = True
-        except StorageError as error:
-            failure = str(error)
-            raise
-        finally:
-            if not committed:
-                self._poison(failure)
-        self.durable_sequence += body.entry_count
-        return max(self.durable_sequence, self._synced_sequence)
+        queue, running = self._queue, self._running
+        # Read these first: an entry that is queued during the checks below may be of a kind that they rule out.
+        count, last_sequence = len(queue), self._next_sequence - 1
+        if running and not (count and self.can_overlap(running_max)):
+            return None
+        if not count:
+            if self._active.header.salt or not self._salt_seed:
+                return None
+            commit = Commit(self.durable_sequence)
+        elif (
+            self._required_sequence <= self.durable_sequence
+            and self._synced_sequence < last_sequence
+            and count < _OPTIONAL_ENTRIES_MAX
+        ):
+            commit = Commit(last_sequence)
+        else:
+            try:
+                commit = self._take(queue, count, running_max > 1)
+            except BaseException:
+                self._poison(_INTERRUPTED)
+                raise
+        running.append(commit)
+        return commit
 
-    def _begin_salted_segment(self) -> None:
+    def _take(self, queue: deque[QueuedEntry], count: int, expects_overlap: bool) -> Commit:
+        limits, active, first_sequence = self.limits, self._active, self.begun_sequence + 1
+        body = take_entries(queue, bytes_max=limits.commit_bytes_max, entries_max=min(count, limits.commit_entries_max))
+        self.begun_sequence += body.entry_count
+        commit = Commit(self.begun_sequence, body, body.size_bytes, expects_overlap)
+        if self._running or (self._is_plain(body.size_bytes) and (active.more_files or not expects_overlap)):
+            commit.is_plain = True
+            commit.frame = active.place_frame(body, first_sequence, self.durable_sequence, fills_block=expects_overlap)
+        return commit
+
+    def _is_plain(self, body_bytes: int) -> bool:
+        """Whether the next commit only has to write one salted frame."""
+        active = self._active
+        if self._references or self._synced_sequence > self.durable_sequence or not active.header.salt:
+            return False
+        return not self._must_roll(active, body_bytes)
+
+    def write_commit(self, commit: Commit) -> None:
+        """Write and sync a commit. Any thread, also while others begin, write and end commits.
+
+        Raises StorageError. Any exception poisons the journal, because the entries have left the queue."""
         try:
-            self._roll(has_references=self._active.header.has_references)
+            if not commit.is_plain:
+                self._prepare_alone(commit)
+            if (frame := commit.frame) is not None:
+                frame.file.write_durably(frame.buffers, frame.position)
         except OSError as error:
-            failure = storage_error(error, "write the journal", self._directory.path)
+            failure = storage_error(error, "write the journal", self._active.path)
             self._poison(str(failure))
             raise failure from error
-        self._may_prepare = self.limits.spare_segments_max > 0  # the previous segment may have used up the spare
+        except BaseException as error:
+            self._poison(str(error) if isinstance(error, StorageError) else _INTERRUPTED)
+            raise
+
+    def end_commit(self, commit: Commit) -> int:
+        """End a commit that `write_commit` has written. No I/O. Returns the last sequence that may be acknowledged."""
+        commit.has_ended = True
+        running = self._running
+        while running and running[0].has_ended and self._failure is None:
+            oldest = running.popleft()
+            if oldest.frame is None:
+                self._synced_sequence = oldest.last_sequence
+            else:
+                self.durable_sequence = oldest.last_sequence
+                self._active.mark_durable(oldest.frame)
+        return max(self.durable_sequence, self._synced_sequence)
+
+    def _prepare_alone(self, commit: Commit) -> None:
+        """Do the I/O that must precede the frame of a commit, and place the frame."""
+        if self._salt_seed and not self._active.header.salt:
+            self._roll(has_references=self._active.header.has_references)
+            self._may_prepare = self.limits.spare_segments_max > 0  # the previous segment may have used up the spare
+        durable_sequence = self.durable_sequence
+        has_references = self._sync_references(commit.last_sequence) or self._synced_sequence > durable_sequence
+        if commit.body is None:
+            return
+        active = self._segment_for(commit.body, has_references=has_references)
+        active.referenced_bytes += self._unwritten_bytes
+        self._unwritten_bytes = 0
+        if commit.expects_overlap and active.header.salt and not active.more_files:
+            active.open_more(self._directory.filesystem, RUNNING_COMMITS_MAX)
+        commit.frame = active.place_frame(commit.body, durable_sequence + 1, durable_sequence, fills_block=False)
 
     def _sync_references(self, last_sequence: int) -> bool:
         """Sync the data of all entries up to `last_sequence`. Returns False if there was nothing to sync."""
@@ -274,25 +362,22 @@ class Journal:
             sync()
         return bool(syncs)
 
-    def _write(self, body: FrameBody, *, has_references: bool) -> None:
+    def _segment_for(self, body: FrameBody, *, has_references: bool) -> SegmentFile:
         active = self._active
-        try:
-            if has_references and not active.header.has_references:
-                # The segment's header must announce entries that refer to data in other files. Older Millstream
-                # versions then refuse the journal instead of misreading it.
-                active = self._roll(has_references=True)
-                # The segment that just ended may have used up the zero-filled spare file, so allow `prepare` to create
-                # another.
-                self._may_prepare = self.limits.spare_segments_max > 0
-            elif not active.is_empty and self._must_roll(active, body):
-                # If the journal is receiving references, allow them now. The next one would force another roll.
-                active = self._roll(has_references=has_references or active.referenced_bytes > 0)
-            active.write_frame(body, self.durable_sequence)
-        except OSError as error:
-            raise storage_error(error, "write the journal", active.path) from error
+        if has_references and not active.header.has_references:
+            # The segment's header must announce entries that refer to data in other files. Older Millstream versions
+            # then refuse the journal instead of misreading it.
+            active = self._roll(has_references=True)
+            # The segment that just ended may have used up the zero-filled spare file, so allow `prepare` to create
+            # another.
+            self._may_prepare = self.limits.spare_segments_max > 0
+        elif not active.is_empty and self._must_roll(active, body.size_bytes):
+            # If the journal is receiving references, allow them now. The next one would force another roll.
+            active = self._roll(has_references=has_references or active.referenced_bytes > 0)
+        return active
 
-    def _must_roll(self, active: SegmentFile, body: FrameBody) -> bool:
-        if active.position + FRAME_HEADER_BYTES + body.size_bytes > self.limits.segment_bytes:
+    def _must_roll(self, active: SegmentFile, body_bytes: int) -> bool:
+        if active.placed_position + FRAME_HEADER_BYTES + body_bytes > self.limits.segment_bytes:
             return True
         if active.first_sequence <= self._last_of_segment <= self.durable_sequence:
             return True
@@ -302,7 +387,7 @@ class Journal:
     def _roll(self, *, has_references: bool) -> SegmentFile:
         full, seed = self._active, self._salt_seed
         salt = blake2b(seed + full.header.salt, digest_size=SALT_BYTES).digest() if seed else b""
-        # Every frame of `full` is durable: a commit returns only after its sync.
+        # Every frame of `full` is durable: a commit that rolls runs alone.
         new = self._directory.create_segment(SegmentHeader(self.durable_sequence + 1, has_references, salt))
         # Update `_sealed` before `_active`, so that `_segments` on another thread misses no segment. An empty segment
         # is not listed: the new one has the same file name, and has replaced it.
@@ -322,8 +407,8 @@ class Journal:
         return [segment for segment in list(self._sealed) if segment.first_sequence < active.first_sequence], active
 
     def _poison(self, failure: str) -> None:
-        self._failure = f"{failure} (no entry is acknowledged until the journal is reopened)"
-        self._queue.clear()
+        self._failure = self._failure or f"{failure} (no entry is acknowledged until the journal is reopened)"
+        self._queue = deque()  # not `clear`: another thread may be taking entries
 
     def require_in_place(self) -> None:
         """Raise StorageError if the active segment has lost its name, which commits do not notice. Any thread."""

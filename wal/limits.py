@@ -23,7 +23,8 @@ class JournalLimits:
     """Size limits of one journal.
 
     A commit ends with the entry that reaches `commit_bytes_max` or `commit_entries_max`, so it may exceed
-    `commit_bytes_max` by one entry. A commit larger than `segment_bytes` gets its own segment.
+    `commit_bytes_max` by one entry. A commit larger than `segment_bytes` gets its own segment. A commit that overlaps
+    another begins no segment, so it may end beyond `segment_bytes`.
     """
 
     commit_bytes_max: int

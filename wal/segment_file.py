@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 
 from millstream.checksum import crc32c
@@ -37,7 +38,7 @@ from millstream.wal.entry_format import (
     parse_frame_header,
 )
 from millstream.wal.errors import CorruptionError
-from millstream.wal.filesystem import BLOCK_BYTES, File
+from millstream.wal.filesystem import BLOCK_BYTES, Buffer, File, Filesystem
 
 SEGMENT_MAGIC = b"MSJOURNL"
 FIRST_VERSION = 1
@@ -96,17 +97,45 @@ def read_segment_header(file: File, path: str, first_sequence: int) -> SegmentHe
     return SegmentHeader(sequence, bool(flags & _REFERENCES_FLAG), salt)
 
 
-class SegmentFile:
-    """The segment being written. Only one thread may write."""
+@dataclass(slots=True)
+class PlacedFrame:
+    """A frame that has its place in the segment, and a descriptor to be written with."""
 
-    __slots__ = ("_allocated_bytes", "_file", "first_sequence", "header", "path", "position", "referenced_bytes")
+    file: File
+    buffers: list[Buffer]
+    position: int
+    end_position: int
+
+
+class SegmentFile:
+    """The segment being written. Only one thread at a time may call it, but placed frames can be written in parallel.
+
+    Such frames share no block, and no descriptor. Linux reports a failed write-back once to each descriptor, so with a
+    shared one, a sync could receive the error of another sync, which would then succeed."""
+
+    __slots__ = (
+        "_allocated_bytes",
+        "_file",
+        "_idle_files",
+        "first_sequence",
+        "header",
+        "more_files",
+        "path",
+        "placed_position",
+        "position",
+        "referenced_bytes",
+    )
 
     def __init__(self, file: File, path: str, header: SegmentHeader, position: int = SEGMENT_HEADER_BYTES) -> None:
         self._file = file
         self.path = path
         self.header = header
         self.first_sequence = header.first_sequence
-        self.position = position
+        # The end of the durable frames, and the end of those that are being written.
+        self.position = self.placed_position = position
+        # The descriptors for frames that overlap an earlier one, and those of them that no frame has.
+        self.more_files: list[File] = []
+        self._idle_files: list[File] = []
         # Size of the data in other files that entries refer to, since the segment was created or opened.
         self.referenced_bytes = 0
         # Blocks up to this size already exist on disk, so writing frames to them changes no file system metadata.
@@ -121,19 +150,44 @@ class SegmentFile:
     def is_empty(self) -> bool:
         return self.position == SEGMENT_HEADER_BYTES
 
-    def write_frame(self, body: FrameBody, durable_sequence: int) -> None:
-        """Durably write the entries that follow `durable_sequence`.
+    @property
+    def can_overlap(self) -> bool:
+        """Whether a frame can be placed before the earlier ones are durable."""
+        return bool(self._idle_files) and not self.placed_position % BLOCK_BYTES
 
-        Raises OSError, after which the segment must not be written again."""
-        buffers, size_bytes = encode_frame(body, durable_sequence + 1, self.header.salt, durable_sequence)
-        end = self.position + size_bytes
+    def open_more(self, filesystem: Filesystem, count: int) -> None:
+        """Open descriptors for `count` overlapping frames. If that fails, fewer frames overlap."""
+        with suppress(OSError):
+            for _ in range(count):
+                file = filesystem.open(self.path)
+                self.more_files.append(file)
+                # The name may belong to another file by now.
+                if file.pread(SEGMENT_HEADER_BYTES, 0) == self.header.encode():
+                    self._idle_files.append(file)
+
+    def place_frame(
+        self, body: FrameBody, first_sequence: int, durable_sequence: int, *, fills_block: bool
+    ) -> PlacedFrame:
+        """Encode the next frame. No I/O. `fills_block` pads it, so that the one after it can overlap it."""
+        position, size_bytes = self.placed_position, 0
+        if fills_block:
+            size_bytes = FRAME_HEADER_BYTES + body.size_bytes
+            size_bytes += -(position + size_bytes) % BLOCK_BYTES
+        buffers, size_bytes = encode_frame(body, first_sequence, self.header.salt, durable_sequence, size_bytes)
+        end = self.placed_position = position + size_bytes
         rest = -end % BLOCK_BYTES
         if rest and end + rest <= self._allocated_bytes:
             # Fill the last block with zeros. For a part of a block that is not cached, the system would first read
             # the old content, and the commit would wait behind the reads of consumers.
             buffers.append(bytes(rest))
-        self._file.write_durably(buffers, self.position)
-        self.position = end
+        return PlacedFrame(self._file if position == self.position else self._idle_files.pop(), buffers, position, end)
+
+    def mark_durable(self, frame: PlacedFrame) -> None:
+        """Call it for each written frame, in the order of their positions."""
+        assert frame.position == self.position, (frame.position, self.position)
+        self.position = frame.end_position
+        if frame.file is not self._file:
+            self._idle_files.append(frame.file)
 
     def truncate_unused(self) -> None:
         """Truncate the file after the last frame, so that recovery has less to search. May raise OSError."""
@@ -141,6 +195,9 @@ class SegmentFile:
             self._file.truncate(self.position)
 
     def close(self) -> None:
+        for file in self.more_files:
+            with suppress(OSError):  # each of its writes has already reported its result
+                file.close()
         self._file.close()
 
 

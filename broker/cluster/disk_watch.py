@@ -59,14 +59,14 @@ class DiskReport:
 class DiskActivity:
     """What the disk is doing at a tick. Times are read from the clock, so they include pauses of the process."""
 
-    # The age and the size of the running commit.
+    # For how long commits have been running without one of them ending, and their size.
     commit_ms: int = 0
     commit_bytes: int = 0
     # The age of the oldest other call: a write of the metadata log, or a health check.
     other_ms: int = 0
     # Two counters that only grow.
     appended_bytes: int = 0
-    committed_sequence: int = 0
+    commit_count: int = 0
     # How long the probe took, if it has ended since the last tick.
     probe_ms: int | None = None
 
@@ -78,7 +78,7 @@ class DiskWatch:
         self._session_ms = session_timeout_ms
         self._tick_ms = tick_ms
         self._probe_waits_ms = self._work_waits_ms = self._still_ms = self._took_ms = 0
-        self._committed_sequence = 0
+        self._commit_count = 0
         self._recent_ms: deque[int] = deque(maxlen=RECENT_MS // tick_ms)
         self._appended_bytes: deque[int] = deque(maxlen=LOAD_SESSIONS * session_timeout_ms // tick_ms)
         # The last probes, and the time, since one was fast.
@@ -96,7 +96,7 @@ class DiskWatch:
         else:
             self._recent_ms.clear()
             self._slow_ms.clear()
-        self._committed_sequence = activity.committed_sequence
+        self._commit_count = activity.commit_count
         self.report = self._report(activity)
         if not self._probe_waits_ms:
             self.is_probing = may_probe and (is_suspect or self.report.worst_ms >= SLOW_MS)
@@ -104,7 +104,7 @@ class DiskWatch:
     def _follow_probe(self, activity: DiskActivity) -> None:
         self._probe_waits_ms += self._tick_ms
         self._slow_for_ms += self._tick_ms
-        has_progressed = activity.probe_ms is not None or activity.committed_sequence != self._committed_sequence
+        has_progressed = activity.probe_ms is not None or activity.commit_count != self._commit_count
         self._still_ms = 0 if has_progressed else self._still_ms + self._tick_ms
         if activity.probe_ms is not None:
             self._took_ms, self._probe_waits_ms = min(activity.probe_ms, self._probe_waits_ms), 0

@@ -18,6 +18,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 
 from millstream.broker.cluster import DiskActivity
+from millstream.broker.platform.commit_threads import CommitActivity
 from millstream.broker.platform.data_directory import PROBE_FILE
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.wal import Filesystem
@@ -70,21 +71,17 @@ class Disk:
         monotonic_ms: Callable[[], int],
         answer_timeout_s: float = ANSWER_TIMEOUT_S,
         reserve: DiskReserve | None = None,
-        appended_bytes: Callable[[], int] = int,
+        commits: Callable[[], CommitActivity] = CommitActivity,
     ) -> None:
-        self._appended_bytes = appended_bytes
+        self._commits = commits
         self._reserve = reserve
         self._filesystem = filesystem
         self._directory = directory
         self._answer_timeout_s = answer_timeout_s
         self._monotonic_ms = monotonic_ms
         self._has_failed = False
-        # When the running commit and the running check began. None while there is none.
-        self._commit_began_ms: int | None = None
+        # When the running check began. None while there is none.
         self._check_began_ms: int | None = None
-        self._committed_sequence = 0
-        # `appended_bytes` when the last finished commit began, and when the running one did.
-        self._committed_bytes = self._committing_bytes = 0
         self._check: asyncio.Future[DiskState] | None = None
         self._state = DiskState()
         # Not the shared threads: a disk that hangs may block all of them.
@@ -95,30 +92,18 @@ class Disk:
         """Note that a write of records failed. The next checks then test the disk by writing a small file."""
         self._has_failed = True
 
-    def watched(self, commit: Callable[[], int]) -> Callable[[], int]:
-        """Wrap the journal's `commit`, so that a call which does not return is noticed."""
-
-        def run() -> int:
-            self._commit_began_ms, self._committing_bytes = self._monotonic_ms(), self._appended_bytes()
-            try:
-                self._committed_sequence = commit()
-                return self._committed_sequence
-            finally:
-                self._commit_began_ms, self._committed_bytes = None, self._committing_bytes
-
-        return run
-
     def activity(self, metadata_waits_ms: int) -> DiskActivity:
         """What the disk is doing. The result of a probe is returned once."""
         probe_ms = None
         if self._probe is not None and self._probe.done():
             probe_ms, self._probe = self._probe.result(), None
+        commits = self._commits()
         return DiskActivity(
-            commit_ms=self._age_ms(self._commit_began_ms),
-            commit_bytes=max(0, self._committing_bytes - self._committed_bytes),
+            commit_ms=commits.waiting_ms,
+            commit_bytes=commits.running_bytes,
             other_ms=max(metadata_waits_ms, self._age_ms(self._check_began_ms)),
-            appended_bytes=self._appended_bytes(),
-            committed_sequence=self._committed_sequence,
+            appended_bytes=commits.appended_bytes,
+            commit_count=commits.ended_count,
             probe_ms=probe_ms,
         )
 

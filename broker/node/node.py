@@ -343,13 +343,13 @@ class Node:
             config.data_directory,
             monotonic_ms=self._core.clock.monotonic_ms,
             reserve=self._reserve,
-            appended_bytes=lambda: self._partition_services.committer.appended_bytes,
+            commits=lambda: self._partition_services.committer.activity(),
         )
         self._partition_services = PartitionServices(
             self._core,
             self._storage,
             self._metadata_services,
-            commit=self._optional.measured(self._disk.watched(self._storage.journal.commit)),
+            on_commit=self._optional.add_meter(),
             on_failure=self._storage_failed,
             build_tiering=partial(self._optional.add_tiering, self._core, self._metadata_services),
         )

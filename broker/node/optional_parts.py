@@ -86,10 +86,10 @@ class OptionalParts:
 
     # --- building ----------------------------------------------------------------------------------------------
 
-    def measured(self, commit: Callable[[], int]) -> Callable[[], int]:
-        """Wrap the journal's `commit` function to measure its duration. Returns it unchanged if metrics are off."""
+    def add_meter(self) -> Callable[[float], None] | None:
+        """Returns the function that counts a commit of the journal with its duration. None if metrics are off."""
         self._meter = build_meter(self._config)
-        return commit if self._meter is None else self._meter.measured_commit(commit)
+        return None if self._meter is None else self._meter.count_commit
 
     def add_tiering(
         self, core: NodeCore, metadata: MetadataServices, partitions: PartitionTable

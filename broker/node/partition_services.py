@@ -24,15 +24,14 @@ from millstream.broker.partition import (
     TieredStorage,
     TruncationQueue,
 )
-from millstream.broker.platform.core_sharing import new_follower
 from millstream.broker.replication import LogChecks, Replication
 
 
 class PartitionServices:
     """The partitions of a node and the services around them.
 
-    `commit` syncs the journal. `on_failure` is called if a sync fails. The node then acknowledges no writes until it is
-    restarted."""
+    `on_commit` gets the seconds that each commit of the journal took. `on_failure` is called if a sync fails. The node
+    then acknowledges no writes until it is restarted."""
 
     def __init__(
         self,
@@ -40,7 +39,7 @@ class PartitionServices:
         storage: Storage,
         metadata: MetadataServices,
         *,
-        commit: Callable[[], int] | None,
+        on_commit: Callable[[float], None] | None,
         on_failure: Callable[[Exception], None],
         build_tiering: Callable[[PartitionTable], TieredStorage | None],
     ) -> None:
@@ -52,8 +51,8 @@ class PartitionServices:
             loop=loop,
             end_of_iteration=core.end_of_iteration,
             on_failure=on_failure,
-            worker=new_follower(core.platform.new_worker, "journal-committer"),
-            commit=commit,
+            platform=core.platform,
+            on_timed=on_commit,
         )
         self.table = PartitionTable(
             storage.logs,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import threading
+import time
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
@@ -99,6 +100,8 @@ class Platform:
 
     filesystem: Filesystem = field(default_factory=OsFilesystem)
     clock: MachineClock = field(default_factory=SystemClock)
+    # A monotonic clock that is fine enough to time one sync. Any thread may read it.
+    monotonic_s: Callable[[], float] = time.monotonic
     uptime_ms: Callable[[], int] = read_uptime_ms
     rng: random.Random = field(default_factory=random.SystemRandom)
     lock_directory: Callable[[str], Lock] = DirectoryLock

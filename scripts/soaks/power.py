@@ -2,8 +2,9 @@
 
     scripts/soak power --cuts 500                             half of them on ext4, and half on XFS
     scripts/soak power --nodes 1 3 --flush commit interval os  the cuts are divided among all combinations
+    scripts/soak power --syncs slow                           only with syncs that overlap; otherwise half of the cuts
 
-Needs Linux, root and mkfs. It runs in its own mount namespace, so nothing stays mounted. A difference ends the run with
+Needs Linux, root, mkfs and cc. It has its own mount namespace, so nothing stays mounted. A difference ends the run with
 exit code 1, and keeps the logs and files of the nodes. tests/power/outages.py says what must survive.
 """
 
@@ -31,6 +32,7 @@ def main() -> None:
     parser.add_argument("--filesystem", nargs="+", choices=("ext4", "xfs"), default=["ext4", "xfs"])
     parser.add_argument("--nodes", nargs="+", type=int, choices=(1, 3), default=[1])
     parser.add_argument("--flush", nargs="+", choices=("commit", "interval", "os"), default=["commit"])
+    parser.add_argument("--syncs", nargs="+", choices=("fast", "slow"), default=["fast", "slow"])
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 30))
     options = parser.parse_args()
     for missing in filter(None, map(missing_for, options.filesystem)):
@@ -38,20 +40,22 @@ def main() -> None:
     if IN_NAMESPACE not in os.environ:
         command = ["unshare", "--mount", sys.executable, *sys.orig_argv[1:]]
         os.execvpe(command[0], command, {**os.environ, IN_NAMESPACE: "1"})
-    combinations = list(itertools.product(options.filesystem, options.nodes, options.flush))
-    for seed, (filesystem, nodes, flush) in enumerate(combinations, options.seed):
-        _soak(filesystem, nodes, flush, seed, cuts=-(-options.cuts // len(combinations)))
+    combinations = list(itertools.product(options.filesystem, options.nodes, options.flush, options.syncs))
+    for seed, (filesystem, nodes, flush, syncs) in enumerate(combinations, options.seed):
+        _soak(filesystem, nodes, flush, syncs, seed, cuts=-(-options.cuts // len(combinations)))
 
 
-def _soak(filesystem: str, nodes: int, flush: str, seed: int, *, cuts: int) -> None:
+def _soak(filesystem: str, nodes: int, flush: str, syncs: str, seed: int, *, cuts: int) -> None:
     directory = Path(tempfile.mkdtemp(prefix="millstream-power-"))
-    print(f"--filesystem {filesystem} --nodes {nodes} --flush {flush} --seed {seed}, in {directory}", flush=True)
-    with outages(directory, filesystem=filesystem, nodes=nodes, flush=flush, seed=seed) as running:
+    options = f"--filesystem {filesystem} --nodes {nodes} --flush {flush} --syncs {syncs} --seed {seed}"
+    print(f"{options}, in {directory}", flush=True)
+    with outages(directory, filesystem=filesystem, nodes=nodes, flush=flush, seed=seed, syncs=syncs) as running:
         while running.cuts < cuts:
             running.run_one()
             if running.cuts >= cuts or running.counts.total() % REPORT_EVERY == 0:
                 writes = sum(workload.acknowledged for workload in running.workloads)
                 print(f"  no difference after {running.cuts} cuts, {writes} writes: {dict(running.counts)}", flush=True)
+        print(f"  journals that were cut while syncs overlapped: {dict(running.signs)}", flush=True)
     shutil.rmtree(directory)
 
 

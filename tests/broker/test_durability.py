@@ -24,7 +24,7 @@ from millstream.broker.durability import (
 )
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.platform.core_sharing import FollowingThread
-from millstream.broker.platform.platform import WorkerThread
+from millstream.broker.platform.platform import Platform, WorkerThread
 from millstream.wal import Journal, StorageError, SyncFailed
 
 
@@ -53,9 +53,9 @@ def test_callbacks_run_in_order_and_before_catch_up_returns() -> None:
 
 def test_large_commit_begins_before_the_next_iteration() -> None:
     async def scenario() -> None:
-        committer = committer_on(SimulatedFilesystem(), [])
-        has_begun, commit = threading.Event(), committer._commit_journal
-        committer._commit_journal = lambda: has_begun.set() or commit()
+        has_begun, disk = threading.Event(), SimulatedFilesystem()
+        committer = committer_on(disk, [])
+        disk.before_operation = lambda operation, path: has_begun.set()
         committer.start()
         for _ in range(DELAYED_ENTRIES_MIN):
             committer.append(1, [bytes(LARGE_COMMIT_BYTES_MIN // DELAYED_ENTRIES_MIN)], lambda: None)
@@ -71,10 +71,10 @@ def test_large_commit_begins_before_the_next_iteration() -> None:
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems do not let a thread choose its core")
 def test_committer_may_use_any_core_only_while_the_event_loop_is_busy() -> None:
     async def scenario() -> list[int]:
-        disk, loop, worker = SimulatedFilesystem(), asyncio.get_running_loop(), FollowingThread("test")
-        disk.make_directory("journal")
-        journal, end_of_iteration = Journal.open(disk, "journal"), EndOfIteration(loop)
-        committer = Committer(journal, loop=loop, end_of_iteration=end_of_iteration, on_failure=print, worker=worker)
+        loop, worker = asyncio.get_running_loop(), FollowingThread("test")
+        platform = Platform(new_worker=lambda name: worker)
+        journal, ends = Journal.open(SimulatedFilesystem(), "journal"), EndOfIteration(loop)
+        committer = Committer(journal, loop=loop, end_of_iteration=ends, on_failure=print, platform=platform)
         committer.start()
         core_counts = []
         for size_bytes in (1, BUSY_BYTES_MIN, *[1] * BUSY_ITERATIONS):
@@ -223,7 +223,7 @@ def test_thread_is_not_woken_after_a_failure_has_ended_it() -> None:
             loop=loop,
             end_of_iteration=EndOfIteration(loop),
             on_failure=lambda error: None,
-            worker=worker,
+            platform=Platform(new_worker=lambda name: worker),
         )
         committer.start()
         disk.fail("write", errno.EIO)

@@ -25,12 +25,14 @@ from support.waiting import wait_until
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.log import BOOT_ID
 from power.loop_disk import LoopDisk, loop_disk
+from power.overlap import signs_of_overlap, slow_down_syncs
 from power.workloads import GroupOffsets, Stream, Transactions, Workload
 
 CUT, KILL, STOP_AND_CUT, CUT_OF_START = "power cut", "kill -9", "power cut after a stop", "power cut during a start"
 WEIGHTS = {CUT: 7, KILL: 1, STOP_AND_CUT: 1, CUT_OF_START: 2}
 # A node makes its first checkpoint after one second.
 LOAD_S_MAX = 1.6
+EAGER_PRODUCERS = 6
 CLIENT_TIMEOUT_S = 60.0
 SETTINGS = {
     "journal.profile": "low",
@@ -50,6 +52,8 @@ class Outages:
         self._start_s = 0.3
         self.counts: Counter[str] = Counter()
         self.cuts = 0
+        # What the journals looked like after power cuts under load.
+        self.signs: Counter[str] = Counter()
         self.workloads: list[Workload] = []
         self._add(Stream, "small", (10, 200, 900), {})
         self._add(Stream, "large", (50, 5000, 270_000), {"internal.segment.bytes": "1000000"})
@@ -58,6 +62,11 @@ class Outages:
             self._add(Stream, "synced", (10, 900), {"flush.messages": "1"})
         else:
             self._add(Transactions)
+
+    def add_eager_producers(self) -> None:
+        for number in range(EAGER_PRODUCERS):
+            self._add(Stream, f"eager-{number}", (10, 200, 900, 5000), {"internal.segment.bytes": "1000000"})
+            self.workloads[-1].pause_s = 0.002
 
     def _add(self, kind: type[Workload], *arguments: object) -> None:
         client = Client(Bootstrap(parse_addresses(self._cluster.bootstrap), CLIENT_TIMEOUT_S))
@@ -112,6 +121,8 @@ class Outages:
                 node.kill()
         else:
             self._cut(victims)
+            if kind != STOP_AND_CUT:
+                self.signs.update(sign for node_id in victims for sign in signs_of_overlap(self._disks[node_id].path))
         if kind == CUT_OF_START:
             for node in nodes:
                 node.begin()
@@ -145,7 +156,9 @@ def _work(workload: Workload, ending: threading.Event) -> None:
 
 
 @contextmanager
-def outages(directory: Path, *, filesystem: str, nodes: int, flush: str, seed: int) -> Iterator[Outages]:
+def outages(
+    directory: Path, *, filesystem: str, nodes: int, flush: str, seed: int, syncs: str = "fast"
+) -> Iterator[Outages]:
     """After a failure, `directory` has the logs of the nodes and a copy of their files."""
     settings = {**SETTINGS, "flush": flush, "min.insync.replicas": str(min(nodes, 2))}
     if flush == "interval":
@@ -155,8 +168,12 @@ def outages(directory: Path, *, filesystem: str, nodes: int, flush: str, seed: i
         disks = {
             key: stack.enter_context(loop_disk(node.data_directory, filesystem)) for key, node in cluster.nodes.items()
         }
+        if syncs == "slow":
+            slow_down_syncs(cluster.nodes.values(), directory)
         try:
             with cluster, closing(Outages(cluster, disks, random.Random(seed))) as running:
+                if syncs == "slow":
+                    running.add_eager_producers()
                 yield running
         except Exception:
             for disk in disks.values():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from contextlib import closing
 
 import pytest
@@ -11,7 +12,7 @@ from millstream.broker.log import Disk
 from millstream.broker.platform.disk_reserve import RESERVE_BYTES_MAX, DiskReserve
 from millstream.wal import OsFilesystem, SyncFailed
 from power.loop_disk import loop_disk, missing_for
-from power.outages import WEIGHTS, outages
+from power.outages import CUT, WEIGHTS, outages
 
 pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(300)]
 
@@ -31,6 +32,15 @@ def test_nodes_keep_what_they_promised_when_the_power_is_cut(tmp_path, filesyste
         for kind in WEIGHTS:
             running.run_one(kind)
         assert any(workload.acknowledged > 1 for workload in running.workloads)
+
+
+@pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler")
+def test_node_keeps_what_it_promised_when_the_power_is_cut_while_syncs_overlap(tmp_path):
+    require("ext4")
+    with outages(tmp_path, filesystem="ext4", nodes=1, flush="commit", seed=1, syncs="slow") as running:
+        while not running.signs:
+            assert running.cuts < 30, "no syncs have overlapped"
+            running.run_one(CUT)
 
 
 @pytest.mark.parametrize("filesystem", ["ext4", "xfs"])

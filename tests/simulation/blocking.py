@@ -36,13 +36,14 @@ class DiskDelays:
         self._machine = machine
         self.operations: frozenset[str] = frozenset()
         self._path_part = ""
-        self._takes_s = 0.0
+        self._takes_s = self._spread = 0.0
 
     def hang(self, operations: frozenset[str], *, path_part: str = "") -> None:
         self.slow_down(operations, math.inf, path_part=path_part)
 
-    def slow_down(self, operations: frozenset[str], takes_s: float, *, path_part: str = "") -> None:
-        self.operations, self._takes_s, self._path_part = operations, takes_s, path_part
+    def slow_down(self, operations: frozenset[str], takes_s: float, *, path_part: str = "", spread: float = 0) -> None:
+        """With `spread`, an operation takes up to that share more or less, so that a later one can end first."""
+        self.operations, self._takes_s, self._path_part, self._spread = operations, takes_s, path_part, spread
 
     def release(self) -> None:
         self.operations = frozenset()
@@ -59,7 +60,8 @@ class DiskDelays:
         process.threads.block_until(lambda: world.now_s >= done_s or not self.operations)
 
     def _done_s(self, path: str) -> float:
-        return self._machine.world.now_s + self._takes_s
+        factor = self._machine.rng.uniform(1 - self._spread, 1 + self._spread) if self._spread else 1
+        return self._machine.world.now_s + factor * self._takes_s
 
 
 class Threads:

@@ -9,6 +9,7 @@ import errno
 import random
 from collections.abc import Callable
 
+from simulation.blocking import SYNCS
 from simulation.cluster import CLIENT_PORT, SimulatedCluster
 from simulation.silent_faults import SILENT_FAULTS
 from simulation.simulated_broker import SimulatedBroker
@@ -257,6 +258,13 @@ class Faults:
         lasts_s = self._later(setattr, broker.machine, "disk_slowness", 1.0)
         self.record(f"disk of {broker} {broker.machine.disk_slowness:.0f} times slower for {lasts_s:.1f} s")
 
+    def _network_volumes(self) -> None:
+        """Until the cluster is healed, syncs take so long that those of the journal overlap."""
+        sync_ms = self.rng.choice((10, 20, 30))
+        for broker in self.cluster.nodes.values():
+            broker.machine.disk_delays.slow_down(SYNCS, sync_ms / 1000, spread=0.45)
+        self.record(f"all syncs take about {sync_ms} ms")
+
     def _slow_cpu(self) -> None:
         """Requests and metadata changes accumulate, so the broker handles many of them at once."""
         broker = self.rng.choice(list(self.cluster.nodes.values()))
@@ -322,4 +330,5 @@ KINDS = (
     "black_hole",
     "blocked_controller_port",
     "slow_name",
+    "network_volumes",
 )

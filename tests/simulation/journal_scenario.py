@@ -14,7 +14,7 @@ from __future__ import annotations
 import errno
 import random
 from collections import deque
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from millstream.wal import SALT_BYTES, CorruptionError, Journal, JournalLimits, StorageError
 from millstream.wal.entry_format import ENTRY_HEADER_BYTES, FRAME_HEADER_BYTES, SECTOR_BYTES, encode_frame, take_entries
@@ -24,6 +24,8 @@ DIRECTORY = "data/journal"
 
 # Small limits, so that a few dozen operations fill several segments and reuse one.
 TINY_LIMITS = JournalLimits(commit_bytes_max=3000, commit_entries_max=8, segment_bytes=6144, spare_segments_max=1)
+# Overlapping commits take a block each.
+ROOMY_LIMITS = replace(TINY_LIMITS, segment_bytes=40_000)
 
 FAULTS = (
     ("datasync", errno.EIO),
@@ -59,7 +61,8 @@ class JournalScenario:
         self.disk = disk or SimulatedFilesystem(self.rng.getrandbits(64))
         self.limits = limits
         self.prepares = prepares
-        # Whether the journal becomes salted at some time. Some payloads then contain frames of another journal.
+        # Whether the journal becomes salted at some time. Commits then overlap, and some payloads contain frames of
+        # another journal.
         self.salts = salts
         self._is_salted = False
         self.sent: dict[int, Sent] = {}
@@ -130,6 +133,26 @@ class JournalScenario:
         if self.salts and self.rng.random() < 0.3:
             journal.use_salts(self.rng.randbytes(SALT_BYTES))
             self._is_salted = True
+        self._enqueue_some(journal)
+        if self.salts and self.rng.random() < 0.5:
+            self._commit_with_overlap(journal)
+        else:
+            self.committed = journal.commit()
+        self._maintain(journal)
+
+    def _commit_with_overlap(self, journal: Journal) -> None:
+        running = []
+        for begins_left in range(self.rng.randrange(8), -1, -1):
+            if commit := journal.begin_commit(self.rng.choice((1, 3, 8, 8))):
+                running.append(commit)
+            self._enqueue_some(journal)
+            while running and (not begins_left or self.rng.random() < 0.3):
+                commit = running.pop(self.rng.randrange(len(running)))
+                journal.write_commit(commit)
+                self.committed = journal.end_commit(commit)
+                self._maintain(journal)
+
+    def _enqueue_some(self, journal: Journal) -> None:
         for _ in range(self.rng.randrange(6)):
             kind = self.rng.randrange(256)
             payload = self.rng.randbytes(self._payload_bytes())
@@ -139,7 +162,8 @@ class JournalScenario:
             sequence = journal.enqueue(kind, [payload[:cut], memoryview(payload)[cut:]])
             assert sequence not in self.sent, f"sequence {sequence} was returned twice"
             self.sent[sequence] = Sent(kind, payload)
-        self.committed = journal.commit()
+
+    def _maintain(self, journal: Journal) -> None:
         if self.rng.random() < 0.1 and self.committed:
             below = self.rng.randrange(1, self.committed + 2)
             self.trimmed_below = max(self.trimmed_below, below)
@@ -172,7 +196,8 @@ def run_journal_seed(
     seed: int, *, runs: int = 4, operations_max: int = 60, prepares: bool = False, salts: bool = False
 ) -> int:
     """Run a complete scenario. Returns the number of crashes and faults. Raises an error if a guarantee is violated."""
-    scenario = JournalScenario(seed, prepares=prepares, salts=salts)
+    limits = ROOMY_LIMITS if salts and seed % 3 == 0 else TINY_LIMITS
+    scenario = JournalScenario(seed, limits=limits, prepares=prepares, salts=salts)
     for _ in range(runs):
         scenario.run_until_crash(operations_max=operations_max if scenario.rng.random() < 0.8 else 8)
     scenario.check()

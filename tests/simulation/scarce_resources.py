@@ -91,3 +91,18 @@ class NarrowDisk(DiskDelays):
         begins_s = max(self._busy_until_s, self._machine.world.now_s)
         self._busy_until_s = begins_s + self._dirty_bytes.pop(path, 0) / self._bytes_per_s
         return self._busy_until_s + self._sync_s
+
+
+class RationedDisk(DiskDelays):
+    """At most `count` syncs begin within any `within_s`, as on a volume with a limit of IOPS."""
+
+    def __init__(self, machine: SimulatedMachine, *, sync_s: float, count: int, within_s: float) -> None:
+        super().__init__(machine)
+        self.slow_down(SYNCS, sync_s)
+        self._within_s = within_s
+        self._began_s = deque([-within_s] * count, maxlen=count)
+        machine.disk.wait = self.wait
+
+    def _done_s(self, path: str) -> float:
+        self._began_s.append(max(self._began_s[0] + self._within_s, self._machine.world.now_s))
+        return self._began_s[-1] + self._takes_s

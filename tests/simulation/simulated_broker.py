@@ -142,6 +142,7 @@ class SimulatedBroker:
             Platform(
                 filesystem=machine.disk,
                 clock=machine.clock,
+                monotonic_s=machine.clock.monotonic_s,
                 uptime_ms=machine.clock.monotonic_ms,
                 rng=process.rng,
                 lock_directory=lambda directory: _NoLock(),

@@ -51,21 +51,10 @@ class NodeMeter:
         self.commits = Timings()
         self.commit_count = 0
 
-    def measured_commit(self, commit: Callable[[], int]) -> Callable[[], int]:
-        """Wrap `Journal.commit` so that commits are counted and timed. The wrapper runs on the committer's thread."""
-        last = -1
-
-        def measured() -> int:
-            nonlocal last
-            began = perf_counter()
-            durable_sequence = commit()
-            if durable_sequence != last:  # otherwise there was nothing to commit
-                last = durable_sequence
-                self.commits.add(perf_counter() - began)
-                self.commit_count += 1
-            return durable_sequence
-
-        return measured
+    def count_commit(self, took_s: float) -> None:
+        """The committer's threads call it, one at a time."""
+        self.commits.add(took_s)
+        self.commit_count += 1
 
     def apis(self, apis: Mapping[int, Api]) -> dict[int, Api]:
         """The same APIs, with handlers that count their requests."""

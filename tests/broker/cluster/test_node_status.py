@@ -58,7 +58,7 @@ class Node:
         if self.now_s - self._commit_s >= commit_s:
             self._commit_s, self._commits = self.now_s, self._commits + 1
         commit_ms = int(1000 * (self.now_s - self._commit_s))
-        return DiskActivity(commit_ms, commit_bytes, committed_sequence=self._commits, probe_ms=probe_ms)
+        return DiskActivity(commit_ms, commit_bytes, commit_count=self._commits, probe_ms=probe_ms)
 
 
 @pytest.fixture

@@ -12,7 +12,10 @@ from millstream.broker.cluster import Observation
 from millstream.broker.health.disk import FULL_BYTES, Disk
 from millstream.broker.health.findings import Kind
 from millstream.broker.health.node import NodeHealth, NodeState
+from millstream.broker.platform.commit_threads import CommitThreads
+from millstream.broker.platform.platform import Platform
 from millstream.broker.security.tls import UsedCertificate
+from millstream.wal import Journal
 
 DAY_MS = 24 * 3600 * 1000
 NOW_MS = int(datetime(2030, 1, 31, tzinfo=UTC).timestamp() * 1000)
@@ -25,7 +28,12 @@ class Node:
         self.filesystem = SimulatedFilesystem()
         self.filesystem.make_directory("/data")
         self.monotonic_ms = 100_000
-        self.disk = Disk(self.filesystem, "/data", monotonic_ms=lambda: self.monotonic_ms, **options)
+        self.journal = Journal.open(journal_disk := SimulatedFilesystem(), "journal")
+        self.journal_disk, clock = journal_disk, Platform(monotonic_s=lambda: self.monotonic_ms / 1000)
+        self.threads = CommitThreads(self.journal, clock, loop=None, on_committed=int, on_failure=print, on_timed=None)
+        self.disk = Disk(
+            self.filesystem, "/data", monotonic_ms=lambda: self.monotonic_ms, commits=self.threads.activity, **options
+        )
         self.state = NodeState()
         self.offline = 0
         self.certificates = []
@@ -42,6 +50,14 @@ class Node:
         for _ in range(count):
             self.monotonic_ms += apart_ms
             self.state.status.tick(Observation(self.monotonic_ms / 1000, self.disk.activity(0), has_peers=False))
+
+    def during_a_commit(self, work):
+        results = []
+        self.journal_disk.on_write = lambda path, size: results.append(work())
+        self.journal.enqueue(1, [b"entry"])
+        self.threads.start()
+        self.threads.stop()
+        return results[0]
 
     def kinds(self):
         return [finding.kind for finding in asyncio.run(self.health.findings())]
@@ -131,7 +147,7 @@ def test_node_serves_reads_from_a_full_disk_but_not_from_one_that_hangs():
         node.tick(24)
         return asyncio.run(node.health.why_no_reads())
 
-    assert "does not answer" in node.disk.watched(commit)()
+    assert "does not answer" in node.during_a_commit(commit)
 
 
 def test_commit_that_does_not_end_is_found():
@@ -142,9 +158,8 @@ def test_commit_that_does_not_end_is_found():
         for count in (23, 1):
             node.tick(count)
             found.append(node.kinds())
-        return 7
 
-    assert node.disk.watched(commit)() == 7
+    node.during_a_commit(commit)
     node.tick(1)
     assert [*found, node.kinds()] == [[], [Kind.DISK_HANGS], []]
 

@@ -1,0 +1,94 @@
+"""Commits that begin before earlier ones have ended."""
+
+from __future__ import annotations
+
+import errno
+from contextlib import closing
+
+import pytest
+from simulation import SimulatedFilesystem
+
+from millstream.wal import RUNNING_COMMITS_MAX, Journal, JournalPoisoned, OsFilesystem, StorageError
+from millstream.wal.filesystem import BLOCK_BYTES
+
+FIRST = "journal/00000000000000000001.wal"
+
+
+def begin(journal, payload=b"entry"):
+    journal.enqueue(1, [payload])
+    return journal.begin_commit(RUNNING_COMMITS_MAX)
+
+
+def finish(journal, commit):
+    journal.write_commit(commit)
+    return journal.end_commit(commit)
+
+
+def salted(disk, directory="journal"):
+    journal = Journal.open(disk, directory)
+    journal.use_salts(b"the seed")
+    journal.commit()
+    return journal
+
+
+def ready(disk, directory="journal"):
+    """Its first commit has opened the descriptors."""
+    journal = salted(disk, directory)
+    finish(journal, begin(journal))
+    return journal
+
+
+def test_commits_share_no_block_or_descriptor_and_become_durable_in_order(tmp_path):
+    payloads = [bytes([number]) * 900 * number for number in range(RUNNING_COMMITS_MAX)]
+    with closing(ready(OsFilesystem(), str(tmp_path))) as journal:
+        first, *later = commits = [begin(journal, payload) for payload in payloads]
+        assert begin(journal) is None
+        assert len({commit.frame.file.descriptor() for commit in commits}) == len(commits)
+        assert not any(commit.frame.position % BLOCK_BYTES for commit in later)
+
+        assert {finish(journal, commit) for commit in reversed(later)} == {1}
+        journal.write_commit(first)
+        assert len(list(journal.replay())) == 1
+        assert journal.end_commit(first) == 1 + len(commits)
+        journal.commit()
+
+    assert {commit.frame.file.descriptor() for commit in commits} == {-1}
+    with closing(Journal.open(OsFilesystem(), str(tmp_path))) as journal:
+        assert [entry.payload for entry in journal.replay()] == [b"entry", *payloads, b"entry"]
+
+
+def test_commit_waits_when_the_running_frame_ends_inside_a_block():
+    journal = ready(SimulatedFilesystem())
+    journal.enqueue(1, [b"not padded"])
+    assert journal.begin_commit() is not None
+    assert begin(journal) is None
+
+
+@pytest.mark.parametrize("failing", [0, 1])
+def test_no_running_commit_is_acknowledged_when_one_fails(failing):
+    journal = ready(disk := SimulatedFilesystem())
+    commits = [begin(journal), begin(journal)]
+    journal.write_commit(commits[1 - failing])
+    disk.fail("datasync", errno.EIO)
+    with pytest.raises(StorageError):
+        journal.write_commit(commits[failing])
+
+    assert journal.end_commit(commits[1 - failing]) == 1
+    with pytest.raises(JournalPoisoned):
+        journal.begin_commit()
+
+
+@pytest.mark.parametrize("obstacle", ["no descriptors", "replaced file"])
+def test_commits_run_one_at_a_time_when_the_segment_cannot_be_opened_again(obstacle):
+    journal = salted(disk := SimulatedFilesystem())
+    if obstacle == "no descriptors":
+        disk.fail("open", errno.EMFILE, times=-1)
+    else:
+        disk.remove(FIRST)
+        disk.open(FIRST, create=True)
+    finish(journal, begin(journal))
+
+    running = begin(journal)
+
+    assert begin(journal) is None
+    assert (finish(journal, running), journal.commit()) == (2, 3)
