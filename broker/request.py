@@ -60,6 +60,9 @@ class Session:
     fetch_key: int = 0
     # The partitions that the broker has left out of the last fetch response. The next fetch reads them first.
     passed_over: Sequence[tuple[str | bytes, int]] = ()
+    # The fetch that the next request may repeat (handlers/fetch.py). It refers to this session, so the connection
+    # removes it when the session ends.
+    last_fetch: Any = None
     # When the client first and last asked for leaders while this node was cut off.
     search_ms: tuple[int, int] | None = None
     # Whether a broker has fetched as a follower. Its fetches then wait together.
@@ -108,9 +111,9 @@ class CloseConnection(Exception):
 
 @dataclass(slots=True)
 class EncodedResponse:
-    """A response that was encoded before, because many clients get the same one. Coroutines may return it.
+    """A response that its handler has encoded, for example because many clients get the same one.
 
-    `body` has no header. It begins with the throttle time if `has_throttle_time`."""
+    `body` has no header. It begins with a throttle time of 0 if `has_throttle_time`."""
 
     body: bytes | bytearray
     has_throttle_time: bool

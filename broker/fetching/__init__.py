@@ -5,32 +5,38 @@
 | `news.py` | which partitions a reader has to read again |
 | `sessions.py`, `connection_session.py` | sessions of KIP-227, and those of consumers that use none |
 | `collector.py`, `first_record.py` | read whole batches for a response, past markers and empty batches |
+| `tail.py` | the fast path of the collector, at the end of the log |
 | `delayed_fetch.py` | waits for `min_bytes` or the deadline |
 | `replica_sessions.py`, `replica_target.py`, `replica_waits.py` | what a leader sends to a follower, and when |
 """
 
-from millstream.broker.fetching.collector import Collector, FetchLimits
+from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION, Collector, FetchLimits
 from millstream.broker.fetching.connection_session import ConnectionSession
 from millstream.broker.fetching.delayed_fetch import FetchWait, WaitingFetches, first_steps
 from millstream.broker.fetching.news import News
 from millstream.broker.fetching.replica_selection import replica_selector
 from millstream.broker.fetching.replica_sessions import ReplicaSessions
 from millstream.broker.fetching.replica_target import Follower
-from millstream.broker.fetching.session import FetchSession, FetchTarget
+from millstream.broker.fetching.session import EncodedFetch, FetchSession, FetchTarget, Newest
 from millstream.broker.fetching.sessions import FetchSessions
+from millstream.broker.fetching.tail import read_tail
 
 __all__ = [
+    "RECORD_BATCH_MIN_VERSION",
     "Collector",
     "ConnectionSession",
+    "EncodedFetch",
     "FetchLimits",
     "FetchSession",
     "FetchSessions",
     "FetchTarget",
     "FetchWait",
     "Follower",
+    "Newest",
     "News",
     "ReplicaSessions",
     "WaitingFetches",
     "first_steps",
+    "read_tail",
     "replica_selector",
 ]

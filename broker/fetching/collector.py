@@ -20,6 +20,7 @@ from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.broker.partition.truncation import diverging_epoch
 from millstream.protocol.encoding import DETACHED_BYTES_MIN
 from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.fetch_bytes import plain_partition
 from millstream.protocol.messages.fetch import AbortedTransaction, PartitionData
 from millstream.protocol.records import convert_down, iterate_batches
 from millstream.wal import StorageError
@@ -67,7 +68,6 @@ class FetchLimits:
     is_committed: bool
     min_bytes: int
     max_bytes: int
-    max_wait_ms: int
     remote_wait_ms: int = 0
     copied_bytes_max: int = COPIED_BYTES_MAX
 
@@ -105,7 +105,6 @@ class Collector:
     ) -> None:
         self.session = session
         self.limits = limits
-        self.must_answer = limits.max_wait_ms <= 0 or not session.targets
         self.has_errors = False
         self._consumer = consumer
         self._choose_replica = choose_replica
@@ -118,18 +117,19 @@ class Collector:
         self._copied_bytes = 0
         self._missing_bytes = 0
         self._is_filled = False
+        self._must_answer = False
         self._remote_reads: dict[FetchTarget, RemoteRead] = {}
         self._search: tuple[RecordSearch, Batches] | None = None
         self._cold: ColdRead | None = None
 
-    def read(self, first: Sequence[PartitionKey] = ()) -> Steps[Found | None]:
+    def read(self, first: Sequence[PartitionKey] = (), *, may_wait: bool) -> Steps[Found | None]:
         """Read the partitions with news. Returns None if the fetch must wait for more.
 
         `passed_over` then has the partitions that got no record for a reason that the client cannot know, such as
         the broker's limit on memory. Pass those partitions to the next fetch as `first`."""
         limits, session = self.limits, self.session
         self._size_bytes, self._copied_bytes, self._missing_bytes = 0, 0, limits.min_bytes
-        self._is_filled = False
+        self._is_filled, self._must_answer = False, not may_wait
         self._passed_over.clear()
         found: Found = {}
         view = limits.version, self._is_committed, self._choose_replica, self._consumer.permissions()
@@ -149,7 +149,7 @@ class Collector:
                 if data.records:
                     self._size_bytes += len(data.records)
                 elif is_urgent(data):
-                    self.must_answer = True
+                    self._must_answer = True
             yield
         if self._remote_reads:
             yield from self._read_remote(found)
@@ -162,7 +162,7 @@ class Collector:
             self.passed_over = [target.key for target in found if target in self._passed_over]
         if first:
             found = {target: found[target] for target in targets if target in found}
-        return found if self.must_answer or self._missing_bytes <= 0 else None
+        return found if self._must_answer or self._missing_bytes <= 0 else None
 
     def may_have_enough(self, target: FetchTarget, partition: Partition) -> bool:
         """Count the new bytes of a partition without reading them. Returns whether it is time for another `read`."""
@@ -174,8 +174,8 @@ class Collector:
             if before.readable_end_offset < before.high_watermark:
                 return True  # a transaction has ended, and only a read shows how much it has held back
             self._missing_bytes -= max(1, partition.committed_bytes - before.committed_bytes)
-        target.counted = Counted(partition.committed_bytes, high_watermark, end_offset)
         target.watch(partition)
+        target.counted = Counted(partition.committed_bytes, high_watermark, end_offset)
         return self._missing_bytes <= 0
 
     def _read_from_disk(self, target: FetchTarget) -> Steps[PartitionData | None]:
@@ -213,9 +213,7 @@ class Collector:
 
     def _read_partition(self, target: FetchTarget, partition: Partition) -> PartitionData | None:
         request, limits = target.request, self.limits
-        may_follow = limits.version >= FOLLOWER_READS_MIN_VERSION
-        if error := (partition.check_replica if may_follow else partition.check_leader)(request.current_leader_epoch):
-            raise KafkaError(error)
+        require_readable(partition, limits.version, request.current_leader_epoch)
         target.watch(partition)
         log, offset, high_watermark = partition.log, request.fetch_offset, partition.high_watermark
         if log.producer_snapshots.states is None:  # the first use of the log reads its producers
@@ -227,24 +225,14 @@ class Collector:
         replica = -1
         if self._choose_replica is not None and (chosen := self._choose_replica(partition, offset)) is not None:
             replica, is_quiet = chosen, False
-        is_counted = limits.min_bytes > 1
-        target.counted = Counted(partition.committed_bytes, high_watermark, end_offset) if is_counted else None
-        if is_quiet and target.sent_offsets == (high_watermark, last_stable_offset, log_start_offset):
-            self.session.became_quiet(target, None)
-            return None
-        data = PartitionData(
-            partition_index=request.partition,
-            high_watermark=high_watermark,
-            last_stable_offset=last_stable_offset,
-            log_start_offset=log_start_offset,
-            diverging_epoch=divergence,
-            aborted_transactions=[] if self._is_committed else None,
-            preferred_read_replica=replica,
-            records=b"",
-        )
+        if limits.min_bytes > 1:
+            target.counted = Counted(partition.committed_bytes, high_watermark, end_offset)
+        offsets = high_watermark, last_stable_offset, log_start_offset
         if is_quiet:
-            self.session.became_quiet(target, data)
+            self.session.became_quiet(target, offsets)
             return None
+        data = plain_partition(request.partition, offsets, self._is_committed)
+        data.diverging_epoch, data.preferred_read_replica = divergence, replica
         if divergence.epoch != -1:
             # Report the divergence without reading. The fetch offset may be beyond the log end, and
             # OFFSET_OUT_OF_RANGE would make the consumer reset its position.
@@ -267,9 +255,9 @@ class Collector:
         if data.preferred_read_replica >= 0:
             max_bytes, at_least_one = 0, False
         elif self._copied_bytes >= limits.copied_bytes_max:
-            max_bytes, at_least_one, self.must_answer = 0, False, True
+            max_bytes, at_least_one, self._must_answer = 0, False, True
         if max_bytes <= 0 and not at_least_one and log.log_start_offset <= offset < end_offset:
-            self.must_answer = True
+            self._must_answer = True
             return
         newest_bytes_max = max_bytes if max_bytes < limits.copied_bytes_max else limits.copied_bytes_max
         if (records := log.read_newest(offset, end_offset, newest_bytes_max)) is not None:
@@ -283,7 +271,7 @@ class Collector:
         if (batches := self._attempt(partition, read)) is not None:
             self._add_batches(data, batches)
             if batches.next_offset < end_offset and (batches.records or self._size_bytes):
-                self.must_answer = True
+                self._must_answer = True
                 # After a long read up to the limit of the response, it is not worth looking into each other partition.
                 self._is_filled |= max_bytes == remaining and len(batches.records) >= STORED_BYTES_MIN
 
@@ -339,7 +327,7 @@ class Collector:
         if search.lacks_space:
             self._passed_over.add(target)
         if batches.next_offset < search.end_offset and (batches.records or self._size_bytes):
-            self.must_answer = True
+            self._must_answer = True
         return data
 
     def _read_further(
@@ -358,7 +346,7 @@ class Collector:
     def _read_remote(self, found: Found) -> Steps[None]:
         """Add the records that are only in object storage. They take the space of partitions later in the order."""
         assert self._remote_records is not None, "it has these records"
-        limits, self.must_answer = self.limits, True
+        limits, self._must_answer = self.limits, True
         yield asyncio.ensure_future(
             read_remote(
                 list(self._remote_reads.values()),
@@ -414,6 +402,13 @@ class Collector:
         except KafkaError as error:
             data.error_code, converted = error.code, bytearray()
         data.records = bytes(converted)
+
+
+def require_readable(partition: Partition, version: int, leader_epoch: int) -> None:
+    """Raises KafkaError unless the role and the leader epoch of this replica allow a consumer's fetch."""
+    may_follow = version >= FOLLOWER_READS_MIN_VERSION
+    if error := partition.check_replica(leader_epoch) if may_follow else partition.check_leader(leader_epoch):
+        raise KafkaError(error)
 
 
 def _beginning_with(first: Sequence[PartitionKey], targets: list[FetchTarget]) -> list[FetchTarget]:

@@ -15,11 +15,11 @@ from operator import attrgetter, not_
 from typing import Any, cast
 
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.fetching.session import FetchSession, FetchTarget, Found, add_partition
+from millstream.broker.fetching.session import EncodedFetch, FetchSession, FetchTarget, Found, Newest, add_partition
 from millstream.broker.request import PartlyEncoded
 from millstream.protocol.encoding import Detached, Encoder
 from millstream.protocol.errors import ProtocolError
-from millstream.protocol.fetch_bytes import TOPIC_ID_MIN_VERSION, FetchLayout, SplitFetch, fetch_layout
+from millstream.protocol.fetch_bytes import TOPIC_ID_MIN_VERSION, FetchLayout, Offsets, SplitFetch, fetch_layout
 from millstream.protocol.messages.fetch import NO_SESSION, FetchResponse
 
 _encoded = attrgetter("encoded")
@@ -50,6 +50,28 @@ class ConnectionSession(FetchSession):
         self._by_request: dict[str | bytes, dict[bytes, FetchTarget]] = {}
         # The first bytes of the topic that has changed last, and its name or id.
         self._last_topic: tuple[bytes, str | bytes] = b"", ""
+
+    def move_offsets(self, layout: FetchLayout, encoded: bytes) -> bool:
+        """Like `replace_partitions`, for the same partitions of one topic as before, in any order. Hot path."""
+        if len(self._by_topic) != 1 or not encoded.startswith(layout.one_topic):
+            return False
+        encoded, [former], parts = encoded[len(layout.one_topic) :], self._by_topic, self._parts
+        head = parts[0].encoded
+        if len(encoded) != len(former) or not encoded.startswith(head):
+            return False
+        if (partitions := layout.partitions_of(encoded, len(head))) is None:
+            return False
+        [(topic, known)] = self._by_request.items()
+        moved: list[Any] = [parts[0], *map(known.get, partitions), parts[-1]]
+        index = 0
+        for _ in range(moved.count(None)):
+            index = moved.index(None, index)
+            moved[index] = self._changed_partition(topic, known, partitions[index - 1])
+        if moved != parts and set(moved) != set(parts):
+            self._by_topic = {}  # its targets have changed
+            return False
+        self._parts, self._by_topic = moved, {encoded: moved}
+        return True
 
     def replace_partitions(self, request: SplitFetch) -> Steps[bool]:
         """Adopt the partitions of a request.
@@ -89,12 +111,15 @@ class ConnectionSession(FetchSession):
         known = self._by_request.setdefault(topic, {})
         targets: list[Any] = list(map(known.get, partitions))
         for index in _places(map(not_, targets)):
-            request = partitions[index]
-            target = targets[index] = self._requested(topic, layout.decode_partition(memoryview(request), 0)[0])
-            known.pop(target.encoded_request, None)
-            known[request], target.encoded_request = target, request
+            targets[index] = self._changed_partition(topic, known, partitions[index])
             yield
         return [_Border(head), *targets, _Border(layout.topic_end)]
+
+    def _changed_partition(self, topic: str | bytes, known: dict[bytes, FetchTarget], encoded: bytes) -> FetchTarget:
+        target = self._requested(topic, self._layout.decode_partition(memoryview(encoded), 0)[0])
+        known.pop(target.encoded_request, None)
+        known[encoded], target.encoded_request = target, encoded
+        return target
 
     def request_ended(self) -> None:
         """Do nothing: this session ends with its connection."""
@@ -103,20 +128,35 @@ class ConnectionSession(FetchSession):
         """The client chooses the order (KIP-74)."""
         return cast("list[FetchTarget]", list(filter(self.news.__contains__, self._parts)))
 
-    def respond(self, found: Found) -> Steps[FetchResponse]:
+    def respond(self, found: Found, is_committed: bool) -> Steps[FetchResponse]:
         """The response with all partitions of the request."""
-        unsent, self._unsent = self._unsent, {}
-        for target, data in unsent.items():
-            encoded = bytearray()
-            self._layout.encode_partition(data, encoded)
-            target.encoded = bytes(encoded)
-            target.sent_offsets = data.high_watermark, data.last_stable_offset, data.log_start_offset
-            yield
+        unsent, self.unsent = self.unsent, {}
+        for target, offsets in unsent.items():
+            if target not in found:
+                self._encode_quiet(target, offsets, is_committed)
+                yield
         response = FullResponse(self._layout, len(self._by_topic), self._parts, found)
         for target, data in found.items():
             add_partition(response, target.topic, data)
             yield
         return response
+
+    def respond_encoded(self, layout: FetchLayout, newest: Newest, is_committed: bool) -> EncodedFetch:
+        parts = self._parts
+        while self.unsent:
+            target, offsets = self.unsent.popitem()
+            if target not in newest:
+                self._encode_quiet(target, offsets, is_committed)
+        pieces = [*map(_encoded, parts)]
+        for index in map(parts.index, newest) if len(newest) == 1 else _places(map(newest.__contains__, parts)):
+            part: Any = parts[index]
+            offsets, records = newest[part]
+            pieces[index] = layout.plain_partition(part.request.partition, offsets, is_committed, records)
+        return EncodedFetch(layout.response(NO_SESSION, len(self._by_topic), pieces), newest)
+
+    def _encode_quiet(self, target: FetchTarget, offsets: Offsets, is_committed: bool) -> None:
+        target.encoded = self._layout.plain_partition(target.request.partition, offsets, is_committed, b"")
+        target.sent_offsets = offsets
 
 
 class FullResponse(FetchResponse, PartlyEncoded):

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
 from types import GeneratorType
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
+from millstream.broker.event_loop.alarm import Alarm
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION, Collector
-from millstream.broker.fetching.session import FetchTarget
+from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION
+from millstream.broker.fetching.session import FetchSession, FetchTarget
+from millstream.broker.partition import Partition
 from millstream.broker.request import CloseConnection, Deferred
 
 T = TypeVar("T")
@@ -48,27 +49,41 @@ class WaitingFetches:
             wait.resume()
 
 
+class Fetch(Protocol):
+    """A consumer's request. Unless it `may_wait`, its answer is never None."""
+
+    session: FetchSession
+    version: int
+
+    def answer(self, may_wait: bool) -> Any:
+        """Read again. Returns the response, None if there is still too little, or `Steps` with one of these results."""
+        ...
+
+    def may_have_enough(self, target: FetchTarget, partition: Partition) -> bool: ...
+
+
 class FetchWait(Deferred):
-    """A fetch that found less than `min_bytes`.
+    """A fetch that found less than `min_bytes`."""
 
-    `answer` reads with `collector` again. It returns the response, or None if the fetch must go on waiting."""
+    __slots__ = ("_alarm", "_fetch", "_fetches", "_is_woken", "_may_wait", "_reading")
 
-    __slots__ = ("_answer", "_collector", "_fetches", "_is_woken", "_reading", "_timer")
-
-    def __init__(self, collector: Collector, answer: Callable[[], Steps[object]], fetches: WaitingFetches) -> None:
-        super().__init__()
-        self._collector = collector
-        self._answer = answer
+    def __init__(self, fetch: Fetch, max_wait_ms: int, fetches: WaitingFetches) -> None:
+        Deferred.__init__(self)
+        self._fetch = fetch
         self._fetches = fetches
         self._is_woken = False
+        self._may_wait = True
         self._reading: asyncio.Future[object] | None = None
-        self._timer = fetches.loop.call_later(collector.limits.max_wait_ms / 1000, self._expire)
-        collector.session.news.on_added = self._on_news
-        self._check_missed_news()
+        session = fetch.session
+        self._alarm = session.lend_alarm() or Alarm(fetches.loop)
+        self._alarm.set(max_wait_ms / 1000, self._expire)
+        session.news.on_added = self._on_news
+        if session.news:
+            self._check_missed_news()
 
     def _check_missed_news(self) -> None:
         """Partitions may have changed during a read that paused."""
-        for target in self._collector.session.news:
+        for target in self._fetch.session.news:
             if target.has_changed:
                 self._on_news(target)
 
@@ -79,14 +94,13 @@ class FetchWait(Deferred):
         if partition is None or not partition.has_role:
             # A metadata update often moves several partitions. Wait briefly, so that one response reports all new
             # leaders.
-            self._timer.cancel()
-            self._timer = self._fetches.loop.call_later(LEADERS_GATHERED_S, self._expire)
-        elif self._collector.may_have_enough(target, partition):
+            self._alarm.set(LEADERS_GATHERED_S, self._expire)
+        elif self._fetch.may_have_enough(target, partition):
             self._is_woken = True
             self._fetches.wake(self)
 
     def _expire(self) -> None:
-        self._collector.must_answer = True
+        self._may_wait = False
         if not self._is_woken:
             self._is_woken = True
             self.resume()
@@ -94,33 +108,32 @@ class FetchWait(Deferred):
     def resume(self) -> None:
         if self.resolved:
             return
-        result = first_steps(self._answer_or_close(), self._collector.limits.version)
-        if not isinstance(result, GeneratorType):
-            self._has_read(result)
-            return
-        self._reading = self._fetches.slices.start(result)
-        self._reading.add_done_callback(self._has_read_in_slices)
-
-    def _answer_or_close(self) -> Steps[object]:
         try:
-            return (yield from self._answer())
-        except Exception:  # a bug must not keep the other woken fetches from their answers
-            logger.exception("a waiting fetch has failed")
-            return CloseConnection("its fetch failed with an internal error; the log has the details")
+            result = self._fetch.answer(self._may_wait)
+            if type(result) is GeneratorType:
+                result = first_steps(result, self._fetch.version)
+        except Exception as error:  # noqa: BLE001 - a bug must not keep the other woken fetches from their answers
+            result = _failed(error)
+        if type(result) is GeneratorType:
+            self._reading = self._fetches.slices.start(result)
+            self._reading.add_done_callback(self._has_read_in_slices)
+        else:
+            self._has_read(result)
 
     def _has_read_in_slices(self, reading: asyncio.Future[object]) -> None:
         self._reading = None
         if not self.resolved:
-            self._has_read(reading.result())
+            error = reading.exception()
+            self._has_read(reading.result() if error is None else _failed(error))
 
     def _has_read(self, response: object) -> None:
         if response is not None:
             self._end(response)
-        elif self._collector.must_answer:
-            self.resume()
-        else:
+        elif self._may_wait:
             self._is_woken = False
             self._check_missed_news()
+        else:
+            self.resume()
 
     def node_is_stopping(self) -> None:
         self._expire()
@@ -133,11 +146,16 @@ class FetchWait(Deferred):
             self._end(None)
 
     def _end(self, response: object) -> None:
-        session = self._collector.session
-        self._timer.cancel()
+        session = self._fetch.session
+        session.keep_alarm(self._alarm)
         session.news.stop_notifying(self._on_news)
         session.request_ended()
         self.resolve(response)
+
+
+def _failed(error: BaseException) -> CloseConnection:
+    logger.error("a waiting fetch has failed", exc_info=error)
+    return CloseConnection("its fetch failed with an internal error; the log has the details")
 
 
 def first_steps(steps: Steps[T], version: int) -> T | Steps[T]:

@@ -14,12 +14,16 @@ does not starve the others.
 from __future__ import annotations
 
 import weakref
+from itertools import groupby
 from operator import attrgetter
 from typing import NamedTuple
 
+from millstream.broker.event_loop.alarm import Alarm
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching.news import News
 from millstream.broker.partition import Partition
+from millstream.broker.request import EncodedResponse
+from millstream.protocol.fetch_bytes import FetchLayout, Offsets, plain_partition
 from millstream.protocol.messages.fetch import (
     NO_SESSION,
     FetchableTopicResponse,
@@ -36,6 +40,7 @@ PartitionKey = tuple[str | bytes, int]
 TARGET_BYTES = 1024
 
 _rank = attrgetter("rank")
+_topic = attrgetter("topic")
 
 
 class Counted(NamedTuple):
@@ -55,11 +60,13 @@ class FetchTarget:
         "counted",
         "encoded",
         "encoded_request",
+        "end",
         "has_changed",
         "rank",
         "request",
         "sent_offsets",
         "topic",
+        "was_found",
     )
 
     def __init__(self, news: News[FetchTarget], topic: str | bytes, request: FetchPartition, rank: int) -> None:
@@ -69,11 +76,16 @@ class FetchTarget:
         self.rank = rank
         # A weak reference, because a session that its client has left must not keep a deleted partition in memory.
         self._partition: weakref.ref[Partition] | None = None
+        # Whether the last read was allowed, and had no error.
+        self.was_found = False
         # Whether the partition has changed since the last `watch`.
         self.has_changed = False
         self.counted: Counted | None = None
-        # The high watermark, last stable offset and log start offset that the client knows.
-        self.sent_offsets: tuple[int, int, int] | None = None
+        # After `read_tail` has found records, until the partition changes: the fetch offset and the epochs of a request
+        # that continues behind them, and the offsets that it would get.
+        self.end: tuple[tuple[int, int, int], Offsets] | None = None
+        # The offsets that the client knows.
+        self.sent_offsets: Offsets | None = None
         # For `ConnectionSession`: the bytes of `request`, and those of the response while the partition is quiet.
         self.encoded_request = self.encoded = b""
 
@@ -90,21 +102,35 @@ class FetchTarget:
         return self._news.on_added is not None
 
     def watch(self, partition: Partition) -> None:
-        self._partition, self.has_changed = weakref.ref(partition), False
+        self._partition = weakref.ref(partition)
+        self.was_found, self.has_changed = True, False
+        self.counted = self.end = None
         partition.readers.watch(self)
 
     def unwatch(self) -> None:
         if self._partition is not None and (partition := self._partition()) is not None:
             partition.readers.unwatch(self)
-        self._partition, self.has_changed = None, False
+        self._partition, self.was_found, self.has_changed = None, False, False
 
     def partition_changed(self) -> None:
-        self.has_changed = True
+        self.has_changed, self.end = True, None
         self._news.add(self)
 
 
 # The result of reading each partition that is not quiet.
 Found = dict[FetchTarget, PartitionData]
+# The same from tail.py: offsets and records.
+Newest = dict[FetchTarget, tuple[Offsets, bytes]]
+
+
+class EncodedFetch(EncodedResponse):
+    """A response without errors. `newest` has its records, for the metrics."""
+
+    __slots__ = ("newest",)
+
+    def __init__(self, body: bytes, newest: Newest) -> None:
+        self.body, self.has_throttle_time, self.throttle_time_ms = body, True, 0
+        self.newest = newest
 
 
 class FetchSession:
@@ -121,9 +147,10 @@ class FetchSession:
         self.size_bytes = 0
         self.is_closed = False
         # The quiet partitions whose offsets the client does not know yet.
-        self._unsent: Found = {}
+        self.unsent: dict[FetchTarget, Offsets] = {}
         self._last_rank = 0
-        self._view: object = None
+        self.view: object = None
+        self._alarm: Alarm | None = None
 
     # --- requests ------------------------------------------------------------------------------------------------
 
@@ -139,6 +166,19 @@ class FetchSession:
             for index in forgotten.partitions:
                 self._forget((topic_key, index))
                 yield
+
+    def move_offsets(self, layout: FetchLayout, encoded: bytes) -> bool:
+        """Like `update`, for the bytes within `FetchLayout.around_topics`, if they name only known partitions.
+
+        Returns False otherwise. The request must then be decoded, and applied in the usual way."""
+        topics = layout.incremental_topics(encoded, self.epoch)
+        for topic in topics or ():
+            topic_key = topic.topic_id if self.uses_topic_ids else topic.topic
+            for partition in topic.partitions:
+                if (topic_key, partition.partition) not in self.targets:
+                    return False
+                self._requested(topic_key, partition)
+        return topics is not None
 
     def _requested(self, topic: str | bytes, request: FetchPartition) -> FetchTarget:
         target = self.targets.get((topic, request.partition))
@@ -159,7 +199,19 @@ class FetchSession:
             self.size_bytes -= target_bytes(target.topic)
             target.unwatch()
             self.news.pop(target, None)
-            self._unsent.pop(target, None)
+            self.unsent.pop(target, None)
+
+    def lend_alarm(self) -> Alarm | None:
+        """The alarm of the previous fetch, so that the next one needs no new timer."""
+        alarm, self._alarm = self._alarm, None
+        return alarm
+
+    def keep_alarm(self, alarm: Alarm) -> None:
+        if self.is_closed or self._alarm is not None:
+            alarm.close()
+        else:
+            alarm.clear()
+            self._alarm = alarm
 
     def request_ended(self) -> None:
         if self.session_id == NO_SESSION:
@@ -167,11 +219,13 @@ class FetchSession:
 
     def close(self) -> None:
         self.is_closed = True
+        if self._alarm is not None:
+            self._alarm.close()
         for target in self.targets.values():
             target.unwatch()
         self.targets.clear()
         self.news.clear()
-        self._unsent.clear()
+        self.unsent.clear()
 
     # --- reading -------------------------------------------------------------------------------------------------
 
@@ -179,29 +233,28 @@ class FetchSession:
         """The partitions with news, in reading order.
 
         `view` has all that a result depends on, besides the partition and its part of the request."""
-        if view != self._view:
-            self._view = view
+        if view != self.view:
+            self.view = view
             self.news.update(dict.fromkeys(self.targets.values()))
         return self._news_in_order() if len(self.news) > 1 else list(self.news)
 
     def _news_in_order(self) -> list[FetchTarget]:
         return sorted(self.news, key=_rank)
 
-    def became_quiet(self, target: FetchTarget, data: PartitionData | None) -> None:
-        """Stop reading a partition until it changes. `data` is its result until then, unless the client knows it."""
+    def became_quiet(self, target: FetchTarget, offsets: Offsets) -> None:
+        """Stop reading a partition until it changes."""
         del self.news[target]
-        if data is not None:
-            self._unsent[target] = data
-        elif self._unsent:
-            self._unsent.pop(target, None)
+        if offsets != target.sent_offsets:
+            self.unsent[target] = offsets
+        elif self.unsent:
+            self.unsent.pop(target, None)
 
-    def respond(self, found: Found) -> Steps[FetchResponse]:
+    def respond(self, found: Found, is_committed: bool) -> Steps[FetchResponse]:
         """The response with all that the client does not know yet: records, errors and moved offsets."""
         response = FetchResponse(session_id=self.session_id)
-        if self._unsent:
-            found, self._unsent = self._unsent | found, {}
-        for target in sorted(found, key=_rank) if len(found) > 1 else found:
-            data = found[target]
+        unsent, self.unsent = self.unsent, {}
+        for target in sorted(unsent | found, key=_rank):
+            data = found.get(target) or plain_partition(target.request.partition, unsent[target], is_committed)
             offsets = data.high_watermark, data.last_stable_offset, data.log_start_offset
             if data.records:
                 target.rank = self._last_rank = self._last_rank + 1
@@ -212,6 +265,21 @@ class FetchSession:
             add_partition(response, target.topic, data)
             yield
         return response
+
+    def respond_encoded(self, layout: FetchLayout, newest: Newest, is_committed: bool) -> EncodedFetch:
+        """Like `respond`, for the result of `read_tail`."""
+        topics = []
+        for topic, targets in groupby(sorted(self.unsent | newest, key=_rank), _topic):
+            partitions = []
+            for target in targets:
+                offsets, records = newest.get(target) or (self.unsent[target], b"")
+                if records:
+                    target.rank = self._last_rank = self._last_rank + 1
+                target.sent_offsets = offsets
+                partitions.append(layout.plain_partition(target.request.partition, offsets, is_committed, records))
+            topics.append(layout.topic(topic, partitions))
+        self.unsent.clear()
+        return EncodedFetch(layout.response(self.session_id, len(topics), topics), newest)
 
 
 def target_bytes(topic: str | bytes) -> int:

@@ -4,7 +4,7 @@
 |---|---|---|
 | incremental (KIP-227) | clients that send their partitions once, and later only the changes | when closed or evicted |
 | of a connection | other clients, see connection_session.py | with the connection |
-| of one request | short or unusual requests, and those beyond the limits | with the response |
+| of one request | unusual requests, and those beyond the limits | with the response |
 
 There are at most `max.incremental.fetch.session.cache.slots` incremental sessions. When all are in use, a new one
 replaces the oldest if that was unused for `EVICTABLE_AFTER_MS`. Otherwise the client must go on sending full requests.
@@ -34,7 +34,8 @@ INCREMENTAL_BYTES_MAX = 1024 * 1024 * 1024
 EXEMPT_BYTES_MAX = 1024 * 1024
 # The memory of the sessions of all connections together.
 CONNECTION_BYTES_MAX = 256 * 1024 * 1024
-# A session takes at most this much memory for each byte of its request.
+# A session takes at most this much memory itself, and for each byte of its request.
+KEPT_BYTES_MIN = 4096
 KEPT_PER_REQUEST_BYTE = 50
 # A response may hold this many bytes of records in memory, however many consumers there are.
 COPIED_BYTES_MIN = 32 * 1024
@@ -74,7 +75,7 @@ class FetchSessions:
             client.fetch_key = next(self._keys)
             client.when_disconnected(self, partial(self.forget_connection, client.fetch_key))
         session, former_bytes = self._of_connections.get(client.fetch_key, (None, 0))
-        size_bytes = len(split.body) * KEPT_PER_REQUEST_BYTE
+        size_bytes = KEPT_BYTES_MIN + len(split.body) * KEPT_PER_REQUEST_BYTE
         if (
             request.session_id != NO_SESSION
             or (request.session_epoch == INITIAL_EPOCH and self._make_slot(now_ms))
@@ -115,8 +116,8 @@ class FetchSessions:
             session = session or FetchSession(NO_SESSION, uses_topic_ids, principal)
             yield from session.update(request)
             return session
-        session = self._resume(known, request, uses_topic_ids)
-        session.last_used_ms = now_ms
+        session = self._require_next(known, request, uses_topic_ids)
+        self.advance(session, now_ms)
         former_bytes = session.size_bytes
         yield from session.update(request)
         if session.size_bytes > max(former_bytes, EXEMPT_BYTES_MAX) and self._free_bytes() < 0:
@@ -124,6 +125,12 @@ class FetchSessions:
             self._remove(session)
             raise KafkaError(ErrorCode.FETCH_SESSION_ID_NOT_FOUND, "the fetch sessions have too many partitions")
         return session
+
+    def advance(self, session: FetchSession, now_ms: int) -> None:
+        """Count an accepted request of an incremental session."""
+        session.epoch = 1 if session.epoch == EPOCH_MAX else session.epoch + 1
+        session.last_used_ms = now_ms
+        self._sessions.move_to_end(session.session_id)
 
     def throttled(self, session: FetchSession) -> int:
         """Returns the session id for a throttled response, which has no partitions.
@@ -135,7 +142,7 @@ class FetchSessions:
             return NO_SESSION
         return session.session_id
 
-    def _resume(self, session: FetchSession | None, request: FetchRequest, uses_topic_ids: bool) -> FetchSession:
+    def _require_next(self, session: FetchSession | None, request: FetchRequest, uses_topic_ids: bool) -> FetchSession:
         if session is None:
             raise KafkaError(ErrorCode.FETCH_SESSION_ID_NOT_FOUND, f"no fetch session {request.session_id}")
         if session.uses_topic_ids != uses_topic_ids:
@@ -148,8 +155,6 @@ class FetchSessions:
                 ErrorCode.INVALID_FETCH_SESSION_EPOCH,
                 f"expected {session.epoch}, not {request.session_epoch}",
             )
-        session.epoch = 1 if session.epoch == EPOCH_MAX else session.epoch + 1
-        self._sessions.move_to_end(session.session_id)
         return session
 
     def _create(self, uses_topic_ids: bool, principal: str, now_ms: int, size_bytes: int) -> FetchSession | None:

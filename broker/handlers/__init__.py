@@ -248,7 +248,9 @@ def _handler_for_clients(key: ApiKey) -> Handle:
 def _api(key: ApiKey, import_handler: Callable[[ApiKey], Handle]) -> Api:
     load = partial(import_handler, key)
     begin_fast = one_batch.begin if key is ApiKey.PRODUCE else None
-    split = module_of(key).split if key is ApiKey.FETCH else None
+    split = None
+    if key is ApiKey.FETCH:
+        begin_fast, split = module_of(key).begin, module_of(key).split
     return Api(key, *VERSIONS[key], load() if key in USUAL else LazyHandler(load), begin_fast, split=split)
 
 

@@ -40,14 +40,18 @@ from typing import Any, cast
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching import (
+    RECORD_BATCH_MIN_VERSION,
     Collector,
     ConnectionSession,
+    EncodedFetch,
     FetchLimits,
     FetchSession,
     FetchTarget,
     FetchWait,
     Follower,
+    Newest,
     first_steps,
+    read_tail,
     replica_selector,
 )
 from millstream.broker.handler_support import Services
@@ -55,13 +59,14 @@ from millstream.broker.handler_support.access import check, may_be_replica, perm
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_id, find_by_name
 from millstream.broker.metadata.listener_view import MOVED, LeaderHints
+from millstream.broker.network import Connection, Encoder, PendingResponse
 from millstream.broker.partition import Partition
 from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.broker.security import CLUSTER_ACTION, Resource
 from millstream.protocol import sliced_decoder
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
-from millstream.protocol.fetch_bytes import SplitFetch, fetch_layout
+from millstream.protocol.fetch_bytes import TAIL_BYTES_MAX, SplitFetch, fetch_layout
 from millstream.protocol.messages.fetch import (
     FetchRequest,
     FetchResponse,
@@ -70,22 +75,56 @@ from millstream.protocol.messages.fetch import (
 )
 
 TOPIC_PERMISSION = permission_of(ApiKey.FETCH, Resource.TOPIC)
+_FETCH = int(ApiKey.FETCH)
 
 CURRENT_LEADER_MIN_VERSION = 12
 NODE_ENDPOINTS_MIN_VERSION = 16
-# A shorter request has so few partitions that decoding all of them is as fast as finding those that have changed.
-SPLIT_BYTES_MIN = 192
+# `begin` makes no pause, so it takes only requests up to this size. They have about 120 partitions.
+REPEATED_BYTES_MAX = 4096
+
+# The response, or the wait for it.
+Result = FetchResponse | EncodedFetch | Deferred
+
+
+def begin(
+    services: Services,
+    connection: Connection,
+    encode: Encoder,
+    correlation_id: int,
+    version: int,
+    data: bytes,
+    position: int,
+    end: int,
+) -> PendingResponse | None:
+    """`Api.begin_fast`: serves a consumer at the end of its logs that repeats its last fetch with other offsets."""
+    client = connection.session
+    fetch: _Fetch | None = client.last_fetch
+    if fetch is None:
+        return None
+    client.last_fetch = None
+    # With more requests behind it, the dispatcher must be able to postpone them.
+    if fetch.version != version or end < len(data) or end - position > REPEATED_BYTES_MAX:
+        return None
+    if (result := fetch.repeat(data, position, end)) is None:
+        return None
+    pending = connection.dispatcher.begin_response(connection, _FETCH, version, correlation_id, end - position)
+    if isinstance(result, FetchWait):
+        pending.deferred = result
+        result.deliver_to(pending.respond)
+    else:
+        pending.respond(result)
+    return pending
 
 
 def split(version: int, frame: memoryview, position: int) -> SplitFetch | None:
     """Leave the partitions of a consumer's full request encoded. None for all other requests."""
-    found = fetch_layout(version).split(frame, position) if len(frame) - position >= SPLIT_BYTES_MIN else None
+    found = fetch_layout(version).split(frame, position)
     return found if found is not None and _follower_of(version, found.request) is None else None
 
 
 def handle(
     services: Services, context: RequestContext, request: FetchRequest | SplitFetch
-) -> FetchResponse | Deferred | Coroutine[Any, Any, FetchResponse | Deferred]:
+) -> Result | Coroutine[Any, Any, Result]:
     version = context.api_version
     if isinstance(request, SplitFetch):
         session = services.fetch_sessions.of_connection(
@@ -99,14 +138,14 @@ def handle(
     result = first_steps(steps, version)
     if isinstance(result, GeneratorType):
         return services.slices.run(result)
-    return cast("FetchResponse | Deferred", result)
+    return cast("Result", result)
 
 
 def _serve_split(
     services: Services, context: RequestContext, request: SplitFetch, session: ConnectionSession | None
-) -> Steps[FetchResponse | Deferred]:
+) -> Steps[Result]:
     if session is not None and (yield from session.replace_partitions(request)):
-        return (yield from _fetch(services, context, request.request, session))
+        return (yield from _Fetch(services, context, request.request, session).serve())
     services.fetch_sessions.forget_connection(context.session.fetch_key)
     try:
         decoded, _ = yield from sliced_decoder(FetchRequest, context.api_version)(memoryview(request.body), 0)
@@ -117,46 +156,116 @@ def _serve_split(
     return (yield from _serve(services, context, decoded))
 
 
-def _serve(services: Services, context: RequestContext, request: FetchRequest) -> Steps[FetchResponse | Deferred]:
+def _serve(services: Services, context: RequestContext, request: FetchRequest) -> Steps[Result]:
     try:
         session = yield from services.fetch_sessions.open(
             request, context.api_version, services.clock.monotonic_ms(), context.session.principal
         )
     except KafkaError as error:
         return FetchResponse(error_code=error.code)
-    return (yield from _fetch(services, context, request, session))
+    return (yield from _Fetch(services, context, request, session).serve())
 
 
-def _fetch(
-    services: Services, context: RequestContext, request: FetchRequest, session: FetchSession
-) -> Steps[FetchResponse | Deferred]:
-    config = services.config
-    bytes_max = min(request.max_bytes, config.fetch_max_bytes)
-    if services.quotas.are_set:
-        bytes_max = services.quotas.fetch_bytes_max(context.session, bytes_max)
-    is_committed, min_bytes = request.isolation_level == 1, min(request.min_bytes, bytes_max)
-    limits = FetchLimits(
-        context.api_version,
-        is_committed,
-        min_bytes,
-        bytes_max,
-        request.max_wait_ms,
-        config.remote_fetch_max_wait_ms,
-        services.fetch_sessions.copied_bytes_max(),
-    )
-    selector = replica_selector(config, request.rack_id, services.metadata.image.brokers) if request.rack_id else None
-    remote_records = None if services.tiering is None else services.tiering.reader
-    collector = Collector(session, limits, _Consumer(services, context), selector, remote_records)
-    response = yield from _answer(services, context, collector)
-    if response is None:
-        return FetchWait(collector, partial(_answer, services, context, collector), services.waiting_fetches)
-    session.request_ended()
-    return response
+class _Fetch:
+    """A consumer's request, whose partitions are in `session`. It implements `Fetch`.
+
+    After a response from the end of the log, it stays as the `last_fetch` of its client, which may `repeat` it."""
+
+    def __init__(
+        self, services: Services, context: RequestContext, request: FetchRequest, session: FetchSession
+    ) -> None:
+        self._services = services
+        self._context = context
+        self._client = context.session
+        self.session = session
+        self.version = context.api_version
+        self._layout = fetch_layout(self.version)
+        self._consumer = _Consumer(services, context)
+        self._collector: Collector | None = None
+        self._config = config = services.config
+        self._max_wait_ms, self._min_bytes, self._max_bytes = request.max_wait_ms, request.min_bytes, request.max_bytes
+        self._bytes_max = min(request.max_bytes, config.fetch_max_bytes)
+        self._is_committed = request.isolation_level == 1
+        self._rack = rack = request.rack_id
+        self._selector = replica_selector(config, rack, services.metadata.image.brokers) if rack else None
+        self._is_plain = (
+            request.min_bytes == 1 <= self._bytes_max
+            and self.version >= RECORD_BATCH_MIN_VERSION
+            and self._selector is None
+            and len(rack) <= TAIL_BYTES_MAX
+        )
+        # What a repeated request has before and after its topics. Empty until the first one.
+        self._before = self._after = b""
+
+    def serve(self) -> Steps[Result]:
+        answer: Any = self.answer(self._max_wait_ms > 0 and bool(self.session.targets))
+        response: Result | None = (yield from answer) if isinstance(answer, GeneratorType) else answer
+        if response is None:
+            return FetchWait(self, self._max_wait_ms, self._services.waiting_fetches)
+        self.session.request_ended()
+        return response
+
+    def repeat(self, data: bytes, position: int, end: int) -> EncodedFetch | FetchWait | None:
+        """Like `serve`, for the next request. None if `handle` must serve it, which adopts its offsets again."""
+        services, session = self._services, self.session
+        if not self._before:
+            self._before, self._after = self._layout.around_topics(
+                self._max_wait_ms, self._min_bytes, self._max_bytes, self._is_committed, session.session_id, self._rack
+            )
+        if not (
+            data.startswith(self._before, position, end)
+            and data.endswith(self._after, position, end)
+            and services.config is self._config
+            and session.targets
+            and session.move_offsets(self._layout, data[position + len(self._before) : end - len(self._after)])
+            and (newest := self._read_tail()) is not None
+        ):
+            return None
+        if session.session_id:
+            services.fetch_sessions.advance(session, services.clock.monotonic_ms())
+        if newest or self._max_wait_ms <= 0:
+            return self._respond(newest)
+        return FetchWait(self, self._max_wait_ms, services.waiting_fetches)
+
+    def answer(self, may_wait: bool) -> EncodedFetch | Steps[FetchResponse | None] | None:
+        """Read, and build the response. None if the fetch must wait."""
+        if (newest := self._read_tail()) is not None:
+            return self._respond(newest) if newest or not may_wait else None
+        self._collector = self._collector or self._new_collector()
+        return _collect(self._services, self._context, self._collector, may_wait)
+
+    def may_have_enough(self, target: FetchTarget, partition: Partition) -> bool:
+        return self._collector is None or self._collector.may_have_enough(target, partition)
+
+    def _read_tail(self) -> Newest | None:
+        if not self._is_plain or self._services.quotas.are_set or self._client.passed_over:
+            return None
+        return read_tail(self.session, self._consumer, self.version, self._is_committed, self._bytes_max)
+
+    def _respond(self, newest: Newest) -> EncodedFetch:
+        self._client.last_fetch, self._collector = self, None
+        return self.session.respond_encoded(self._layout, newest, self._is_committed)
+
+    def _new_collector(self) -> Collector:
+        services, bytes_max = self._services, self._bytes_max
+        if services.quotas.are_set:
+            bytes_max = services.quotas.fetch_bytes_max(self._client, bytes_max)
+        limits = FetchLimits(
+            self.version,
+            self._is_committed,
+            min(self._min_bytes, bytes_max),
+            bytes_max,
+            self._config.remote_fetch_max_wait_ms,
+            services.fetch_sessions.copied_bytes_max(),
+        )
+        remote_records = None if services.tiering is None else services.tiering.reader
+        return Collector(self.session, limits, self._consumer, self._selector, remote_records)
 
 
-def _answer(services: Services, context: RequestContext, collector: Collector) -> Steps[FetchResponse | None]:
-    """Read, and build the response. None if the fetch must wait."""
-    found = yield from collector.read(context.session.passed_over)
+def _collect(
+    services: Services, context: RequestContext, collector: Collector, may_wait: bool
+) -> Steps[FetchResponse | None]:
+    found = yield from collector.read(context.session.passed_over, may_wait=may_wait)
     if found is None:
         return None
     if services.quotas.are_set:
@@ -165,7 +274,7 @@ def _answer(services: Services, context: RequestContext, collector: Collector) -
             session_id = services.fetch_sessions.throttled(collector.session)
             return FetchResponse(throttle_time_ms=throttle_ms, session_id=session_id)
     context.session.passed_over = collector.passed_over
-    response = yield from collector.session.respond(found)
+    response = yield from collector.session.respond(found, collector.limits.is_committed)
     if collector.has_errors and context.api_version >= CURRENT_LEADER_MIN_VERSION:
         yield from _add_leader_hints(services, context, response)
     return response

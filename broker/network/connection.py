@@ -86,6 +86,10 @@ class RequestDispatcher(Protocol):
 
     def dispatch(self, connection: Connection, data: bytes | bytearray, start: int, end: int, /) -> None: ...
 
+    def begin_response(
+        self, connection: Connection, key: int, version: int, correlation_id: int, request_bytes: int, /
+    ) -> PendingResponse: ...
+
     def flush_soon(self, connection: Connection, /) -> None: ...
 
 
@@ -208,6 +212,7 @@ class Connection(asyncio.Protocol):
             work.cancel()
         for callback in tuple((self.session.on_disconnect or {}).values()):
             callback()
+        self.session.last_fetch = None
         # The closed connection never answers its remaining requests, so release their memory here.
         self._reader.end()
         self.listener.remove(self)
@@ -520,6 +525,7 @@ class Connection(asyncio.Protocol):
 
     def set_client_id(self, client_id: str) -> None:
         """Replace the session, because the client has sent a request with another client id."""
+        self.session.last_fetch = None
         self.session = replace(self.session, client_id=client_id)
         encoded = client_id.encode()
         self.encoded_client_id = len(encoded).to_bytes(2) + encoded

@@ -192,19 +192,21 @@ class Dispatcher:
         except ProtocolError as error:
             self._close_malformed(connection, context, error)
             return
-        pending = route.pending_response(
-            connection,
-            header.correlation_id,
-            encode=route.encode,
-            flexible_header=route.flexible_header,
-            request_bytes=len(frame),
-        )
-        connection.add_pending(pending)
+        pending = self.begin_response(connection, key, version, header.correlation_id, len(frame))
         if decoding is None:
             self._calls.handle(pending, route, context, request)
         else:
             connection.cancel_on_disconnect(decoding)
             self._calls.begin_task(self._handle_decoded(pending, route, context, decoding))
+
+    def begin_response(
+        self, connection: Connection, key: int, version: int, correlation_id: int, request_bytes: int
+    ) -> PendingResponse:
+        """Give the request that is being dispatched its place in the order of responses."""
+        route = self._routes[key, version]
+        pending = route.pending_response(connection, correlation_id, route.encode, route.flexible_header, request_bytes)
+        connection.add_pending(pending)
+        return pending
 
     def _try_fast_path(
         self, connection: Connection, fast: _FastRoute, correlation_id: int, data: bytes, start: int, end: int

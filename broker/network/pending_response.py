@@ -9,11 +9,12 @@ from typing import Any, Protocol
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.request import APPENDED, CloseConnection, Deferred, EncodedResponse, PartlyEncoded, Session
-from millstream.protocol.encoding import Detached, SlicedEncoder
+from millstream.protocol.encoding import DETACHED_BYTES_MIN, Detached, SlicedEncoder
 from millstream.protocol.encoding import Encoder as MessageEncoder
 
 # Size and correlation id; a flexible response header has one more byte, its empty tagged fields.
 _RESPONSE_PREFIX = struct.Struct(">ii")
+_FLEXIBLE_PREFIX = struct.Struct(">iix")
 _SIZE = struct.Struct(">i")
 _THROTTLE_TIME = struct.Struct(">i")
 # Limit for responses without records. librdkafka refuses larger ones (receive.message.max.bytes).
@@ -78,6 +79,9 @@ class PendingResponse:
         assert self.frame is None, "a request was answered twice"
         if self.connection.quotas.are_set:
             self._throttle(response)
+        if isinstance(response, EncodedResponse):
+            self._send_encoded(response)
+            return
         if response is None:
             self.frame = b""
         elif isinstance(response, CloseConnection):
@@ -95,24 +99,13 @@ class PendingResponse:
 
     def respond_in_slices(self, response: object, encode: SlicedEncoder[Any]) -> Steps[None]:
         """Like `respond`, but encodes in steps. A response above `RESPONSE_BYTES_MAX` closes the connection."""
-        if response is None or isinstance(response, CloseConnection):
+        if response is None or isinstance(response, CloseConnection | EncodedResponse):
             self.respond(response)
             return
         if self.connection.quotas.are_set:
             self._throttle(response)
         out = self._header()
         detached: list[Detached] = []
-        if isinstance(response, EncodedResponse):
-            shared = memoryview(response.body)
-            if len(shared) > RESPONSE_BYTES_MAX:
-                self._refuse_size()
-                return
-            if response.has_throttle_time:
-                out += _THROTTLE_TIME.pack(response.throttle_time_ms)
-                shared = shared[_THROTTLE_TIME.size :]
-            self._finish(out, [(len(out), shared)])
-            self.connection.response_ready()
-            return
         if isinstance(response, PartlyEncoded):
             steps = response.encode(self.encode, out, detached)
         else:
@@ -123,6 +116,23 @@ class PendingResponse:
                 return
             yield
         self._finish(out, detached)
+        self.connection.response_ready()
+
+    def _send_encoded(self, response: EncodedResponse) -> None:
+        body = response.body
+        if len(body) < DETACHED_BYTES_MIN and not response.throttle_time_ms:
+            prefix = _FLEXIBLE_PREFIX if self.flexible_header else _RESPONSE_PREFIX
+            self.frame = prefix.pack(prefix.size - 4 + len(body), self.correlation_id) + body
+            self.connection.send_short(self, self.frame)
+            return
+        if len(body) > RESPONSE_BYTES_MAX:
+            self._refuse_size()
+            return
+        out, shared = self._header(), memoryview(body)
+        if response.has_throttle_time:
+            out += _THROTTLE_TIME.pack(response.throttle_time_ms)
+            shared = shared[_THROTTLE_TIME.size :]
+        self._finish(out, [(len(out), shared)])
         self.connection.response_ready()
 
     def _refuse_size(self) -> None:

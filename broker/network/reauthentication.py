@@ -43,6 +43,7 @@ class Reauthentication:
         self.closing_warnings = dispatcher.closing_warnings
         self.quotas = dispatcher.quotas
         self.pipelined_keys = dispatcher.pipelined_keys
+        self.begin_response = dispatcher.begin_response
         self.flush_soon = dispatcher.flush_soon
         self._connection = connection
         self._dispatcher = dispatcher

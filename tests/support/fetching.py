@@ -13,7 +13,7 @@ from millstream.broker.event_loop.slices import finish
 from millstream.broker.handlers import fetch
 from millstream.broker.log import AppendOrigin
 from millstream.broker.metadata import PartitionImage, RemoveTopicRecord
-from millstream.broker.request import ANONYMOUS, Deferred, PartlyEncoded, RequestContext, Session
+from millstream.broker.request import ANONYMOUS, Deferred, EncodedResponse, PartlyEncoded, RequestContext, Session
 from millstream.broker.security import Operation, Resource
 from millstream.broker.security.acls import Acl, AclEffect, PatternType
 from millstream.broker.security.audit import AuditLog
@@ -252,7 +252,9 @@ class Client:
 
     def _arrived(self, response):
         out, detached, encode_message = bytearray(), [], response_encoder(FetchResponse, self.version)
-        if isinstance(response, PartlyEncoded):
+        if isinstance(response, EncodedResponse):
+            out += response.body
+        elif isinstance(response, PartlyEncoded):
             finish(response.encode(encode_message, out, detached))
         else:
             encode_message(response, out, detached)

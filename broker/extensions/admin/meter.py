@@ -15,9 +15,10 @@ from typing import Any, ClassVar
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.admin.timings import Timings
+from millstream.broker.fetching import EncodedFetch
 from millstream.broker.network import Api, BeginFast, Connection, Encoder, PendingResponse
 from millstream.broker.network.pending_response import ResponseConnection
-from millstream.broker.request import CloseConnection
+from millstream.broker.request import CloseConnection, EncodedResponse
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import SlicedEncoder
 from millstream.protocol.messages.fetch import FetchResponse
@@ -133,8 +134,8 @@ class MeasuredResponse(PendingResponse):
         PendingResponse.respond(self, response)
 
     def respond_in_slices(self, response: object, encode: SlicedEncoder[Any]) -> Steps[None]:
-        # For None and CloseConnection, the base class calls `respond`, which counts the request.
-        if response is not None and not isinstance(response, CloseConnection):
+        # For the others, the base class calls `respond`, which counts the request.
+        if response is not None and not isinstance(response, CloseConnection | EncodedResponse):
             self.count(response)
         return PendingResponse.respond_in_slices(self, response, encode)
 
@@ -160,6 +161,9 @@ class MeasuredFetch(MeasuredResponse):
         counts = self.of_followers if is_follower else self.counts
         counts.of_version[self.api_version] += 1
         counts.times.add(perf_counter() - self._began)
+        if isinstance(response, EncodedFetch):
+            for target, (_, records) in response.newest.items():
+                self.meter.fetched_bytes[target.topic] += len(records)
         if not isinstance(response, FetchResponse):
             return
         if response.error_code:

@@ -24,8 +24,10 @@ def test_partition_is_quiet_until_one_of_its_followers_is_in_the_rack_of_the_con
 
         def replicas(rack_of_follower):
             brokers = {OTHER_NODE: BrokerRegistration(OTHER_NODE, {}, rack_of_follower)}
-            limits = FetchLimits(12, is_committed=False, min_bytes=1, max_bytes=1000, max_wait_ms=0)
-            found = finish(Collector(session, limits, consumer, replica_selector(CONFIG, "south", brokers)).read())
+            limits = FetchLimits(12, is_committed=False, min_bytes=1, max_bytes=1000)
+            found = finish(
+                Collector(session, limits, consumer, replica_selector(CONFIG, "south", brokers)).read(may_wait=False)
+            )
             return [data.preferred_read_replica for data in found.values()]
 
         assert replicas("west") == []

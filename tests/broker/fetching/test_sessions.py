@@ -103,7 +103,7 @@ def test_partition_moves_to_the_end_when_its_records_were_sent() -> None:
     cache = sessions()
     session, targets = opened(cache, request(0, 1), VERSION, 0)
     assert session is not None
-    finish(session.respond({targets[0]: PartitionData(records=b"x")}))
+    finish(session.respond({targets[0]: PartitionData(records=b"x")}, is_committed=False))
     _, targets = opened(cache, request(session_id=100, epoch=1), VERSION, 0)
     assert indexes(targets) == [1, 0]
 
@@ -149,7 +149,7 @@ def test_partition_has_changed_only_with_records_errors_or_moved_offsets() -> No
     session, (target,) = opened(sessions(), request(0), VERSION, 0)
 
     def is_sent(**fields) -> bool:
-        return bool(finish(session.respond({target: PartitionData(**fields)})).responses)
+        return bool(finish(session.respond({target: PartitionData(**fields)}, is_committed=False)).responses)
 
     assert is_sent(high_watermark=5)
     assert not is_sent(high_watermark=5)

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
 from typing import Any
 
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
-from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.fetching import Collector, FetchLimits, FetchSession, FetchWait, WaitingFetches
+from millstream.broker.event_loop.slices import Slices
+from millstream.broker.fetching import FetchSession, FetchWait, WaitingFetches
 from millstream.broker.network import Api
 from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.protocol.api_keys import ApiKey
@@ -54,14 +55,9 @@ class ManualResponses(Served):
     def handle_fetch(self, services: object, context: RequestContext, request: Any) -> FetchWait:
         self.requests.append(f"fetch {context.correlation_id}")
         loop = asyncio.get_running_loop()
-
-        def answer() -> Steps[FetchResponse]:
-            yield
-            return FetchResponse()
-
-        limits = FetchLimits(4, is_committed=False, min_bytes=1, max_bytes=1, max_wait_ms=600_000)
+        fetch = SimpleNamespace(session=FetchSession(0, False, ""), version=4, answer=lambda may_wait: FetchResponse())
         fetches = WaitingFetches(loop, EndOfIteration(loop), Slices(loop, now_ms=lambda: 0))
-        return FetchWait(Collector(FetchSession(0, False, ""), limits, None), answer, fetches)
+        return FetchWait(fetch, 600_000, fetches)
 
     def handle_api_versions(self, services: object, context: RequestContext, request: Any) -> ApiVersionsResponse:
         self.requests.append(f"api_versions {context.correlation_id}")
