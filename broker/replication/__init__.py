@@ -3,6 +3,7 @@ repairs of damaged segments."""
 
 from millstream.broker.replication.fetch_session_handler import FetchBounds, FetchSessionHandler
 from millstream.broker.replication.fetcher import Fetcher, FetcherLimits
+from millstream.broker.replication.followed import FollowerServices
 from millstream.broker.replication.leases import LeaderLeases
 from millstream.broker.replication.log_checks import LogChecks, damaged_offsets
 from millstream.broker.replication.repair import read_replica
@@ -16,6 +17,7 @@ __all__ = [
     "FetchSessionHandler",
     "Fetcher",
     "FetcherLimits",
+    "FollowerServices",
     "LeaderLeases",
     "LogChecks",
     "Replication",

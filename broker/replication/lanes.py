@@ -11,7 +11,8 @@ from zlib import crc32
 from millstream.broker.config import BrokerConfig
 from millstream.broker.partition import MirroredRecords, Partition, PartitionTable
 from millstream.broker.replication.fetch_session_handler import FetchBounds
-from millstream.broker.replication.fetcher import Append, FetcherLimits
+from millstream.broker.replication.fetcher import FetcherLimits
+from millstream.broker.replication.followed import Append
 from millstream.protocol.errors import KafkaError
 
 # The size limit of a fetch response for mirrored partitions. It limits how long other clients wait, because the event

@@ -18,7 +18,8 @@ from millstream.broker.partition import (
     high_watermarks_of,
 )
 from millstream.broker.replication.fetch_session_handler import FetchSessionHandler
-from millstream.broker.replication.fetcher import Fetcher, FindEarlierRecords, OnDamage, Peer
+from millstream.broker.replication.fetcher import Fetcher, Peer
+from millstream.broker.replication.followed import FindEarlierRecords, FollowerServices, OnDamage
 from millstream.broker.replication.isr_proposals import Controller, IsrProposals
 from millstream.broker.replication.lanes import BulkAppends, Lane, Lanes
 from millstream.broker.replication.throttle import ReplicationThrottle
@@ -150,20 +151,23 @@ class Replication:
     def _fetcher(self, leader_id: int, lane: Lane) -> Fetcher:
         fetcher = self._fetchers.get((leader_id, lane.name))
         if fetcher is None:
+            services = FollowerServices(
+                self._loop,
+                write_out=self._partitions.write_some,
+                append=lane.append,
+                throttle=self._throttle,
+                earlier_records=self._earlier_records,
+                directory_sync=self._directory_sync,
+                on_damage=self._on_damage,
+                on_lag_changed=self._check_lane,
+            )
             fetcher = self._fetchers[leader_id, lane.name] = Fetcher(
                 leader_id,
                 self._connect(leader_id, f"broker-{self._node_id}-fetcher-{lane.name}"),
+                services,
                 new_session=self._new_session,
                 limits=lane.limits,
-                write_out=self._partitions.write_some,
-                loop=self._loop,
-                throttle=self._throttle,
-                earlier_records=self._earlier_records,
-                append=lane.append,
-                on_damage=self._on_damage,
-                on_lag_changed=self._check_lane,
                 on_forgotten=self._fetch_again,
-                directory_sync=self._directory_sync,
             )
         return fetcher
 

@@ -31,7 +31,6 @@ from millstream.broker.network import Listener
 from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.partition import Partition, isr, leader, truncation
 from millstream.broker.partition.isr import FollowerProgress
-from millstream.broker.replication.fetcher import Fetcher
 from millstream.broker.replication.followed import Followed
 from millstream.broker.security import Acl, Authorizer
 from millstream.broker.share_partitions.record_locks import Change
@@ -104,15 +103,15 @@ def followers_of_a_new_leader_acknowledge_unsynced_records(patch: pytest.MonkeyP
 
 def followers_acknowledge_unsynced_records(patch: pytest.MonkeyPatch) -> None:
     """The next fetch request acknowledges records that are written but not synced."""
-    real = Fetcher._append
+    real = Followed._append
 
-    def append(fetcher: Fetcher, followed: Followed, records: bytes | memoryview) -> None:
-        real(fetcher, followed, records)
-        fetcher._stored(followed)
+    def append(followed: Followed, records: bytes | memoryview) -> None:
+        real(followed, records)
+        followed._stored()
 
     patch.setattr(Partition, "is_stored", property(lambda partition: True))
     patch.setattr(Partition, "durable_end_offset", property(lambda partition: partition.log.log_end_offset))
-    patch.setattr(Fetcher, "_append", append)
+    patch.setattr(Followed, "_append", append)
 
 
 def diverging_logs_are_not_truncated(patch: pytest.MonkeyPatch) -> None:

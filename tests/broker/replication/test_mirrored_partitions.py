@@ -14,7 +14,7 @@ from millstream.broker.metadata import METADATA_VERSION
 from millstream.broker.metadata.features import NEWEST_LEVEL
 from millstream.broker.metadata.records import FeatureLevelRecord
 from millstream.broker.partition import Partition
-from millstream.broker.replication import FetchBounds, Fetcher, FetcherLimits, FetchSessionHandler
+from millstream.broker.replication import FetchBounds, Fetcher, FetcherLimits, FetchSessionHandler, FollowerServices
 from millstream.broker.replication.lanes import BulkAppends
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
@@ -61,14 +61,13 @@ def node_with_copy() -> Iterator[tuple[DataNode, Partition]]:
 
 
 def fetcher_of(node: DataNode, leader: Leader) -> Fetcher:
+    loop = asyncio.get_running_loop()
     return Fetcher(
         LEADER,
         leader,
+        FollowerServices(loop, node.partitions.write_out, BulkAppends(node.partitions, loop).append),
         new_session=lambda: FetchSessionHandler(1, 1),
         limits=lambda: LIMITS,
-        write_out=node.partitions.write_out,
-        loop=asyncio.get_running_loop(),
-        append=BulkAppends(node.partitions, asyncio.get_running_loop()).append,
     )
 
 

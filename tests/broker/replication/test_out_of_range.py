@@ -23,7 +23,7 @@ from millstream.broker.fetching import Follower, ReplicaSessions
 from millstream.broker.log import LogManager
 from millstream.broker.metadata import PartitionImage
 from millstream.broker.partition import Partition
-from millstream.broker.replication import FetchBounds, Fetcher, FetcherLimits, FetchSessionHandler
+from millstream.broker.replication import FetchBounds, Fetcher, FetcherLimits, FetchSessionHandler, FollowerServices
 from millstream.broker.request import Deferred
 from millstream.protocol.messages.fetch import FetchRequest, FetchResponse
 
@@ -118,10 +118,9 @@ async def follow(leader: Node, follower: Node) -> None:
     fetcher = Fetcher(
         NODE_ID,
         peer,
+        FollowerServices(loop, follower.write_out),
         new_session=lambda: FetchSessionHandler(FOLLOWER, 1),
         limits=lambda: LIMITS,
-        write_out=follower.write_out,
-        loop=loop,
     )
     fetcher.add(follower.partition)
     async with asyncio.timeout(60):
