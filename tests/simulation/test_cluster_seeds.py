@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import _thread
 import os
+import random
 import subprocess
 import sys
 import time
@@ -18,10 +19,12 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 
 from simulation.consumer_groups import GROUP_SETTINGS, start_group_members
+from simulation.expiring_topics import EXPIRING_SETTINGS, start_expiring_clients
 from simulation.layout_scenario import run_layout_seed
 from simulation.mirrored_topics import start_mirror_clients
 from simulation.scenario import StartClients, run_cluster_seed
 from simulation.share_groups import SHARE_SETTINGS, start_share_members, start_workers
+from simulation.tiered_topics import TIERED_SETTINGS, start_tiered_clients
 from simulation.transactional_workload import start_transactional_clients
 from simulation.users import SECURE_SETTINGS, start_users
 from simulation.workload import start_clients
@@ -85,6 +88,23 @@ def test_copy_of_another_cluster_can_be_taken_over_under_faults(first_seed: int)
 def test_separate_controllers_and_simultaneous_starts_keep_all_invariants(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 2):
         run_layout_seed(seed, faults_max=FAULTS_MAX)
+
+
+@pytest.mark.parametrize("seed", range(4000, 4020))
+def test_small_replication_windows_keep_all_invariants_under_faults(seed: int) -> None:
+    """The clients of the simulation write too little to fill the default windows."""
+    start, settings = (
+        (start_clients, {}),
+        (start_transactional_clients, {}),
+        (start_expiring_clients, EXPIRING_SETTINGS),
+        (start_tiered_clients, TIERED_SETTINGS),
+    )[seed % 4]
+    rng = random.Random(seed)
+    windows = {
+        "replica.fetch.max.bytes": rng.choice(("0", "200", "2000")),
+        "replica.fetch.response.max.bytes": rng.choice(("0", "500", "5000")),
+    }
+    run_cluster_seed(seed, start_clients=start, settings={**settings, **windows}, faults_max=FAULTS_MAX)
 
 
 def test_runs_are_identical_only_when_they_have_the_same_seed() -> None:
