@@ -40,8 +40,8 @@ class ReplicaLoads(Generic[T]):
     def _start_next(self) -> None:
         if self._queued and self._running_count < LOADS_AT_ONCE:
             target = next(iter(self._queued))
-            self._running_count += 1
             self._queued.pop(target).load(len(self._pending)).add_done_callback(partial(self._loaded, target))
+            self._running_count += 1
 
     def _loaded(self, target: T, _: asyncio.Future[None]) -> None:
         self._running_count -= 1

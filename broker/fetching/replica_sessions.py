@@ -25,6 +25,7 @@ not be delayed by other partitions that are catching up.
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 from collections.abc import Callable, Iterable
 from typing import Protocol
@@ -48,6 +49,8 @@ from millstream.protocol.messages.fetch import (
     FetchResponse,
     PartitionData,
 )
+
+logger = logging.getLogger(__name__)
 
 # A fast disk acknowledges sooner, so responses overlap only if the disk or the network is slow.
 OVERLAP_MS = 2
@@ -254,11 +257,6 @@ class ReplicaSession:
     def _read_news(self) -> _Topics:
         """The caller must send the result, because the partitions continue after it."""
         topics: _Topics = {}
-        while self._refused:
-            (topic_id, index), code = self._refused.popitem()
-            _add(
-                topics, topic_id, PartitionData(partition_index=index, error_code=code, high_watermark=-1, records=b"")
-            )
         targets = list(self._with_records | self._with_moved_offsets)
         if self._in_sync_first:
             targets.sort(key=self._is_catching_up)
@@ -268,6 +266,11 @@ class ReplicaSession:
         if is_full or self._has_backlog:
             self._has_backlog = True
             self._answer_within(0)
+        while self._refused:
+            (topic_id, index), code = self._refused.popitem()
+            _add(
+                topics, topic_id, PartitionData(partition_index=index, error_code=code, high_watermark=-1, records=b"")
+            )
         return topics
 
     def _is_catching_up(self, target: ReplicaTarget) -> bool:
@@ -287,9 +290,10 @@ class ReplicaSession:
             try:
                 data = target.read(0 if must_wait else remaining, at_least_one_batch=is_first and not must_wait)
             except NotCached:
-                assert target.cold is not None, "its attempt has failed"
-                self._loads.add(target, target.cold)
-                self._unqueue(target)
+                self._load(target)
+                continue
+            except Exception as error:  # noqa: BLE001 - see `_read_failed`
+                self._read_failed(target, error)
                 continue
             size_bytes = 0
             if data is not None:
@@ -310,6 +314,19 @@ class ReplicaSession:
                 self._with_records[target] = None
                 self._has_backlog |= not must_wait
         return False
+
+    def _load(self, target: ReplicaTarget) -> None:
+        assert target.cold is not None, "its attempt has failed"
+        self._unqueue(target)
+        try:
+            self._loads.add(target, target.cold)
+        except RuntimeError as error:  # the process may start no more threads
+            self._read_failed(target, error)
+
+    def _read_failed(self, target: ReplicaTarget, error: Exception) -> None:
+        """Refuse only this partition. The response must be sent, or those that are in it would continue after a gap."""
+        logger.error("cannot read %s for follower %d", target.partition, self.follower.node_id, exc_info=error)
+        self._refuse(target.key, KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR))
 
     def _unqueue(self, target: ReplicaTarget) -> None:
         self._with_records.pop(target, None)

@@ -284,9 +284,12 @@ class Connection(asyncio.Protocol):
         else:
             self._waiting.append((data, start, end))
             self._waiting_bytes += end - start
-            deferred = self._in_flight[-1].deferred if self._in_flight else None
-            if deferred is not None and not self.is_follower_fetch(*self._waiting[0][:2]):
-                deferred.next_request_arrived()
+            self._announce_waiting()
+
+    def _announce_waiting(self) -> None:
+        deferred = self._in_flight[-1].deferred if self._in_flight else None
+        if deferred is not None and not self.is_follower_fetch(*self._waiting[0][:2]):
+            deferred.next_request_arrived()
 
     def _may_start(self, data: bytes | bytearray, start: int) -> bool:
         # Start no request while the client does not read its responses: even a small request may add a response of many
@@ -335,6 +338,8 @@ class Connection(asyncio.Protocol):
             self._waiting_bytes -= end - start
             if self._transport is not None:
                 self.dispatcher.dispatch(self, data, start, end)
+        if self._waiting and self.session.is_follower:
+            self._announce_waiting()  # a fetch that has started only now must not hold up a re-authentication
         if self._lingering is not None:
             self._abandon_waits()
 

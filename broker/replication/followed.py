@@ -277,6 +277,9 @@ class Followed:
                 self.partition.delete_below(min(data.log_start_offset, self.partition.high_watermark))
             self._back_off(str(error))
             return False
+        except Exception:
+            self._back_off("an internal error")  # otherwise the fetcher's next session would fail in the same way
+            raise
         if not self.is_storing:  # otherwise the disk may still refuse the records
             self._failures, self._problem = 0, ""
         return True

@@ -91,6 +91,22 @@ def test_follower_gets_new_records_without_waiting_for_the_old_ones_of_another_p
     assert node.metadata.run(fetch_until_old()) == [NEW[1], OLD[1]]
 
 
+def test_follower_gets_its_other_partitions_when_no_thread_can_load_old_records(node, monkeypatch) -> None:
+    def refuse(*arguments):
+        raise RuntimeError("can't start new thread")
+
+    async def fetch():
+        sessions = ReplicaSessions(choose_id=lambda: 7, loop=node.metadata.loop)
+        request = Client(node, [NEW, OLD], version=18, uses_session=True).request(max_wait_ms=0)
+        with monkeypatch.context() as patch:
+            patch.setattr("concurrent.futures.ThreadPoolExecutor.submit", refuse)
+            return sessions.open(request, Follower(OTHER_NODE, 1), "fetcher").fetch(request, node.partitions.find_by_id)
+
+    new, old = node.metadata.run(fetch()).responses[0].partitions
+    assert new.records
+    assert old.error_code == ErrorCode.UNKNOWN_SERVER_ERROR
+
+
 def test_share_group_is_notified_when_it_can_read(node) -> None:
     async def read():
         arrived, config = asyncio.Event(), SimpleNamespace(share_isolation_level="read_committed")
