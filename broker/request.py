@@ -60,7 +60,7 @@ class Session:
     fetch_key: int = 0
     # The partitions that the broker has left out of the last fetch response. The next fetch reads them first.
     passed_over: Sequence[tuple[str | bytes, int]] = ()
-    # The fetch that the next request may repeat (handlers/fetch.py). It refers to this session, so the connection
+    # The `ConsumerFetch` that the next request may repeat. It refers to this session, so the connection
     # removes it when the session ends.
     last_fetch: Any = None
     # When the client first and last asked for leaders while this node was cut off.

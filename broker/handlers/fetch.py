@@ -40,50 +40,30 @@ from typing import Any, cast
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching import (
-    RECORD_BATCH_MIN_VERSION,
-    Collector,
     ConnectionSession,
-    EncodedFetch,
-    FetchLimits,
-    FetchSession,
-    FetchTarget,
     FetchWait,
     Follower,
-    Newest,
     first_steps,
-    read_tail,
-    replica_selector,
 )
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import check, may_be_replica, permissions_of, require
-from millstream.broker.handler_support.api_permissions import permission_of
-from millstream.broker.handler_support.locating import find_by_id, find_by_name
-from millstream.broker.metadata.listener_view import MOVED, LeaderHints
+from millstream.broker.handler_support.access import check, may_be_replica
+from millstream.broker.handler_support.consumer_fetch import ConsumerFetch, FetchResult
+from millstream.broker.handler_support.locating import find_by_id
 from millstream.broker.network import Connection, Encoder, PendingResponse
-from millstream.broker.partition import Partition
 from millstream.broker.request import CloseConnection, Deferred, RequestContext
-from millstream.broker.security import CLUSTER_ACTION, Resource
+from millstream.broker.security import CLUSTER_ACTION
 from millstream.protocol import sliced_decoder
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
-from millstream.protocol.fetch_bytes import TAIL_BYTES_MAX, SplitFetch, fetch_layout
+from millstream.protocol.fetch_bytes import SplitFetch, fetch_layout
 from millstream.protocol.messages.fetch import (
     FetchRequest,
     FetchResponse,
-    LeaderIdAndEpoch,
-    NodeEndpoint,
 )
 
-TOPIC_PERMISSION = permission_of(ApiKey.FETCH, Resource.TOPIC)
 _FETCH = int(ApiKey.FETCH)
-
-CURRENT_LEADER_MIN_VERSION = 12
-NODE_ENDPOINTS_MIN_VERSION = 16
 # `begin` makes no pause, so it takes only requests up to this size. They have about 120 partitions.
 REPEATED_BYTES_MAX = 4096
-
-# The response, or the wait for it.
-Result = FetchResponse | EncodedFetch | Deferred
 
 
 def begin(
@@ -98,7 +78,7 @@ def begin(
 ) -> PendingResponse | None:
     """`Api.begin_fast`: serves a consumer at the end of its logs that repeats its last fetch with other offsets."""
     client = connection.session
-    fetch: _Fetch | None = client.last_fetch
+    fetch: ConsumerFetch | None = client.last_fetch
     if fetch is None:
         return None
     client.last_fetch = None
@@ -124,7 +104,7 @@ def split(version: int, frame: memoryview, position: int) -> SplitFetch | None:
 
 def handle(
     services: Services, context: RequestContext, request: FetchRequest | SplitFetch
-) -> Result | Coroutine[Any, Any, Result]:
+) -> FetchResult | Coroutine[Any, Any, FetchResult]:
     version = context.api_version
     if isinstance(request, SplitFetch):
         session = services.fetch_sessions.of_connection(
@@ -138,14 +118,14 @@ def handle(
     result = first_steps(steps, version)
     if isinstance(result, GeneratorType):
         return services.slices.run(result)
-    return cast("Result", result)
+    return cast("FetchResult", result)
 
 
 def _serve_split(
     services: Services, context: RequestContext, request: SplitFetch, session: ConnectionSession | None
-) -> Steps[Result]:
+) -> Steps[FetchResult]:
     if session is not None and (yield from session.replace_partitions(request)):
-        return (yield from _Fetch(services, context, request.request, session).serve())
+        return (yield from ConsumerFetch(services, context, request.request, session).serve())
     services.fetch_sessions.forget_connection(context.session.fetch_key)
     try:
         decoded, _ = yield from sliced_decoder(FetchRequest, context.api_version)(memoryview(request.body), 0)
@@ -156,171 +136,14 @@ def _serve_split(
     return (yield from _serve(services, context, decoded))
 
 
-def _serve(services: Services, context: RequestContext, request: FetchRequest) -> Steps[Result]:
+def _serve(services: Services, context: RequestContext, request: FetchRequest) -> Steps[FetchResult]:
     try:
         session = yield from services.fetch_sessions.open(
             request, context.api_version, services.clock.monotonic_ms(), context.session.principal
         )
     except KafkaError as error:
         return FetchResponse(error_code=error.code)
-    return (yield from _Fetch(services, context, request, session).serve())
-
-
-class _Fetch:
-    """A consumer's request, whose partitions are in `session`. It implements `Fetch`.
-
-    After a response from the end of the log, it stays as the `last_fetch` of its client, which may `repeat` it."""
-
-    def __init__(
-        self, services: Services, context: RequestContext, request: FetchRequest, session: FetchSession
-    ) -> None:
-        self._services = services
-        self._context = context
-        self._client = context.session
-        self.session = session
-        self.version = context.api_version
-        self._layout = fetch_layout(self.version)
-        self._consumer = _Consumer(services, context)
-        self._collector: Collector | None = None
-        self._config = config = services.config
-        self._max_wait_ms, self._min_bytes, self._max_bytes = request.max_wait_ms, request.min_bytes, request.max_bytes
-        self._bytes_max = min(request.max_bytes, config.fetch_max_bytes)
-        self._is_committed = request.isolation_level == 1
-        self._rack = rack = request.rack_id
-        self._selector = replica_selector(config, rack, services.metadata.image.brokers) if rack else None
-        self._is_plain = (
-            request.min_bytes == 1 <= self._bytes_max
-            and self.version >= RECORD_BATCH_MIN_VERSION
-            and self._selector is None
-            and len(rack) <= TAIL_BYTES_MAX
-        )
-        # What a repeated request has before and after its topics. Empty until the first one.
-        self._before = self._after = b""
-
-    def serve(self) -> Steps[Result]:
-        answer: Any = self.answer(self._max_wait_ms > 0 and bool(self.session.targets))
-        response: Result | None = (yield from answer) if isinstance(answer, GeneratorType) else answer
-        if response is None:
-            return FetchWait(self, self._max_wait_ms, self._services.waiting_fetches)
-        self.session.request_ended()
-        return response
-
-    def repeat(self, data: bytes, position: int, end: int) -> EncodedFetch | FetchWait | None:
-        """Like `serve`, for the next request. None if `handle` must serve it, which adopts its offsets again."""
-        services, session = self._services, self.session
-        if not self._before:
-            self._before, self._after = self._layout.around_topics(
-                self._max_wait_ms, self._min_bytes, self._max_bytes, self._is_committed, session.session_id, self._rack
-            )
-        if not (
-            data.startswith(self._before, position, end)
-            and data.endswith(self._after, position, end)
-            and services.config is self._config
-            and session.targets
-            and session.move_offsets(self._layout, data[position + len(self._before) : end - len(self._after)])
-            and (newest := self._read_tail()) is not None
-        ):
-            return None
-        if session.session_id:
-            services.fetch_sessions.advance(session, services.clock.monotonic_ms())
-        if newest or self._max_wait_ms <= 0:
-            return self._respond(newest)
-        return FetchWait(self, self._max_wait_ms, services.waiting_fetches)
-
-    def answer(self, may_wait: bool) -> EncodedFetch | Steps[FetchResponse | None] | None:
-        """Read, and build the response. None if the fetch must wait."""
-        if (newest := self._read_tail()) is not None:
-            return self._respond(newest) if newest or not may_wait else None
-        self._collector = self._collector or self._new_collector()
-        return _collect(self._services, self._context, self._collector, may_wait)
-
-    def may_have_enough(self, target: FetchTarget, partition: Partition) -> bool:
-        return self._collector is None or self._collector.may_have_enough(target, partition)
-
-    def _read_tail(self) -> Newest | None:
-        if not self._is_plain or self._services.quotas.are_set or self._client.passed_over:
-            return None
-        return read_tail(self.session, self._consumer, self.version, self._is_committed, self._bytes_max)
-
-    def _respond(self, newest: Newest) -> EncodedFetch:
-        self._client.last_fetch, self._collector = self, None
-        return self.session.respond_encoded(self._layout, newest, self._is_committed)
-
-    def _new_collector(self) -> Collector:
-        services, bytes_max = self._services, self._bytes_max
-        if services.quotas.are_set:
-            bytes_max = services.quotas.fetch_bytes_max(self._client, bytes_max)
-        limits = FetchLimits(
-            self.version,
-            self._is_committed,
-            min(self._min_bytes, bytes_max),
-            bytes_max,
-            self._config.remote_fetch_max_wait_ms,
-            services.fetch_sessions.copied_bytes_max(),
-        )
-        remote_records = None if services.tiering is None else services.tiering.reader
-        return Collector(self.session, limits, self._consumer, self._selector, remote_records)
-
-
-def _collect(
-    services: Services, context: RequestContext, collector: Collector, may_wait: bool
-) -> Steps[FetchResponse | None]:
-    found = yield from collector.read(context.session.passed_over, may_wait=may_wait)
-    if found is None:
-        return None
-    if services.quotas.are_set:
-        size_bytes = sum(len(data.records) for data in found.values() if data.records)
-        if throttle_ms := services.quotas.fetch_throttle_ms(context.session, size_bytes):
-            session_id = services.fetch_sessions.throttled(collector.session)
-            return FetchResponse(throttle_time_ms=throttle_ms, session_id=session_id)
-    context.session.passed_over = collector.passed_over
-    response = yield from collector.session.respond(found, collector.limits.is_committed)
-    if collector.has_errors and context.api_version >= CURRENT_LEADER_MIN_VERSION:
-        yield from _add_leader_hints(services, context, response)
-    return response
-
-
-class _Consumer:
-    """Looks up the partitions of a fetch by topic name or id, and checks the READ permission."""
-
-    __slots__ = ("_context", "_services")
-
-    def __init__(self, services: Services, context: RequestContext) -> None:
-        self._services = services
-        self._context = context
-
-    def find(self, target: FetchTarget) -> Partition:
-        services, topic = self._services, target.topic
-        if isinstance(topic, str):
-            if services.authorizer is not None:
-                require(services, self._context, TOPIC_PERMISSION, topic)
-            return find_by_name(services, topic, target.request.partition)
-        if services.authorizer is not None:
-            known = services.metadata.image.topics_by_id.get(topic)
-            if known is not None:
-                require(services, self._context, TOPIC_PERMISSION, known.name)
-        return find_by_id(services, topic, target.request.partition)
-
-    def permissions(self) -> object:
-        return permissions_of(self._services, self._context)
-
-
-def _add_leader_hints(services: Services, context: RequestContext, response: FetchResponse) -> Steps[None]:
-    hints: LeaderHints[NodeEndpoint] | None = None
-    for topic in response.responses:
-        for data in topic.partitions:
-            yield
-            if data.error_code in MOVED:
-                hints = hints or LeaderHints(
-                    services.metadata.image,
-                    context.session.listener_name,
-                    LeaderIdAndEpoch,
-                    NodeEndpoint,
-                    services.node_id,
-                )
-                hints.add(data, topic.topic or topic.topic_id, data.partition_index)
-    if hints is not None and context.api_version >= NODE_ENDPOINTS_MIN_VERSION:
-        response.node_endpoints = hints.endpoints
+    return (yield from ConsumerFetch(services, context, request, session).serve())
 
 
 # Fetch requests from followers. They acknowledge the records that the follower has on its disk.

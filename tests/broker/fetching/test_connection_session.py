@@ -95,8 +95,9 @@ def test_changed_request_is_refused_only_if_the_decoder_refuses_it(node, version
         assert {each.partition_index for topic in client.answers.pop().responses for each in topic.partitions} == named
 
 
-def test_memory_is_counted_and_released_with_the_connection(node) -> None:
-    kept, client = node.services.fetch_sessions, Client(node, KEYS, version=4)
+@pytest.mark.parametrize("keys", [KEYS, KEYS[:1]], ids=["many", "one"])
+def test_memory_is_counted_and_released_with_the_connection(node, keys) -> None:
+    kept, client = node.services.fetch_sessions, Client(node, keys, version=4)
     Client(node, KEYS, version=4).fetch()
     before, request = kept.connection_bytes, client.request()
     tracemalloc.start()

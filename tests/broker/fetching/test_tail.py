@@ -16,6 +16,7 @@ from millstream.broker.extensions.admin.meter import NodeMeter
 from millstream.broker.fetching import FetchSessions
 from millstream.broker.handlers import APIS
 from millstream.broker.network import Connection, Dispatcher, Listener
+from millstream.broker.security import QuotaEntity, QuotaKey
 from millstream.protocol import ApiKey, ErrorCode, decode, encode
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import RequestHeader, encode_request_header
@@ -235,3 +236,21 @@ def test_nothing_waits_when_the_client_has_disconnected(client):
     client.node.run_loop()
     assert client.node.partitions.find(*KEY).readers.waiting_count == 0
     assert client.node.services.fetch_sessions.connection_bytes == 0
+
+
+def test_consumer_is_throttled_when_it_gets_a_quota_at_the_end_of_the_log(client):
+    client.node.services.quotas.update({QuotaEntity(client_id="c"): {QuotaKey.CONSUMER_BYTE_RATE: 1.0}})
+    follow(client, rounds=1)
+    write(client.node)
+    client.send()
+    assert client.take_response().throttle_time_ms > 0
+
+
+def test_epoch_of_a_session_is_checked_when_the_same_request_arrives_twice():
+    with scene(KEY[0], partitions=1) as node:
+        client = Connected(node, [KEY], version=18, uses_session=True)
+        follow(client, max_wait_ms=0)
+        request = client.request(max_wait_ms=0)
+        client.send(request)
+        client.send(request)
+        assert [each.error_code for each in client.answers] == [0, ErrorCode.INVALID_FETCH_SESSION_EPOCH]
