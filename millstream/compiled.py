@@ -22,10 +22,15 @@ from importlib.util import module_from_spec, source_hash, spec_from_file_locatio
 # Those that take longest to compile come first, so that all cores finish together.
 MODULES = (
     "millstream.protocol.records.walk",
+    "millstream.broker.network.connection",
+    "millstream.broker.handlers.produce.fast_path",
+    "millstream.broker.handlers.produce.pending",
+    "millstream.broker.log.pending_batches",
     "millstream.protocol.produce_bytes",
     "millstream.protocol.records.decoding",
     "millstream.protocol.records.plain_batch",
     "millstream.protocol.records.filtering",
+    "millstream.broker.network.fast_routes",
 )
 # If this environment variable is not empty, the Python sources run instead of the compiled modules.
 NO_EXTENSIONS = "MILLSTREAM_NO_EXTENSIONS"

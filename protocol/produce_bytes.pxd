@@ -2,19 +2,21 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-cdef int _FLEXIBLE_SINCE, _TOPIC_IDS_SINCE, _ZSTD_SINCE
+cdef int _FLEXIBLE_SINCE, _LOG_START_SINCE, _RECORD_ERRORS_SINCE, _TOPIC_IDS_SINCE, _ZSTD_SINCE
+cdef object _unpack_head, _unpack_flexible_head, _unpack_partition, _unpack_int16, _unpack_int32
+cdef object _pack_header, _pack_result
 
 cpdef tuple read_produce(bytes data, int64_t position, int64_t end, int version)
 
 @cython.locals(
     at=int64_t, topic_count=int64_t, name_size=int64_t, end_of_name=int64_t, partition_count=int64_t, size=int64_t,
-    start=int64_t, _=int64_t,
+    start=int64_t, heading_at=int64_t,
 )
 cdef tuple _read_fixed(bytes data, int64_t position, int64_t end, int version)
 
 @cython.locals(
     at=int64_t, topic_count=int64_t, name_size=int64_t, partition_count=int64_t, size=int64_t, start=int64_t,
-    low=int64_t, high=int64_t, _=int64_t,
+    low=int64_t, high=int64_t, heading_at=int64_t,
 )
 cdef tuple _read_flexible(bytes data, int64_t position, int64_t end, int version)
 
@@ -23,8 +25,5 @@ cdef (int64_t, int64_t) _compact_length(bytes data, int64_t position)
 
 cdef bint _is_zstd(bytes data, int64_t start, int64_t end) except -1
 
-@cython.locals(
-    topic_count=int64_t, name_size=int64_t, name_at=int64_t, at=int64_t, partition_count=int64_t, low=int64_t,
-    high=int64_t, start=int64_t, records_end=int64_t, size=int64_t,
-)
-cpdef tuple read_one_batch(bytes data, int64_t position, int64_t end, int version)
+@cython.locals(parts=list)
+cpdef bytes produce_response(int version, correlation_id, list results)

@@ -1,4 +1,4 @@
-"""Fast reading of common Produce requests. It does not create message objects.
+"""Reads common Produce requests, and encodes their responses, without creating message objects.
 
 Creating the objects takes longer than processing the records. The results are the same as with the messages of
 `protocol.messages.produce`; tests compare both for each version. `read_produce` returns None for requests that are
@@ -10,6 +10,9 @@ version that forbids it. The caller then uses the general decoder.
     v9–v12    the same with compact lengths, and tagged fields after each partition, each topic and the request
     v13       the topic's 16-byte id instead of its name
 
+A response repeats all that stands between the records of its request: counts, names, indexes and empty tagged fields.
+So these bytes, the *heading* of a batch, are copied.
+
 This module is compiled if possible, with the types in produce_bytes.pxd.
 """
 
@@ -18,33 +21,32 @@ from __future__ import annotations
 from struct import Struct, error
 
 MIN_VERSION = 3
-# The maximum number of partitions per topic. It limits the size of the cached response layouts.
+# The maximum number of partitions per topic. The general path serves more in slices.
 PARTITIONS_MAX = 512
+_LOG_START_SINCE = 5
 _ZSTD_SINCE = 7
+_RECORD_ERRORS_SINCE = 8
 _FLEXIBLE_SINCE = 9
 _TOPIC_IDS_SINCE = 13
 
-_HEAD = Struct(">hhiih")  # length of the transactional id, acks, timeout, topic count, length of the first name
-_FLEXIBLE_HEAD = Struct(">Bhi")  # length of the transactional id + 1, acks, timeout
-_PARTITION = Struct(">ii")  # index, size of the records
-_NAME_SIZE = Struct(">h")
-_COUNT = Struct(">i")
-_unpack_partition = _PARTITION.unpack_from
-_unpack_index = _COUNT.unpack_from
-_unpack_head = _HEAD.unpack_from
-_unpack_one_partition = Struct(">iii").unpack_from  # partition count, index, size of the records
-_unpack_flexible_head = Struct(">BhiBB").unpack_from  # `_FLEXIBLE_HEAD`, topic count + 1, length of the name + 1
-_unpack_flexible_partition = Struct(">BiBB").unpack_from  # partition count + 1, index, records size + 1 (varint)
-_NO_TAGGED_FIELDS = bytes(3)  # after the partition, the topic and the request
+# Length of the transactional id, acks, timeout, topic count, length of the first name.
+_unpack_head = Struct(">hhiih").unpack_from
+# Length of the transactional id + 1, acks, timeout, first byte of the topic count + 1.
+_unpack_flexible_head = Struct(">BhiB").unpack_from
+_unpack_partition = Struct(">ii").unpack_from  # index, size of the records
+_unpack_int16 = Struct(">h").unpack_from
+_unpack_int32 = Struct(">i").unpack_from
 
-# (index, start of the records, end of the records)
-PartitionSpan = tuple[int, int, int]
-# (topic name or, from v13 on, topic id; partitions in the request's order)
-TopicSpans = tuple[bytes, list[PartitionSpan]]
-# (acks, timeout in ms, topics). Plain tuples, because a named one takes as long to create as reading one partition.
-ProduceSpans = tuple[int, int, list[TopicSpans]]
-# (acks, timeout in ms, topic name or id, partition index, start of the records, end of the records)
-OneBatch = tuple[int, int, bytes, int, int, int]
+_pack_header = Struct(">ii").pack  # size, correlation id
+_pack_result = Struct(">2xqqq").pack  # no error, base offset, log append time, log start offset
+_RESULT_BYTES_WITHOUT_LOG_START = 18
+
+# (topic name or, from v13 on, topic id; partition index; start and end of the records; heading)
+BatchSpan = tuple[bytes, int, int, int, bytes]
+# (acks, timeout in ms, batches). Plain tuples, because a named one takes as long to create as reading one partition.
+ProduceSpans = tuple[int, int, list[BatchSpan]]
+# (heading, base offset, log append time, log start offset)
+BatchResult = tuple[bytes, int, int, int]
 
 
 def read_produce(data: bytes, position: int, end: int, version: int) -> ProduceSpans | None:
@@ -61,42 +63,49 @@ def read_produce(data: bytes, position: int, end: int, version: int) -> ProduceS
 
 def _read_fixed(data: bytes, position: int, end: int, version: int) -> ProduceSpans | None:
     """Read a request of v3 to v8. `data` may continue after the request, so parsing must finish exactly at `end`."""
-    no_transactional_id, acks, timeout_ms, topic_count, name_size = _HEAD.unpack_from(data, position)
+    no_transactional_id, acks, timeout_ms, topic_count, name_size = _unpack_head(data, position)
     if no_transactional_id != -1 or topic_count <= 0:
         return None
-    at = position + 12
-    topics: list[TopicSpans] = []
-    for _ in range(topic_count):
-        if topics:
-            (name_size,) = _NAME_SIZE.unpack_from(data, at)
+    heading_at, at = position + 8, position + 12
+    spans: list[BatchSpan] = []
+    while topic_count:
+        topic_count -= 1
+        if spans:
+            (name_size,) = _unpack_int16(data, at)
         end_of_name = at + 2 + name_size
-        (partition_count,) = _COUNT.unpack_from(data, end_of_name)
+        (partition_count,) = _unpack_int32(data, end_of_name)
         if name_size < 0 or not 0 < partition_count <= PARTITIONS_MAX or end_of_name > end:
             return None
         topic = data[at + 2 : end_of_name]
         at = end_of_name + 4
-        spans: list[PartitionSpan] = []
         # Hot path: once per partition of every request.
-        for _ in range(partition_count):
+        while partition_count:
+            partition_count -= 1
             index, size = _unpack_partition(data, at)
             start = at + 8
             at = start + size
             if size <= 0 or (version < _ZSTD_SINCE and _is_zstd(data, start, at)):
                 return None
-            spans.append((index, start, at))
-        topics.append((topic, spans))
+            spans.append((topic, index, start, at, data[heading_at : start - 4]))
+            heading_at = at
         if at > end:
             return None
-    return (acks, timeout_ms, topics) if at == end else None
+    return (acks, timeout_ms, spans) if at == end else None
 
 
 def _read_flexible(data: bytes, position: int, end: int, version: int) -> ProduceSpans | None:
-    no_transactional_id, acks, timeout_ms = _FLEXIBLE_HEAD.unpack_from(data, position)
-    topic_count, at = _compact_length(data, position + 7)
+    no_transactional_id, acks, timeout_ms, topic_count = _unpack_flexible_head(data, position)
+    # Hot path: the usual short numbers are read in place, and only the others by `_compact_length`.
+    if topic_count < 128:
+        topic_count, at = topic_count - 1, position + 8
+    else:
+        topic_count, at = _compact_length(data, position + 7)
     if no_transactional_id or topic_count <= 0:
         return None
-    topics: list[TopicSpans] = []
-    for _ in range(topic_count):
+    heading_at = position + 7
+    spans: list[BatchSpan] = []
+    while topic_count:
+        topic_count -= 1
         name_size = 16
         if version < _TOPIC_IDS_SINCE:
             name_size = data[at] - 1
@@ -104,13 +113,16 @@ def _read_flexible(data: bytes, position: int, end: int, version: int) -> Produc
         if not 0 <= name_size < 127:
             return None
         topic = data[at : at + name_size]
-        partition_count, at = _compact_length(data, at + name_size)
+        at += name_size
+        if data[at] < 128:
+            partition_count, at = data[at] - 1, at + 1
+        else:
+            partition_count, at = _compact_length(data, at)
         if not 0 < partition_count <= PARTITIONS_MAX or at > end:
             return None
-        spans: list[PartitionSpan] = []
-        # Hot path: once per partition. The size of a small batch is usually a two-byte varint, which is decoded inline.
-        for _ in range(partition_count):
-            (index,) = _unpack_index(data, at)
+        while partition_count:
+            partition_count -= 1
+            (index,) = _unpack_int32(data, at)
             low, high = data[at + 4], data[at + 5]
             if low > 127 and high < 128:
                 size, start = low + (high << 7) - 129, at + 6
@@ -118,16 +130,15 @@ def _read_flexible(data: bytes, position: int, end: int, version: int) -> Produc
                 size, start = _compact_length(data, at + 4)
             if size <= 0:
                 return None
-            at = start + size
-            if data[at]:
+            spans.append((topic, index, start, start + size, data[heading_at : at + 4]))
+            heading_at = start + size
+            if data[heading_at]:
                 return None
-            spans.append((index, start, at))
-            at += 1
-        topics.append((topic, spans))
+            at = heading_at + 1
         if at >= end or data[at]:
             return None
         at += 1
-    return (acks, timeout_ms, topics) if at + 1 == end and not data[at] else None
+    return (acks, timeout_ms, spans) if at + 1 == end and not data[at] else None
 
 
 def _compact_length(data: bytes, position: int) -> tuple[int, int]:
@@ -150,41 +161,18 @@ def _is_zstd(data: bytes, start: int, end: int) -> bool:
     return start + 22 < end and data[start + 22] & 7 == 4
 
 
-def read_one_batch(data: bytes, position: int, end: int, version: int) -> OneBatch | None:
-    """Like `read_produce`, for a request with one partition. Returns None for all others.
-
-    From v9 on, it also returns None for records of 16,383 bytes or more. Hot path."""
-    try:
-        if version >= _FLEXIBLE_SINCE:
-            no_transactional_id, acks, timeout_ms, topic_count, name_size = _unpack_flexible_head(data, position)
-            if no_transactional_id or topic_count != 2:
-                return None
-            if version >= _TOPIC_IDS_SINCE:
-                name_at, at = position + 8, position + 24
-            elif 0 < name_size < 128:
-                name_at, at = position + 9, position + 8 + name_size
-            else:
-                return None
-            partition_count, index, low, high = _unpack_flexible_partition(data, at)
-            if low > 127 and high < 128:
-                start, records_end = at + 7, at + low + (high << 7) - 122
-            elif low < 128:
-                start, records_end = at + 6, at + low + 5
-            else:
-                return None
-            if partition_count != 2 or records_end <= start or data[records_end:end] != _NO_TAGGED_FIELDS:
-                return None
-            return acks, timeout_ms, data[name_at:at], index, start, records_end
-        no_transactional_id, acks, timeout_ms, topic_count, name_size = _unpack_head(data, position)
-        if topic_count != 1 or no_transactional_id != -1 or name_size < 0 or version < MIN_VERSION:
-            return None
-        name_at = position + 14
-        at = name_at + name_size
-        partition_count, index, size = _unpack_one_partition(data, at)
-        if partition_count != 1 or size <= 0 or at + 12 + size != end:
-            return None
-        if version < _ZSTD_SINCE and _is_zstd(data, end - size, end):
-            return None
-        return acks, timeout_ms, data[name_at:at], index, end - size, end
-    except (error, IndexError):
-        return None
+def produce_response(version: int, correlation_id: int, results: list[BatchResult]) -> bytes:
+    """The response for successful appends of all batches, as a complete frame with size and header. Hot path."""
+    # `no_errors` is an empty list of record errors and a null message. `end` is the throttle time, and tagged fields.
+    if version >= _FLEXIBLE_SINCE:
+        parts, no_errors, end = [b"\0"], b"\1\0", b"\0\0\0\0\0\0\0"
+    else:
+        parts, no_errors, end = [], b"\0\0\0\0\xff\xff" if version >= _RECORD_ERRORS_SINCE else b"", b"\0\0\0\0"
+    for heading, base_offset, log_append_time_ms, log_start_offset in results:
+        result = _pack_result(base_offset, log_append_time_ms, log_start_offset)
+        parts.append(heading)
+        parts.append(result if version >= _LOG_START_SINCE else result[:_RESULT_BYTES_WITHOUT_LOG_START])
+        parts.append(no_errors)
+    parts.append(end)
+    body = b"".join(parts)
+    return _pack_header(len(body) + 4, correlation_id) + body

@@ -22,7 +22,7 @@ from types import ModuleType
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.calls import Handle, LazyHandler, answer, for_logged_in, forwarded
 from millstream.broker.handlers import api_versions, forward, node_requests
-from millstream.broker.handlers.produce import one_batch
+from millstream.broker.handlers.produce import fast_path
 from millstream.broker.network import Api
 from millstream.broker.request import RequestContext, internal_session
 from millstream.protocol import Request, Response
@@ -247,7 +247,7 @@ def _handler_for_clients(key: ApiKey) -> Handle:
 
 def _api(key: ApiKey, import_handler: Callable[[ApiKey], Handle]) -> Api:
     load = partial(import_handler, key)
-    begin_fast = one_batch.begin if key is ApiKey.PRODUCE else None
+    begin_fast = fast_path.begin if key is ApiKey.PRODUCE else None
     split = None
     if key is ApiKey.FETCH:
         begin_fast, split = module_of(key).begin, module_of(key).split

@@ -5,6 +5,7 @@ defines what the logs write to the node's journal.
 
 | module | contents |
 |---|---|
+| `appending.py`, `pending_batches.py` | assign offsets, and keep batches until they are written |
 | `producer_state.py`, `first_batches.py`, `idle_producers.py` | duplicates, unknown producers and silent ones |
 | `newest_writes.py`, `stored_slices.py`, `cold_reads.py` | reads from memory, from the page cache and from the disk |
 | `segment_summary.py`, `checkpoint_files.py` | the stored state that decides, with checksums |
@@ -14,7 +15,7 @@ defines what the logs write to the node's journal.
 """
 
 from millstream.broker.log import journal_entries
-from millstream.broker.log.appending import NOT_PLAIN, AppendResult
+from millstream.broker.log.appending import AppendResult
 from millstream.broker.log.batch_files import verified_batches
 from millstream.broker.log.checkpoint_files import (
     ALL_TABLES,
@@ -52,6 +53,7 @@ from millstream.broker.log.own_files import (
 )
 from millstream.broker.log.partition_directory import decode_metadata, remove_paths
 from millstream.broker.log.partition_log import PartitionLog
+from millstream.broker.log.pending_batches import NOT_PLAIN
 from millstream.broker.log.producer_entry import ActiveProducer
 from millstream.broker.log.producer_snapshots import replay_batches
 from millstream.broker.log.producer_state import LateTransaction, ProducerStates

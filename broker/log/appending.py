@@ -27,28 +27,25 @@ from millstream.broker.log.leader_epochs import LeaderEpochs
 from millstream.broker.log.log_config import LONG_MAX, LogConfig
 from millstream.broker.log.log_segments import LogSegments
 from millstream.broker.log.partition_directory import NewFiles
+from millstream.broker.log.pending_batches import PendingBatches
 from millstream.broker.log.producer_entry import ProducedBatch
 from millstream.broker.log.producer_snapshots import ProducerSnapshots
 from millstream.broker.log.producer_state import ProducerStates
-from millstream.broker.log.segment import RELATIVE_OFFSET_MAX, IndexedBatch, Segment
+from millstream.broker.log.segment import IndexedBatch, Segment
 from millstream.broker.log.validation import AppendOrigin, Validated, validate
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import (
     COPIED_BYTES_MAX,
     LOG_OVERHEAD,
-    PLAIN_BATCH_BYTES_MIN,
     BatchHeader,
     HeaderFields,
-    iterate_checked_batches,
-    pack_unchecked,
+    read_batch_header,
     read_end_transaction_marker,
-    read_plain_batch,
     stamp_prefix,
+    verify_crc,
 )
 from millstream.wal import CorruptionError, StorageError
 
-# Returned by `append_plain` if the caller must use `append_as_leader`.
-NOT_PLAIN = -1
 # The size of one write. While the kernel throttles writers of dirty pages, a write takes as long as the disk needs.
 PART_BYTES = 1024 * 1024
 # The position of `max_timestamp` in a batch.
@@ -93,24 +90,16 @@ class LogAppender:
     # Slots, because access through an instance dict is slower on the produce path.
     __slots__ = (
         "_config",
-        "_last_epoch",
-        "_last_offset_max",
         "_log",
         "_new_files",
         "_parts_bytes",
-        "_pending",
-        "_pending_batches",
-        "_plain_batch_bytes_max",
         "_producers",
-        "_segment_bytes_left",
         "_segments",
-        "_timestamp_after_max_ms",
         "_write_error",
         "_written",
         "failure",
         "journalled_end_offset",
-        "log_end_offset",
-        "roll_timestamp",
+        "pending",
         "written_end_offset",
     )
 
@@ -132,85 +121,31 @@ class LogAppender:
         self.failure = ""
         # The error of a failed write. Appends are rejected until `write_out` has raised this error to its caller.
         self._write_error: StorageError | None = None
-        self._pending: list[Buffer] = []
-        self._pending_batches: list[IndexedBatch] = []
-        self._parts_bytes = 0  # how much of `_pending` is already in the file
+        self.pending = PendingBatches(producers, log_end_offset)
+        self._parts_bytes = 0  # how much of `pending` is already in the file
         self._written: list[Buffer] = []  # batches that the journal does not have yet
-        self.log_end_offset = self.written_end_offset = self.journalled_end_offset = log_end_offset
-        # The leader epoch of the last append as leader. Further appends in that epoch skip the update of the log's
-        # `leader_epochs`. -2 matches no epoch, and so forces the update.
-        self._last_epoch = -2
-        # Limits of the active segment, see `_set_segment_limits`.
-        self._segment_bytes_left = -1  # negative: not calculated yet
-        self.roll_timestamp = LONG_MAX
-        self._last_offset_max = segments.active.base_offset + RELATIVE_OFFSET_MAX
-        # The config, and copies of the values that the hot path `append_plain` reads for every batch.
-        self._config = config
-        self._plain_batch_bytes_max = config.plain_batch_bytes_max
-        self._timestamp_after_max_ms = config.message_timestamp_after_max_ms
+        self.written_end_offset = self.journalled_end_offset = log_end_offset
+        self.update_config(config)
 
     def update_config(self, config: LogConfig) -> None:
         self._config = config
-        self._plain_batch_bytes_max = config.plain_batch_bytes_max
-        self._timestamp_after_max_ms = config.message_timestamp_after_max_ms
         self._reset_segment_limits()
 
     def continue_at(self, offset: int) -> None:
         """Set all end offsets to `offset`, after the log was truncated there."""
-        self.log_end_offset = self.written_end_offset = self.journalled_end_offset = offset
+        self.pending.end_offset = self.written_end_offset = self.journalled_end_offset = offset
         self._reset_segment_limits()
+
+    @property
+    def log_end_offset(self) -> int:
+        return self.pending.end_offset
 
     @property
     def has_pending(self) -> bool:
         """Whether records were appended since the last `write_out`."""
-        return self.log_end_offset > self.journalled_end_offset
+        return self.pending.end_offset > self.journalled_end_offset
 
     # --- appending -------------------------------------------------------------------------------------------------
-
-    def append_plain(self, data: bytes, start: int, end: int, leader_epoch: int, now_ms: int) -> int:
-        """Fast path of `append_as_leader` for an ordinary batch, when topic, segment and producer need no special
-        handling. `read_plain_batch` decides which batches are ordinary.
-
-        The batch is `data[start:end]`. Returns the base offset, or `NOT_PLAIN` without side effects if the caller must
-        use `append_as_leader`.
-
-        Hot path: runs for almost every produced batch."""
-        size = end - start
-        if (
-            size > self._segment_bytes_left
-            or not PLAIN_BATCH_BYTES_MIN <= size <= self._plain_batch_bytes_max
-            or leader_epoch != self._last_epoch
-            or self.failure
-            or self._write_error is not None
-        ):
-            return NOT_PLAIN
-        plain = read_plain_batch(data, start, end)
-        if plain is None:
-            return NOT_PLAIN
-        checked, crc, timestamp, producer_id, producer_epoch, sequence, last_offset_delta = plain
-        base_offset = self.log_end_offset
-        last_offset = base_offset + last_offset_delta
-        if (
-            timestamp > now_ms + self._timestamp_after_max_ms
-            or timestamp > self.roll_timestamp
-            or last_offset > self._last_offset_max
-        ):
-            return NOT_PLAIN
-        if producer_id >= 0:
-            states = self._producers.states
-            if states is None or not states.append_next(
-                producer_id, producer_epoch, sequence, base_offset, last_offset_delta, timestamp
-            ):
-                return NOT_PLAIN
-        unchecked = pack_unchecked(base_offset, size - LOG_OVERHEAD, leader_epoch, 2, crc)
-        if size <= COPIED_BYTES_MAX:
-            self._pending.append(unchecked + checked)
-        else:
-            self._pending += (unchecked, checked)
-        self._pending_batches.append((last_offset, size, timestamp))
-        self._segment_bytes_left -= size
-        self.log_end_offset = last_offset + 1
-        return base_offset
 
     def append_as_leader(
         self,
@@ -228,7 +163,7 @@ class LogAppender:
         Raises KafkaError if the batch is invalid, BatchTooLarge if it must be validated on a worker thread, and
         StorageError if the disk fails.
 
-        Hot path: runs for all produced batches that `append_plain` refuses. So it unpacks the header once."""
+        Hot path: runs for all produced batches that `PendingBatches.append_plain` declines."""
         if self.failure or self._write_error is not None:
             raise self._append_error()
         batch, header, log_append_time_ms = validated or validate(records, self._config, origin, now_ms)
@@ -244,101 +179,49 @@ class LogAppender:
                 True,
                 earlier.timestamp,
             )
-        base_offset = self.log_end_offset
+        base_offset = self.pending.end_offset
         last_offset = base_offset + last_offset_delta
         size = LOG_OVERHEAD + length
-        if (
-            size > self._segment_bytes_left
-            or max_timestamp > self.roll_timestamp
-            or last_offset > self._last_offset_max
-        ):
-            self._roll_if_full(size, last_offset, max_timestamp)
-        if leader_epoch != self._last_epoch:
+        if not self.pending.fits(last_offset, size, max_timestamp):
+            self._roll_if_full(last_offset, size, max_timestamp)
+        if leader_epoch != self.pending.leader_epoch:
             self._log.leader_epochs.assign(leader_epoch, base_offset)
-            self._last_epoch = leader_epoch
+            self.pending.leader_epoch = leader_epoch
         prefix = stamp_prefix(header, base_offset, leader_epoch)
-        rest = memoryview(batch)[16:]
-        if size <= COPIED_BYTES_MAX:
-            self._pending.append(b"".join((prefix, rest)))
-        else:
-            self._pending += (prefix, rest)
-        self._pending_batches.append((last_offset, size, max_timestamp))
-        self._segment_bytes_left -= size
-        self.log_end_offset = last_offset + 1
+        self.pending.add(last_offset, size, max_timestamp, prefix, memoryview(batch)[16:])
         if has_producer:
             self._update_producers(batch, header, base_offset)
         return AppendResult(
             base_offset, last_offset, record_count, log_append_time_ms, self._log.log_start_offset, False, max_timestamp
         )
 
-    def append_as_follower(self, records: Buffer) -> AppendResult:
+    def append_as_follower(self, records: Buffer) -> None:
         """Append batches with the offsets and epochs of the leader. Only their checksums are verified.
 
         Offsets may have gaps, because the leader's log may be compacted. If an offset is below the log end offset,
-        raises CORRUPT_MESSAGE. Batches before an invalid one are kept.
-
-        Hot path: runs for every replicated batch, so it unpacks each header once. Consecutive batches are kept as one
-        buffer."""
+        raises CORRUPT_MESSAGE. Batches before an invalid one are kept."""
         if self.failure or self._write_error is not None:
             raise self._append_error()
-        view, first_offset, count, newest_timestamp = memoryview(records), -1, 0, -1
-        epochs, batches = self._log.leader_epochs, self._pending_batches
-        latest_epoch = epochs.latest
-        position = run_start = 0
-        try:
-            for position, header in iterate_checked_batches(view):
-                base_offset, length, epoch, _, _, _, last_delta, _, timestamp, producer_id, _, _, record_count = header
-                size = LOG_OVERHEAD + length
-                if base_offset < self.log_end_offset:
-                    raise KafkaError(
-                        ErrorCode.CORRUPT_MESSAGE,
-                        f"{self._log}: the leader sent offset {base_offset}, but the log ends at {self.log_end_offset}",
-                    )
-                last_offset = base_offset + last_delta
-                if (
-                    size > self._segment_bytes_left
-                    or timestamp > self.roll_timestamp
-                    or last_offset > self._last_offset_max
-                ):
-                    if position > run_start:
-                        self._pending.append(view[run_start:position])
-                    run_start = position
-                    self._roll_if_full(size, last_offset, timestamp)
-                if epoch > latest_epoch:
-                    epochs.assign(epoch, base_offset)
-                    latest_epoch = epoch
-                batches.append((last_offset, size, timestamp))
-                self._segment_bytes_left -= size
-                self.log_end_offset = last_offset + 1
-                if producer_id >= 0:
-                    try:
-                        self._update_producers(view[position : position + size], header, base_offset)
-                    except StorageError:
-                        # The failure dropped the earlier batches too, so `finally` must not queue them.
-                        run_start = position
-                        raise
-                if first_offset < 0:
-                    first_offset = base_offset
-                count += record_count
-                if timestamp > newest_timestamp:
-                    newest_timestamp = timestamp
-                position += size
-        finally:
-            if position > run_start:
-                self._pending.append(view[run_start:position])
-        return AppendResult(
-            first_offset, self.log_end_offset - 1, count, -1, self._log.log_start_offset, False, newest_timestamp
-        )
+        view, position, pending = memoryview(records), 0, self.pending
+        while (position := pending.append_run(view, position, self._log.leader_epochs.latest)) < len(view):
+            header = read_batch_header(view, position)
+            verify_crc(view, position, header)
+            if header.base_offset < pending.end_offset:
+                raise KafkaError(
+                    ErrorCode.CORRUPT_MESSAGE,
+                    f"{self._log}: the leader sent offset {header.base_offset}, "
+                    f"but the log ends at {pending.end_offset}",
+                )
+            self.append_stored(view[position : position + header.size_bytes], header)
+            position += header.size_bytes
 
     def append_stored(self, batch: memoryview, header: BatchHeader) -> None:
         """Append one batch that already has offsets, and update leader epochs and producer state."""
         size, last_offset, max_timestamp = header.size_bytes, header.last_offset, header.max_timestamp
-        self._roll_if_full(size, last_offset, max_timestamp)
+        self._roll_if_full(last_offset, size, max_timestamp)
         self._log.leader_epochs.assign(header.partition_leader_epoch, header.base_offset)
-        self._pending.append(batch)
-        self._pending_batches.append((last_offset, size, max_timestamp))
-        self._segment_bytes_left -= size
-        self.log_end_offset = last_offset + 1
+        self.pending.add(last_offset, size, max_timestamp)
+        self.pending.buffers.append(batch)
         if header.producer_id >= 0:
             self._update_producers(batch, header, header.base_offset)
 
@@ -376,13 +259,13 @@ class LogAppender:
 
         If the disk fails, the next `write_out` raises the error."""
         end = self._parts_bytes + PART_BYTES
-        if sum(map(len, self._pending)) <= end:
+        if self.pending.size_bytes <= end:
             return False
         self._log.mark_dirty()
         try:
             if self._new_files.paths:
                 self._new_files.make_durable()
-            self._segments.active.append_part(_between(self._pending, self._parts_bytes, end))
+            self._segments.active.append_part(_between(self.pending.buffers, self._parts_bytes, end))
         except StorageError as error:
             self._drop_unjournalled(error)
             return False
@@ -391,11 +274,11 @@ class LogAppender:
 
     def would_roll_slowly(self, batch: Buffer) -> bool:
         """Whether an unchecked batch ends the segment, so that its append would first write several parts."""
-        if not self._pending:
+        if not self.pending.buffers:
             return False
         timestamp = int.from_bytes(batch[_MAX_TIMESTAMP], signed=True)
-        rolls = len(batch) > self._segment_bytes_left or timestamp > self.roll_timestamp
-        return rolls and sum(map(len, self._pending)) > self._parts_bytes + PART_BYTES
+        rolls = not self.pending.fits(self.pending.end_offset, len(batch), timestamp)
+        return rolls and self.pending.size_bytes > self._parts_bytes + PART_BYTES
 
     def write_out(self) -> list[Buffer]:
         """Write all pending batches to the active segment in one call. Returns the buffers for the journal.
@@ -417,7 +300,7 @@ class LogAppender:
 
     def write_pending(self) -> None:
         """Write pending batches to the active segment. The next `write_out` still returns them for the journal."""
-        if not self._pending:
+        if not self.pending.buffers:
             return
         if not self._log.is_dirty:
             self._log.mark_dirty()
@@ -425,29 +308,26 @@ class LogAppender:
         try:
             if self._new_files.paths:
                 self._new_files.make_durable()
-            pending = self._pending
+            pending = self.pending.buffers
             # Join the buffers into one if they are small on average. Count buffers or batches, whichever are fewer: a
             # large batch has two buffers, and a follower keeps many batches in one buffer.
-            count = min(len(pending), len(self._pending_batches)) if len(pending) > 1 else 1
-            if count > 1 and sum(map(len, pending)) <= COPIED_BYTES_MAX * count:
+            count = min(len(pending), len(self.pending.batches)) if len(pending) > 1 else 1
+            if count > 1 and self.pending.size_bytes <= COPIED_BYTES_MAX * count:
                 # One copy here saves two gathering writes: one to the segment and one to the journal.
                 pending = [b"".join(pending)]
             rest = _between(pending, self._parts_bytes, LONG_MAX) if self._parts_bytes else pending
-            size_bytes = active.append(
-                rest, self._pending_batches, self._config.index_interval_bytes, self._parts_bytes
-            )
+            size_bytes = active.append(rest, self.pending.batches, self._config.index_interval_bytes, self._parts_bytes)
         except StorageError as error:
             self._drop_unjournalled(error)
             raise
         newest = self._segments.newest_writes
         if newest.wanted_bytes:
-            newest.add(self.written_end_offset, self.log_end_offset, pending, size_bytes)
+            newest.add(self.written_end_offset, self.pending.end_offset, pending, size_bytes)
         self._written += pending
-        self._pending, self._parts_bytes = [], 0
-        self._pending_batches.clear()
-        self.written_end_offset = self.log_end_offset
+        self.written_end_offset, self._parts_bytes = self.pending.end_offset, 0
+        self.pending.clear(self.written_end_offset)
         if active.offset_index.size_bytes() + 8 > self._config.segment_index_bytes:
-            self._segment_bytes_left = 0  # as in Kafka, a full index also ends a segment
+            self.pending.segment_bytes_left = 0  # as in Kafka, a full index also ends a segment
 
     def _drop_unjournalled(self, error: StorageError) -> None:
         """After a failed write, drop all records that were not passed to the journal.
@@ -463,6 +343,7 @@ class LogAppender:
     def fail(self, reason: str) -> None:
         """Reject all appends until this node is restarted."""
         self.failure = reason
+        self.pending.stop_plain_appends()
 
     def close(self, reason: str) -> None:
         """Drop pending batches and reject all appends."""
@@ -472,30 +353,26 @@ class LogAppender:
         self.journalled_end_offset = self.written_end_offset
 
     def _clear_pending(self) -> None:
-        self._pending, self._written, self._parts_bytes = [], [], 0
-        self._pending_batches.clear()
-        self.log_end_offset = self.written_end_offset
+        self._written, self._parts_bytes = [], 0
+        self.pending.clear(self.written_end_offset)
+        self.pending.stop_plain_appends()
 
     # --- rolling ---------------------------------------------------------------------------------------------------
 
-    def _roll_if_full(self, size: int, last_offset: int, max_timestamp: int) -> None:
+    def _roll_if_full(self, last_offset: int, size: int, max_timestamp: int) -> None:
         """Calculate the limits of the active segment, and start a new segment if the next batch does not fit."""
         self._set_segment_limits(max_timestamp)
-        is_full = (
-            size > self._segment_bytes_left
-            or max_timestamp > self.roll_timestamp
-            or last_offset > self._last_offset_max
-        )
-        if is_full and (self._segments.active.size_bytes or self._pending):
+        is_full = not self.pending.fits(last_offset, size, max_timestamp)
+        if is_full and (self._segments.active.size_bytes or self.pending.buffers):
             self.roll()
             self._set_segment_limits(max_timestamp)
 
     def _set_segment_limits(self, next_timestamp: int) -> None:
-        active, pending, config = self._segments.active, self._pending_batches, self._config
-        if self._segment_bytes_left < 0:
-            self._segment_bytes_left = _bytes_left(active, pending, config)
-        if self.roll_timestamp == LONG_MAX:
-            self.roll_timestamp = _roll_timestamp(str(self._log), active, pending, config, next_timestamp)
+        active, pending, config = self._segments.active, self.pending, self._config
+        if pending.segment_bytes_left < 0:
+            pending.segment_bytes_left = max(0, config.segment_bytes - active.size_bytes - pending.size_bytes)
+        if pending.roll_timestamp == LONG_MAX:
+            pending.roll_timestamp = _roll_timestamp(str(self._log), active, pending.batches, config, next_timestamp)
 
     def _reset_segment_limits(self) -> None:
         """Make the next append calculate the limits again, because the active segment or the config changed.
@@ -509,10 +386,7 @@ class LogAppender:
 
         Records without timestamps never exceed `segment.ms` at an append. The retention check rolls their segments by
         the clock, while Kafka does it at the next append."""
-        self._last_epoch = -2
-        self._segment_bytes_left = -1
-        self.roll_timestamp = LONG_MAX
-        self._last_offset_max = self._segments.active.base_offset + RELATIVE_OFFSET_MAX
+        self.pending.reset_limits(self._config, self._segments.active.base_offset)
 
     def roll(self) -> None:
         """Seal the active segment, write a producer snapshot, and start the next segment."""
@@ -539,13 +413,6 @@ def _between(buffers: Sequence[Buffer], start: int, end: int) -> list[Buffer]:
         if end <= 0:
             break
     return found
-
-
-def _bytes_left(active: Segment, pending: Sequence[IndexedBatch], config: LogConfig) -> int:
-    """Returns how many more bytes fit into the active segment.
-
-    `pending` are batches that will be written to the active segment."""
-    return max(0, config.segment_bytes - active.size_bytes - sum([size for _, size, _ in pending]))
 
 
 def _roll_timestamp(

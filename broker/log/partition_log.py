@@ -149,7 +149,7 @@ class PartitionLog:
 
     @property
     def log_end_offset(self) -> int:
-        return self.appender.log_end_offset
+        return self.appender.pending.end_offset
 
     @property
     def written_end_offset(self) -> int:

@@ -41,7 +41,7 @@ def apply_retention(
     if remote_end_offset is not None and _has_expired_locally(log.active, log.config, now_ms):
         # Close the expired active segment, so that it can be uploaded and then deleted.
         log.roll()
-    if now_ms > log.appender.roll_timestamp and log.active.size_bytes and log.active.max_timestamp < 0:
+    if now_ms > log.appender.pending.roll_timestamp and log.active.size_bytes and log.active.max_timestamp < 0:
         # Apply `segment.ms` by the clock, because appends of records without timestamps never trigger it.
         log.roll()
     old_end_offset = high_watermark if is_leader else log.log_start_offset

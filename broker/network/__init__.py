@@ -7,7 +7,7 @@ This package knows nothing of partitions, groups or files. It passes requests to
 | `tls.py`, `login.py` | what comes before the first request |
 | `connection.py`, `frame_reader.py`, `request_budget.py` | receive requests, within the memory of the node |
 | `produce_bursts.py`, `short_tls_reads.py` | spread bursts over iterations, and limit the read buffers of TLS |
-| `dispatch.py`, `handler_calls.py` | choose a handler, and call it |
+| `dispatch.py`, `fast_routes.py`, `handler_calls.py` | choose a handler, and call it |
 | `sending.py`, `client_quotas.py` | send responses, and throttle their clients |
 | `peer.py`, `peer_dialer.py`, `peer_watch.py` | a connection to another node, its addresses and its deadlines |
 | `connection_pool.py` | spreads independent requests to a node over several connections |
@@ -26,7 +26,7 @@ from millstream.broker.network.peer_dialer import OtherCluster, PeerRefused
 from millstream.broker.network.peer_link import Address, PeerUnreachable
 from millstream.broker.network.peer_versions import PeerVersions, identity_field, incarnation_in
 from millstream.broker.network.peer_watch import PeerWatch
-from millstream.broker.network.pending_response import Encoder, PendingResponse
+from millstream.broker.network.pending_response import Encoder, Frame, PendingResponse, ResponseConnection
 from millstream.broker.network.request_budget import RequestBudget
 from millstream.broker.network.served_apis import Api, BeginFast, error_response
 from millstream.broker.network.tls import TlsRules
@@ -41,6 +41,7 @@ __all__ = [
     "ConnectionPool",
     "Dispatcher",
     "Encoder",
+    "Frame",
     "LimitedWarnings",
     "Listener",
     "ListenerLimits",
@@ -56,6 +57,7 @@ __all__ = [
     "PeerWatch",
     "PendingResponse",
     "RequestBudget",
+    "ResponseConnection",
     "TlsRules",
     "error_response",
     "identity_field",

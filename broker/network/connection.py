@@ -15,6 +15,8 @@ reading from its socket while
 - the client does not read its responses (`UNREAD_BYTES_MAX`), or a long response is being sent (sending.py),
 - the client exceeded a quota (`mute`), or
 - the budget for requests has no memory for its next one (request_budget.py).
+
+This module is compiled if possible, with the types in connection.pxd.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.network.frame_reader import FRAME_BYTES_MIN, FrameReader
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.lost_transport import LostTransport
-from millstream.broker.network.pending_response import PendingResponse
+from millstream.broker.network.pending_response import PendingResponse, StartedRequest
 from millstream.broker.network.produce_bursts import ProduceBursts
 from millstream.broker.network.request_budget import FREE_BYTES_MAX, RequestBudget
 from millstream.broker.network.sending import Piece, send, send_encrypted, take_responses
@@ -93,7 +95,9 @@ class RequestDispatcher(Protocol):
     def flush_soon(self, connection: Connection, /) -> None: ...
 
 
-class Connection(asyncio.Protocol):
+class Connection:
+    """Implements `asyncio.Protocol`, from which a compiled class cannot inherit."""
+
     def __init__(self, listener: ConnectionOwner, dispatcher: RequestDispatcher) -> None:
         self.listener = listener
         self.dispatcher = dispatcher
@@ -117,7 +121,7 @@ class Connection(asyncio.Protocol):
         self._waiting_bytes = 0
         # Whether the first frame in `_waiting` waits for a later iteration of the event loop.
         self._is_postponed = False
-        self._in_flight: deque[PendingResponse] = deque()
+        self._in_flight: deque[StartedRequest] = deque()
         # Unfinished work for requests of this connection. It is cancelled when the connection ends.
         self._long_work: set[asyncio.Future[Any]] = set()
         self._reading_paused = False
@@ -134,6 +138,9 @@ class Connection(asyncio.Protocol):
         # The timer for `LINGER_S_MAX`. None until the client closes with unanswered requests.
         self._lingering: asyncio.TimerHandle | None = None
 
+    def as_protocol(self) -> asyncio.Protocol:
+        return cast("asyncio.Protocol", self)
+
     # --- called by the transport -------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -146,7 +153,7 @@ class Connection(asyncio.Protocol):
         if not self.listener.admit(self):
             self._transport.close()
             return
-        if transport.get_protocol() is self:
+        if transport.get_protocol() is self.as_protocol():
             self._reader.begin(transport)
         # uvloop ignores `pause_reading` until this method has returned, hence `call_soon`.
         if refusal_delay_ms := self.quotas.refusal_delay_ms(self.session.client_host):
@@ -160,7 +167,7 @@ class Connection(asyncio.Protocol):
     def take_over(self, received: bytes) -> None:
         """Become the transport's protocol after the login. `received` is what the client has sent behind that."""
         if self._transport is not None:
-            self._transport.set_protocol(self)
+            self._transport.set_protocol(self.as_protocol())
             self._reader.begin(self._transport)
             self.data_received(received)
 
@@ -273,7 +280,7 @@ class Connection(asyncio.Protocol):
             # Pause reading around the change, because uvloop checks whether its protocol is a `BufferedProtocol` only
             # when it starts to read.
             self._transport.pause_reading()
-            self._transport.set_protocol(protocol or self)
+            self._transport.set_protocol(protocol or self.as_protocol())
             if not self._reading_paused:
                 self._transport.resume_reading()
 
@@ -333,7 +340,7 @@ class Connection(asyncio.Protocol):
             self.pause_or_resume_reading()
 
     def _start_waiting(self) -> None:
-        while self._waiting and self._may_start(*self._waiting[0][:2]):
+        while self._waiting and self._may_start(self._waiting[0][0], self._waiting[0][1]):
             data, start, end = self._waiting.popleft()
             self._waiting_bytes -= end - start
             if self._transport is not None:
@@ -403,7 +410,7 @@ class Connection(asyncio.Protocol):
 
     # --- responses ---------------------------------------------------------------------------------------------
 
-    def add_pending(self, pending: PendingResponse) -> None:
+    def add_pending(self, pending: StartedRequest) -> None:
         """Called when a request starts: its response is sent after those of all earlier requests."""
         self._in_flight.append(pending)
 
@@ -418,11 +425,11 @@ class Connection(asyncio.Protocol):
             self._flush_scheduled = True
             self.dispatcher.flush_soon(self)
 
-    def send_short(self, pending: PendingResponse, frame: bytes | bytearray) -> None:
+    def send_short(self, pending: StartedRequest, frame: bytes | bytearray) -> None:
         """Complete a request with a response of a few bytes. It is sent at once if nothing else waits. Hot path."""
         in_flight, transport = self._in_flight, self._transport
-        is_alone = len(in_flight) == 1 and not (self._waiting or self._unsent or self._reading_paused or self._draining)
-        if is_alone and transport is not None:
+        is_busy = self._reading_paused or self._draining or bool(self._waiting or self._unsent)
+        if not is_busy and len(in_flight) == 1 and in_flight[0] is pending and transport is not None:
             in_flight.pop()
             transport.write(frame)
             if self._reader.account.charges:
@@ -529,7 +536,9 @@ class Connection(asyncio.Protocol):
         self.pause_or_resume_reading()
 
     def set_client_id(self, client_id: str) -> None:
-        """Replace the session, because the client has sent a request with another client id."""
+        """Replace the session if the client has sent a request with another client id."""
+        if client_id == self.session.client_id:
+            return
         self.session.last_fetch = None
         self.session = replace(self.session, client_id=client_id)
         encoded = client_id.encode()

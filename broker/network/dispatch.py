@@ -10,7 +10,6 @@ import asyncio
 import logging
 import struct
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
@@ -18,37 +17,25 @@ from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, single_step
 from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.network.connection import Connection
+from millstream.broker.network.fast_routes import FastRoutes
 from millstream.broker.network.handler_calls import HandlerCalls
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.pending_response import PendingResponse, ResponseConnection
 from millstream.broker.network.produce_bursts import ProduceBursts
 from millstream.broker.network.request_budget import RequestBudget
-from millstream.broker.network.served_apis import Api, BeginFast, Route, unsupported_version_response
+from millstream.broker.network.served_apis import Api, Route, unsupported_version_response
 from millstream.broker.platform.clock import Clock
 from millstream.broker.request import RequestContext, Session
 from millstream.protocol import decoder, response_encoder, sliced_decoder
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ProtocolError
-from millstream.protocol.headers import RequestHeader, decode_request_header, response_header_is_flexible
+from millstream.protocol.headers import decode_request_header, response_header_is_flexible
 
 T = TypeVar("T")
 
 logger = logging.getLogger(__name__)
 
-
-# Reads the start of a request header: API key and version as one number, and the correlation id.
-_unpack_header_start = struct.Struct(">ii").unpack_from
 _PRODUCE = ApiKey.PRODUCE.to_bytes(2)
-
-
-@dataclass(slots=True)
-class _FastRoute:
-    begin: BeginFast
-    api: Api
-    version: int
-    # The handler and codecs of this version. Set at the first request, because compiling the codecs of all versions
-    # would delay the start.
-    route: Route | None = None
 
 
 class Dispatcher:
@@ -88,8 +75,8 @@ class Dispatcher:
         self.bursts = ProduceBursts(loop, clock.monotonic_ms)
         self.closing_warnings = LimitedWarnings(logger, clock)
         self._routes: dict[tuple[int, int], Route] = {}
-        # The fast paths, by the first four bytes of a frame: API key and version.
-        self._fast_routes: dict[int, _FastRoute] = {}
+        self._fast_routes = FastRoutes(services, self._route, self._dispatch_general, self._dispatch_measured, _fail)
+        self.dispatch = self._fast_routes.dispatch
         self._to_flush: list[Connection] = []
         self._calls = HandlerCalls(services, loop, slices, logger)
         self.replace_apis(apis)
@@ -101,29 +88,19 @@ class Dispatcher:
         self._fast_routes.clear()
         for api in apis.values():
             if api.begin_fast is not None and self._has_fast_paths:
-                self._add_fast_routes(api, api.begin_fast)
+                for version in range(api.min_version, api.max_version + 1):
+                    self._fast_routes.add(api.key, version)
 
     def serves(self, key: int, version: int) -> bool:
         api = self._apis.get(key)
         return api is not None and api.min_version <= version <= api.max_version
 
-    def dispatch(self, connection: Connection, data: bytes | bytearray, start: int, end: int) -> None:
-        """Handle the request in `data[start:end]`. A malformed request closes the connection.
+    def _dispatch_measured(self, connection: Connection, data: bytes | bytearray, start: int, end: int) -> None:
+        def dispatch() -> None:
+            if not self._fast_routes.serve(connection, data, start, end):
+                self._dispatch_general(connection, data, start, end)
 
-        `data` must not change afterwards."""
-        if self.quotas.limit_time and self._slices.measure is None:
-            self._measure(connection.session, partial(self.dispatch, connection, data, start, end))
-            return
-        key_and_version, correlation_id = _unpack_header_start(data, start)
-        fast = self._fast_routes.get(key_and_version)
-        # Try the fast path first, except for a large frame, which arrives as a bytearray and would gain nothing from
-        # it.
-        if (
-            fast is None
-            or type(data) is not bytes
-            or not self._try_fast_path(connection, fast, correlation_id, data, start, end)
-        ) and not self._postpone(connection, data, start, end):
-            self._dispatch_general(connection, memoryview(data)[start:end])
+        self._measure(connection.session, dispatch)
 
     def _postpone(self, connection: Connection, data: bytes | bytearray, start: int, end: int) -> bool:
         """Leave a request for a later iteration of the event loop if this one has no time left. Returns whether it did.
@@ -164,7 +141,10 @@ class Dispatcher:
             self._slices.measure = None
             self.quotas.record_time(session, began_ns)
 
-    def _dispatch_general(self, connection: Connection, frame: memoryview) -> None:
+    def _dispatch_general(self, connection: Connection, data: bytes | bytearray, start: int, end: int) -> None:
+        if self._postpone(connection, data, start, end):
+            return
+        frame = memoryview(data)[start:end]
         try:
             header, position = decode_request_header(frame)
         except ProtocolError as error:
@@ -175,7 +155,7 @@ class Dispatcher:
         if route is None:
             self._answer_unserved(connection, key, version, header.correlation_id)
             return
-        _update_client_id(connection, header)
+        connection.set_client_id(header.client_id or "")
         context = RequestContext(key, version, header.correlation_id, connection.session)
         decoding: asyncio.Future[tuple[Any, int]] | None = None
         request = None if route.api.split is None else route.api.split(version, frame, position)
@@ -208,38 +188,6 @@ class Dispatcher:
         connection.add_pending(pending)
         return pending
 
-    def _try_fast_path(
-        self, connection: Connection, fast: _FastRoute, correlation_id: int, data: bytes, start: int, end: int
-    ) -> bool:
-        """Try the fast path. Returns False without side effects if the general path must handle the request.
-
-        Hot path: reads the request header without creating a `RequestHeader`."""
-        route = fast.route
-        if route is None:
-            route = fast.route = self._route(fast.api.key, fast.version)
-            assert route is not None, "fast paths exist only for versions that are served"
-        client_id = connection.encoded_client_id
-        position = start + 8 + len(client_id)
-        if data[start + 8 : position] != client_id:
-            position = _read_client_id(connection, data, start, end)
-        if position >= end:
-            return False
-        if route.flexible_header:
-            if data[position]:
-                return False
-            position += 1
-        try:
-            return (
-                fast.begin(self._services, connection, route.encode, correlation_id, fast.version, data, position, end)
-                is not None
-            )
-        # Close the connection instead of answering with an error. The fast path may have failed before it reserved the
-        # request's place in the order of responses, so there may be no place for the answer.
-        except Exception:
-            logger.exception("%s v%d from %s failed", fast.api.key.name, fast.version, connection.session.client_host)
-            connection.close_with_warning("its request failed with an internal error; the log has the details")
-            return True
-
     async def _handle_decoded(
         self,
         pending: PendingResponse,
@@ -269,10 +217,6 @@ class Dispatcher:
             api.pending_response(version),
         )
         return route
-
-    def _add_fast_routes(self, api: Api, begin: BeginFast) -> None:
-        for version in range(api.min_version, api.max_version + 1):
-            self._fast_routes[api.key << 16 | version] = _FastRoute(begin, api, version)
 
     def stop_fast_paths(self) -> None:
         """Turn off the fast paths, so that all later requests go through their API's general `handle` function."""
@@ -323,21 +267,9 @@ class Dispatcher:
             connection.flush()
 
 
-def _read_client_id(connection: Connection, data: bytes, start: int, end: int) -> int:
-    """Store a request's client id in the connection, so that the fast path need not decode it in later requests.
+def _fail(connection: Connection, route: Route, version: int) -> None:
+    """Log the exception of a fast path, and close the connection.
 
-    Returns the position after the client id, or `end` if the header is invalid."""
-    try:
-        header, _ = decode_request_header(memoryview(data)[start:end])
-    except ProtocolError:
-        return end
-    _update_client_id(connection, header)
-    position = start + 10 + len((header.client_id or "").encode())
-    connection.encoded_client_id = data[start + 8 : position]
-    return position
-
-
-def _update_client_id(connection: Connection, header: RequestHeader) -> None:
-    client_id = header.client_id or ""
-    if client_id != connection.session.client_id:
-        connection.set_client_id(client_id)
+    It may have failed before it reserved its place in the order of responses, so there may be no place for an error."""
+    logger.exception("%s v%d from %s failed", route.api.key.name, version, connection.session.client_host)
+    connection.close_with_warning("its request failed with an internal error; the log has the details")

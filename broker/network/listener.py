@@ -115,7 +115,9 @@ class Listener:
     def _new_connection(self) -> tuple[Connection, asyncio.Protocol]:
         """A connection, and the protocol that receives its data first."""
         connection = Connection(self, self._dispatcher)
-        return connection, connection if self._logins is None else Login(connection, self._logins, self._loop)
+        return connection, connection.as_protocol() if self._logins is None else Login(
+            connection, self._logins, self._loop
+        )
 
     async def start(self) -> None:
         assert self._server is not None, "bind comes first"

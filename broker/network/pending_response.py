@@ -21,6 +21,7 @@ _THROTTLE_TIME = struct.Struct(">i")
 RESPONSE_BYTES_MAX = 100_000_000
 
 Encoder = MessageEncoder[Any]
+Frame = bytes | bytearray | list[bytes | memoryview]
 
 
 class ResponseConnection(Protocol):
@@ -33,13 +34,21 @@ class ResponseConnection(Protocol):
 
     def response_ready(self) -> None: ...
 
-    def send_short(self, pending: PendingResponse, frame: bytes | bytearray, /) -> None: ...
+    def send_short(self, pending: StartedRequest, frame: bytes | bytearray, /) -> None: ...
 
     def start_waiting_requests(self) -> None: ...
 
     def cancel_on_disconnect(self, work: asyncio.Future[Any], /) -> None: ...
 
     def close_with_warning(self, reason: str) -> None: ...
+
+
+class StartedRequest(Protocol):
+    """What a connection knows of an unanswered request. `PendingResponse` implements it, and describes the fields."""
+
+    connection: ResponseConnection
+    frame: Frame | None
+    deferred: Deferred | None
 
 
 class PendingResponse:
@@ -65,7 +74,7 @@ class PendingResponse:
         self.encode = encode
         self.flexible_header = flexible_header
         self.request_bytes = request_bytes
-        self.frame: bytes | bytearray | list[bytes | memoryview] | None = None
+        self.frame: Frame | None = None
         # Set if the handler returned a Deferred. The next produce request may then start before this one is answered.
         self.deferred: Deferred | None = None
 

@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Protocol, cast
 
-from millstream.broker.network.pending_response import PendingResponse
+from millstream.broker.network.pending_response import StartedRequest
 
 
 class StoredPiece(Protocol):
@@ -56,7 +56,7 @@ _IN_MEMORY = (bytes, bytearray, memoryview)
 _MORE_FOLLOWS: int = getattr(socket, "MSG_MORE", 0)
 
 
-def take_responses(in_flight: deque[PendingResponse]) -> list[Piece]:
+def take_responses(in_flight: deque[StartedRequest]) -> list[Piece]:
     """Remove the complete responses at the front of `in_flight`, and return their pieces."""
     pieces: list[Piece] = []
     while in_flight and (frame := in_flight[0].frame) is not None:

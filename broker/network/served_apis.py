@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from millstream.broker.network.connection import Connection
-from millstream.broker.network.pending_response import Encoder, PendingResponse
+from millstream.broker.network.pending_response import Encoder, PendingResponse, StartedRequest
 from millstream.broker.request import RequestContext
 from millstream.protocol import Message
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey
@@ -17,7 +17,7 @@ from millstream.protocol.messages.api_versions import ApiVersion, ApiVersionsRes
 
 # The fast path of an API, see `Api.begin_fast`. Arguments: services, connection, response encoder, correlation id,
 # version, received data, start of the message in the data, end of the frame in the data.
-BeginFast = Callable[[Any, Connection, Encoder, int, int, bytes, int, int], PendingResponse | None]
+BeginFast = Callable[[Any, Connection, Encoder, int, int, bytes, int, int], StartedRequest | None]
 
 
 @dataclass(frozen=True, slots=True)

@@ -205,7 +205,7 @@ class Partition:
             return NOT_PLAIN
         if role.under_min_isr and (acks == ACKS_ALL or role.is_provisional):
             return NOT_PLAIN
-        base_offset = self.log.appender.append_plain(data, start, end, role.leader_epoch, now_ms)
+        base_offset = self.log.appender.pending.append_plain(data, start, end, role.leader_epoch, now_ms)
         if not self._write_scheduled and base_offset >= 0:
             self._write_soon()
         return base_offset

@@ -93,7 +93,7 @@ class PartitionTable:
         self._by_id: dict[bytes, dict[int, Partition]] = {}
         # The partitions of each topic again, by the topic's name or id in the bytes that a request contains. The
         # produce path thus needs no decoding.
-        self._by_encoding: dict[bytes, dict[int, Partition]] = {}
+        self.by_encoded_topic: dict[bytes, dict[int, Partition]] = {}
         self._on_leadership: list[OnLeadership] = []
         self._on_role: list[OnRole] = []
         self._run_truncation: Callable[[Partition, TruncationSteps], None] = truncate_now
@@ -125,10 +125,6 @@ class PartitionTable:
     def find_by_id(self, topic_id: bytes, index: int) -> Partition | None:
         partitions = self._by_id.get(topic_id)
         return None if partitions is None else partitions.get(index)
-
-    def of_encoded_topic(self, topic: bytes) -> dict[int, Partition] | None:
-        """Partitions by the encoded topic name, or by the topic id. (A topic id is 16 bytes that no name can have.)"""
-        return self._by_encoding.get(topic)
 
     def absence(self, topic: str | bytes, index: int) -> ErrorCode:
         """Return why a partition is not here: its disk failed, or the topic is unknown."""
@@ -441,17 +437,17 @@ class PartitionTable:
         partitions[index] = partition
         self._by_id[topic.topic_id] = partitions
         # A topic id is a version-4 UUID, whose ninth byte is above 127. Topic names are ASCII, so no name equals an id.
-        self._by_encoding[topic.name.encode()] = self._by_encoding[topic.topic_id] = partitions
+        self.by_encoded_topic[topic.name.encode()] = self.by_encoded_topic[topic.topic_id] = partitions
         return partition
 
     def _forget_topic(self, topic_id: bytes) -> dict[int, Partition]:
         """Remove the topic from all lookups. Returns its partitions on this node."""
         partitions = self._by_id.pop(topic_id, {})
-        self._by_encoding.pop(topic_id, None)
+        self.by_encoded_topic.pop(topic_id, None)
         for partition in partitions.values():
             if self._by_name.get(partition.topic) is partitions:
                 del self._by_name[partition.topic]
-                self._by_encoding.pop(partition.topic.encode(), None)
+                self.by_encoded_topic.pop(partition.topic.encode(), None)
             break
         return partitions
 

@@ -37,7 +37,6 @@ from millstream.protocol.records.batch import (
     RECORD_BATCH_HEADER_SIZE,
     TRANSACTIONAL_BIT,
     BatchHeader,
-    HeaderFields,
     assemble,
     empty_batch,
     iterate_batches,
@@ -69,6 +68,8 @@ from millstream.protocol.records.plain_batch import (
     COPIED_BYTES_MAX,
     PLAIN_BATCH_BYTES_MAX,
     PLAIN_BATCH_BYTES_MIN,
+    HeaderFields,
+    read_intact_header,
     read_plain_batch,
 )
 from millstream.protocol.records.record import Header, Outline, Record
@@ -121,6 +122,7 @@ __all__ = [
     "read_batch_header",
     "read_control_type",
     "read_end_transaction_marker",
+    "read_intact_header",
     "read_message_set",
     "read_outlines",
     "read_plain_batch",

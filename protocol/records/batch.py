@@ -15,6 +15,7 @@ from millstream.checksum import crc32c
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.primitives import Buffer
 from millstream.protocol.records.compression import Compression, compress, compression_of, decompress
+from millstream.protocol.records.plain_batch import HeaderFields, read_intact_header
 
 RECORD_BATCH_HEADER_SIZE = 61
 LOG_OVERHEAD = 12  # base offset and batch length, which the batch length does not include
@@ -147,30 +148,21 @@ def iterate_batches(buf: Buffer) -> Iterator[tuple[int, BatchHeader]]:
         position += LOG_OVERHEAD + header.batch_length
 
 
-# The fields of a `BatchHeader` as a plain tuple.
-HeaderFields = tuple[int, int, int, int, int, int, int, int, int, int, int, int, int]
-
-
 def iterate_checked_batches(buf: memoryview) -> Iterator[tuple[int, HeaderFields]]:
     """Yield (position, header fields) for each batch.
 
     Raises CORRUPT_MESSAGE for a malformed batch or a wrong checksum.
 
-    Equivalent to `iterate_batches` with `verify_crc`, but without calls for each batch. Hot path: followers call it for
-    all batches that they fetch.
+    Equivalent to `iterate_batches` with `verify_crc`, but faster.
     """
-    position, end = 0, len(buf)
-    while position < end:
-        if end - position < RECORD_BATCH_HEADER_SIZE:
-            read_batch_header(buf, position)
-        header: HeaderFields = _unpack_header(buf, position)
-        end_of_batch = position + LOG_OVERHEAD + header[1]
-        if header[3] != MAGIC_V2 or header[1] < _BATCH_LENGTH_MIN or end_of_batch > end:
-            read_batch_header(buf, position)  # raises the right error
-        if crc32c(buf[position + CHECKED_FROM : end_of_batch]) != header[4]:
-            raise _wrong_checksum(position, header[4])
+    position = 0
+    while position < len(buf):
+        header = read_intact_header(buf, position)
+        if header is None:
+            # `read_batch_header` raises all other errors.
+            raise _wrong_checksum(position, read_batch_header(buf, position).crc)
         yield position, header
-        position = end_of_batch
+        position += LOG_OVERHEAD + header[1]
 
 
 def verify_crc(buf: Buffer, position: int, header: BatchHeader) -> None:

@@ -17,8 +17,10 @@ from millstream.protocol.records.compression import Compression, borrow_buffer, 
 from millstream.protocol.records.varint import INT64_MIN
 from millstream.protocol.records.walk import walk_records
 
-# The batch header without the leader epoch.
-_unpack = Struct(">qi4xbIHiqqqhii").unpack_from
+# The fields of a `BatchHeader` as a plain tuple.
+HeaderFields = tuple[int, int, int, int, int, int, int, int, int, int, int, int, int]
+
+_unpack = Struct(">qiibIHiqqqhii").unpack_from
 _HEADER_BYTES = 61
 _CHECKED_FROM = 21
 PLAIN_BATCH_BYTES_MIN = _HEADER_BYTES
@@ -46,7 +48,7 @@ def read_plain_batch(data: bytes, start: int, end: int) -> PlainBatch | None:
     """
     # Hot path: once per batch of almost every produce request.
     (
-        base_offset, length, magic, crc, attributes, last_offset_delta, base_timestamp, max_timestamp, producer_id,
+        base_offset, length, _, magic, crc, attributes, last_offset_delta, base_timestamp, max_timestamp, producer_id,
         producer_epoch, sequence, count,
     ) = _unpack(data, start)  # fmt: skip
     # Attributes above 4 mean an unknown codec, a transaction, a control batch or timestamps of the broker.
@@ -68,9 +70,23 @@ def read_plain_batch(data: bytes, start: int, end: int) -> PlainBatch | None:
             low, high, _ = walk_records(data, start + _HEADER_BYTES, end, count, _HEADERS_MAX)
     except KafkaError:
         return None
-    if base_timestamp + high != max_timestamp or base_timestamp + low < INT64_MIN:
+    if base_timestamp + high != max_timestamp or (low < 0 and base_timestamp + low < INT64_MIN):
         return None
     return checked, crc, max_timestamp, producer_id, producer_epoch, sequence, last_offset_delta
+
+
+def read_intact_header(batches: memoryview, start: int) -> HeaderFields | None:
+    """The header of the batch at `start`. None unless the batch is whole, in magic 2, and has the right checksum.
+
+    Hot path: followers call it for each batch."""
+    bytes_left = len(batches) - start
+    if bytes_left < _HEADER_BYTES:
+        return None
+    header: HeaderFields = _unpack(batches, start)
+    size = header[1] + 12
+    if header[3] != 2 or not _HEADER_BYTES <= size <= bytes_left:
+        return None
+    return header if crc32c(batches[start + _CHECKED_FROM : start + size]) == header[4] else None
 
 
 def _walk_compressed(codec: Compression, block: memoryview, count: int) -> tuple[int, int, int]:

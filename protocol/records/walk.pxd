@@ -2,14 +2,19 @@
 cimport cython
 from libc.stdint cimport int64_t, uint64_t
 
-ctypedef const unsigned char[::1] Bytes
+ctypedef const unsigned char[::1] View
+
+ctypedef fused Bytes:
+    bytes
+    View
 
 cdef uint64_t _NULL
 cdef int _VARINT_BITS, _VARLONG_BITS
 cdef uint64_t _VARINT_MASK, _VARLONG_MASK
 cdef int64_t _UNINTERRUPTED_BYTES
 
-cpdef tuple walk_records(Bytes data, int64_t start, int64_t end, int64_t count, int64_t headers_max)
+@cython.locals(whole=bytes, view=View)
+cpdef tuple walk_records(data, int64_t start, int64_t end, int64_t count, int64_t headers_max)
 
 @cython.locals(
     low=int64_t, high=int64_t, null_keys=int64_t, pause_at=int64_t, index=int64_t, end=int64_t, delta=int64_t,

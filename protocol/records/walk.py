@@ -27,7 +27,12 @@ def walk_records(data: Buffer, start: int, end: int, count: int, headers_max: in
     """
     assert 0 <= start <= end <= len(data), "the records are inside the data"
     try:
-        return _walk(data, start, end, count, headers_max)
+        # Compiled, each call has its own C type. Taking a view takes longer than reading a record.
+        if type(data) is bytes:
+            whole = data
+            return _walk(whole, start, end, count, headers_max)
+        view = data
+        return _walk(view, start, end, count, headers_max)
     except IndexError:
         raise invalid_record("a batch ends inside a record") from None
 

@@ -109,8 +109,8 @@ class Fuzzer:
             self.current = arguments = (data + rng.choice((b"", valid)), len(before), len(data), version)
             found = self._compiled.read_request(*arguments)
             assert found == self._sources.read_request(*arguments), "the compiled readers and their sources differ"
-            for _, spans in found["any"][2] if found["any"] else ():
-                assert all(len(before) < start < end <= len(data) for _, start, end in spans), "beyond the request"
+            for _, _, start, end, _ in found[2] if found else ():
+                assert len(before) < start < end <= len(data), "beyond the request"
             self.executions += 1
 
     def _valid_batch(self) -> tuple[BatchHeader, bytes]:

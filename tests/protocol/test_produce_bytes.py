@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from millstream.protocol import encode
+from millstream.protocol import decode, encode
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.headers import response_header
 from millstream.protocol.messages.produce import (
@@ -22,11 +22,9 @@ from millstream.protocol.messages.produce import (
 from millstream.protocol.produce_bytes import (
     MIN_VERSION,
     PARTITIONS_MAX,
-    OneBatch,
-    read_one_batch,
+    produce_response,
     read_produce,
 )
-from millstream.protocol.produce_responses import one_batch_response, produce_response
 from millstream.protocol.records import Compression, Record, build_batch
 
 VERSIONS = range(MIN_VERSION, 14)
@@ -66,10 +64,11 @@ def test_request_is_read_like_the_message(version: int, topics: Topics, before: 
     assert spans is not None
     acks, timeout_ms, found = spans
     assert (acks, timeout_ms) == (-1, 1500)
-    assert [topic for topic, _ in found] == [TOPIC_ID if version >= 13 else name.encode() for name, _ in topics]
-    for (_, partitions), (_, expected) in zip(found, topics, strict=True):
-        assert [(index, end - start) for index, start, end in partitions] == expected
-    assert all(not any(data[start:end]) for _, partitions in found for _, start, end in partitions)
+    assert [(topic, index, data[start:end]) for topic, index, start, end, _ in found] == [
+        (TOPIC_ID if version >= 13 else name.encode(), index, bytes(size))
+        for name, partitions in topics
+        for index, size in partitions
+    ]
 
 
 def test_reader_returns_none_when_the_version_has_another_format() -> None:
@@ -95,7 +94,7 @@ def test_reader_returns_none_when_a_request_is_unusual(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_readers_return_none_when_the_version_forbids_zstd(version: int) -> None:
+def test_reader_returns_none_when_the_version_forbids_zstd(version: int) -> None:
     message = request(version)
     message.topic_data[0].partition_data[0].records = build_batch(
         [Record(0, 0, None, b"")], compression=Compression.ZSTD
@@ -103,7 +102,6 @@ def test_readers_return_none_when_the_version_forbids_zstd(version: int) -> None
     frame = encode(message, version)
 
     assert (read(frame, version) is None) == (version < 7)
-    assert (read_one_batch(frame, 0, len(frame), version) is None) == (version < 7)
 
 
 @pytest.mark.parametrize("version", VERSIONS)
@@ -123,7 +121,7 @@ def test_reader_raises_no_error_when_data_is_random(version: int, garbage: bytes
 
 @given(
     version=st.sampled_from(VERSIONS),
-    topics=st.lists(st.tuples(NAMES, st.integers(1, 150)), min_size=1, max_size=4),
+    topics=st.lists(st.tuples(NAMES, st.just(1) | st.integers(1, 150)), min_size=1, max_size=4),
     correlation_id=st.integers(-(2**31), 2**31 - 1),
     offset=st.integers(0, 2**62),
     time_ms=st.integers(-1, 2**62),
@@ -132,7 +130,6 @@ def test_response_is_written_like_the_message(
     version: int, topics: list[tuple[str, int]], correlation_id: int, offset: int, time_ms: int
 ) -> None:
     response = ProduceResponse()
-    answers = []
     for name, count in topics:
         partitions = [
             PartitionProduceResponse(
@@ -141,8 +138,9 @@ def test_response_is_written_like_the_message(
             for index in range(count)
         ]
         response.responses.append(TopicProduceResponse(name=name, topic_id=TOPIC_ID, partition_responses=partitions))
-        numbers = [number for index in range(count) for number in (index, offset + index, time_ms, 5)]
-        answers.append((TOPIC_ID if version >= 13 else name.encode(), numbers))
+    asked = request(version, [(name, [(index, 70) for index in range(count)]) for name, count in topics])
+    _, _, spans = read(encode(asked, version), version)
+    answers = [(heading, offset + index, time_ms, 5) for _, index, _, _, heading in spans]
     expected = response_header(ApiKey.PRODUCE, version, correlation_id) + encode(response, version)
     frame = produce_response(version, correlation_id, answers)
     assert frame == struct.pack(">i", len(expected)) + expected
@@ -150,7 +148,8 @@ def test_response_is_written_like_the_message(
 
 @pytest.mark.parametrize("version", VERSIONS)
 def test_response_is_written_like_the_message_when_there_are_many_topics(version: int) -> None:
-    topics = [(TOPIC_ID if version >= 13 else b"t", [0, 1, -1, 0]) for _ in range(200)]
+    _, _, spans = read(encode(request(version, [("t", [(0, 70)])] * 200), version), version)
+    topics = [(heading, 1, -1, 0) for *_, heading in spans]
     response = ProduceResponse()
     for _ in topics:
         appended = PartitionProduceResponse(index=0, base_offset=1, log_start_offset=0)
@@ -159,30 +158,9 @@ def test_response_is_written_like_the_message_when_there_are_many_topics(version
     assert produce_response(version, 9, topics) == struct.pack(">i", len(expected)) + expected
 
 
-def as_spans(one: OneBatch) -> object:
-    acks, timeout_ms, topic, index, start, end = one
-    return acks, timeout_ms, [(topic, [(index, start, end)])]
-
-
-@given(version=st.sampled_from(VERSIONS), topics=TOPICS, is_one=st.booleans(), behind=st.binary(max_size=20))
-def test_one_batch_is_read_like_any_request(version: int, topics: Topics, is_one: bool, behind: bytes) -> None:
-    name, [(index, size), *_] = topics[0]
-    topics = [(name, [(index, size)])] if is_one else topics
-    message = encode(request(version, topics), version)
-    data, end = b"before" + message + behind, 6 + len(message)
-
-    one = read_one_batch(data, 6, end, version)
-
-    if topics != [(name, [(index, size)])] or (version >= 9 and size >= 16_383):
-        assert one is None
-    else:
-        assert one is not None
-        assert as_spans(one) == read_produce(data, 6, end, version)
-
-
 @pytest.mark.parametrize("version", [MIN_VERSION - 1, *VERSIONS])
 @pytest.mark.parametrize("size", [1, 70, 200])
-def test_damaged_request_with_one_batch_is_never_read_differently(version: int, size: int) -> None:
+def test_damaged_request_is_never_read_differently_than_by_the_decoder(version: int, size: int) -> None:
     message = encode(request(version, [("orders", [(3, size)])]), max(version, MIN_VERSION))
     places = [at for at in range(len(message)) if at < 45 or at >= len(message) - 4]
     damaged = [
@@ -193,21 +171,13 @@ def test_damaged_request_with_one_batch_is_never_read_differently(version: int, 
         *[(message[:end], end) for end in range(len(message))],
         *[(message + bytes(9), end) for end in range(len(message) + 9)],
     ]:
-        one = read_one_batch(data, 0, end, version)
-        assert one is None or as_spans(one) == read_produce(data, 0, end, version)
-
-
-@given(
-    version=st.sampled_from(VERSIONS),
-    name=NAMES,
-    correlation_id=st.integers(-(2**31), 2**31 - 1),
-    index=st.integers(0, 2**31 - 1),
-    offset=st.integers(0, 2**62),
-    log_start_offset=st.integers(0, 2**62),
-)
-def test_response_for_one_batch_is_written_like_any_response(
-    version: int, name: str, correlation_id: int, index: int, offset: int, log_start_offset: int
-) -> None:
-    topic = TOPIC_ID if version >= 13 else name.encode()
-    expected = produce_response(version, correlation_id, [(topic, [index, offset, -1, log_start_offset])])
-    assert one_batch_response(version, correlation_id, topic, index, offset, log_start_offset) == expected
+        spans = read_produce(data, 0, end, version)
+        if spans is None:
+            continue
+        acks, timeout_ms, [(topic, index, start, records_end, _)] = spans
+        if version >= 13 or topic.isascii():  # no topic has another name, so the general path gets such a request
+            decoded = decode(ProduceRequest, version, data[:end])
+            [expected] = decoded.topic_data
+            assert (acks, timeout_ms) == (decoded.acks, decoded.timeout_ms)
+            assert topic == (expected.topic_id if version >= 13 else expected.name.encode())
+            assert expected.partition_data == [PartitionProduceData(index=index, records=data[start:records_end])]

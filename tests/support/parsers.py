@@ -35,6 +35,7 @@ class Parsers:
             "walk": outcome(self.walk.walk_records, batch, 61, len(batch), header.record_count, HEADERS_MAX),
             "walk of a view": outcome(self.walk.walk_records, memoryview(inside), 67, end, header.record_count, 2),
             "plain": len(batch) >= PLAIN_BATCH_BYTES_MIN and outcome(self.plain_batch.read_plain_batch, inside, 6, end),
+            "intact": self.plain_batch.read_intact_header(memoryview(inside)[:end], 6),
             "records": outcome(self.decoding.read_records, batch, 0, header, decompressed_bytes_max=UNPACKED_BYTES_MAX),
             "outlines": outcome(self.decoding.read_outlines, batch[61:], header),
             "filtered": outcome(self._filter, batch[61:], header),
@@ -48,11 +49,12 @@ class Parsers:
         return offsets, kept and self.filtering.join_records(block, kept, kept[0][1])
 
     def read_request(self, data, start, end, version):
-        """What each reader returns for a Produce request."""
-        return {
-            "any": self.produce_bytes.read_produce(data, start, end, version),
-            "one batch": self.produce_bytes.read_one_batch(data, start, end, version),
-        }
+        """The fields of a Produce request, and a response to it. None if the general decoder must read it."""
+        spans = self.produce_bytes.read_produce(data, start, end, version)
+        if spans is None:
+            return None
+        results = [(heading, 2**63 - 1, -1, index) for _, index, _, _, heading in spans[2]]
+        return (*spans, self.produce_bytes.produce_response(version, -(2**31), results))
 
 
 def installed_parsers():

@@ -17,7 +17,7 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.admin.timings import Timings
 from millstream.broker.fetching import EncodedFetch
 from millstream.broker.network import Api, BeginFast, Connection, Encoder, PendingResponse
-from millstream.broker.network.pending_response import ResponseConnection
+from millstream.broker.network.pending_response import ResponseConnection, StartedRequest
 from millstream.broker.request import CloseConnection, EncodedResponse
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import SlicedEncoder
@@ -199,7 +199,7 @@ def _sampled(begin: BeginFast, counts: ApiCounts) -> BeginFast:
         data: bytes,
         position: int,
         end: int,
-    ) -> PendingResponse | None:
+    ) -> StartedRequest | None:
         nonlocal period, until_sample, last_version
         until_sample -= 1
         if until_sample:
@@ -247,7 +247,7 @@ class _TimedConnection:
         self._times.add(perf_counter() - self._began)
         self._connection.response_ready()
 
-    def send_short(self, pending: PendingResponse, frame: bytes | bytearray, /) -> None:
+    def send_short(self, pending: StartedRequest, frame: bytes | bytearray, /) -> None:
         self._times.add(perf_counter() - self._began)
         self._connection.send_short(pending, frame)
 

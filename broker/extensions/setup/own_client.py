@@ -47,8 +47,11 @@ class OwnConnections:
     def open(self) -> socket.socket:
         """Open a connection to this node, and return the client's socket. Call it from outside the event loop."""
         own, other = socket.socketpair()
-        self.run(lambda: self._loop.connect_accepted_socket(lambda: network.Connection(self, self._dispatcher), other))
+        self.run(lambda: self._loop.connect_accepted_socket(self._new_connection, other))
         return own
+
+    def _new_connection(self) -> asyncio.Protocol:
+        return network.Connection(self, self._dispatcher).as_protocol()
 
     def run(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run `work` on the event loop, and wait for its result.

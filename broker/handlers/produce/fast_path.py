@@ -1,11 +1,13 @@
 """Fast path of produce requests: no message objects, one wait, and one encoded response for all partitions.
 
 `begin` takes requests with acks=1 or all if `protocol.produce_bytes` can read them, all their topics are on this node,
-and the client may write to them. It leaves other requests to general_path.py, without side effects. All paths give
+and the client may write to them. It leaves other requests to general_path.py, without side effects. Both paths give
 the same responses, and a property test checks that.
 
 A batch that `Partition.append_plain` does not take is appended as in the general path. If any partition has an error,
 the message codec encodes the response.
+
+This module is compiled if possible, with the types in fast_path.pxd.
 """
 
 from __future__ import annotations
@@ -14,19 +16,18 @@ from collections.abc import Mapping
 
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.locating import find_by_id, find_by_name
-from millstream.broker.handlers.produce.general_path import TOPIC_ID_MIN_VERSION, add_leader_hints
-from millstream.broker.handlers.produce.pending import LOOP_MS_MAX, NO_PROMISE, PendingProduce
-from millstream.broker.network import Connection, Encoder, PendingResponse
-from millstream.broker.partition import Partition, Promise
+from millstream.broker.handlers.produce.general_path import TOPIC_ID_MIN_VERSION
+from millstream.broker.handlers.produce.pending import LOOP_MS_MAX, PendingProduce
+from millstream.broker.handlers.produce.responses import add_leader_hints, with_corrections, with_throttle_time
+from millstream.broker.network import Connection, Encoder, Frame, PendingResponse, ResponseConnection
+from millstream.broker.partition import Partition
 from millstream.broker.request import Deferred, Session
 from millstream.broker.security import Authorizer
-from millstream.protocol import decode
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse, ProduceResponse
-from millstream.protocol.produce_bytes import PartitionSpan, read_produce
-from millstream.protocol.produce_responses import AppendedNumbers, produce_response
+from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse
+from millstream.protocol.produce_bytes import BatchResult, BatchSpan, produce_response, read_produce
 
-# Set as `PendingResponse.deferred` to let the connection start its next produce request before this one is answered.
+# Set as `deferred` to let the connection start its next produce request before this one is answered.
 # All requests share this object, because it has nothing to cancel.
 PIPELINED = Deferred()
 
@@ -34,135 +35,7 @@ PIPELINED = Deferred()
 # cannot take long: it has space for at most 120 batches, and none decompresses to more than 1 MiB.
 _LONG_REQUEST_BYTES_MIN = 8192
 
-# An empty response to pass to `count_usage`, which only checks its type. The fast path has no response object of its
-# own, because it encodes the bytes directly.
-_RESPONSE = ProduceResponse()
-
 FLEXIBLE_MIN_VERSION = 9
-# Bytes before the body of a response: the size and the correlation id. Flexible versions add one byte for the header's
-# empty tagged fields.
-HEADER_BYTES = 8
-FLEXIBLE_HEADER_BYTES = 9
-
-# (encoded name or id, the partitions on this node, the batches in the request)
-LocalTopic = tuple[bytes, Mapping[int, Partition], list[PartitionSpan]]
-
-
-class FastProduce(PendingProduce):
-    """A produce request of the fast path. Call `append_all` or `take_over` directly after creating it.
-
-    `encoded` is the response, encoded in advance. `corrections` has the real results of the rare partitions that were
-    refused or appended later, by their position in the request. They replace the results in `encoded`."""
-
-    __slots__ = ("corrections", "encoded", "response")
-
-    def append_all(self, response: PendingResponse, data: bytes, topics: list[LocalTopic]) -> None:
-        """Append all batches of the request. Hot path."""
-        self.response = response
-        self.corrections: dict[int, PartitionProduceResponse] | None = None
-        now_ms, acks, promises = self.services.clock.now_ms(), self.acks, self.promises
-        responses: list[tuple[bytes, AppendedNumbers]] = []
-        may_take_long, is_late = response.request_bytes >= _LONG_REQUEST_BYTES_MIN, False
-        for topic, partitions, spans in topics:
-            numbers: AppendedNumbers = []
-            responses.append((topic, numbers))
-            for index, start, end in spans:
-                partition = partitions.get(index)
-                if partition is not None and not is_late:
-                    offset = partition.append_plain(data, start, end, now_ms, acks)
-                    if offset >= 0:
-                        role = partition.leading
-                        assert role is not None, "only a leader appends"
-                        numbers += (index, offset, -1, partition.log.log_start_offset)
-                        if acks == ACKS_ALL and role.followers:
-                            self.wait_for_replicas(partition, partition.log.log_end_offset)
-                        else:
-                            promises.append(role.promise)
-                        if may_take_long and not len(promises) & 3:
-                            is_late = self.services.clock.now_ms() > now_ms + LOOP_MS_MAX
-                        continue
-                numbers += self._append_general(topic, index, partition, memoryview(data)[start:end], now_ms)
-        self.encoded: bytes | bytearray = produce_response(self.version, response.correlation_id, responses)
-
-    def take_over(self, response: PendingResponse, encoded: bytes, promise: Promise) -> None:
-        """Continue a request that one_batch.py has appended, but cannot answer with its prepared response.
-
-        The caller then calls `durable` or `replicated`."""
-        self.response = response
-        self.corrections = None
-        self.encoded = encoded
-        self.promises.append(promise)
-
-    def _append_general(
-        self, topic: bytes, index: int, partition: Partition | None, records: memoryview, now_ms: int
-    ) -> tuple[int, int, int, int]:
-        """Append a batch as the general path does, if `append_plain` declines it or the request has run too long."""
-        place = len(self.promises)
-        try:
-            result = self.append(partition or self._find(topic, index), records, now_ms)
-        except KafkaError as error:
-            self.refuse(place, error)
-            self.promises.append(NO_PROMISE)
-            return index, -1, -1, -1
-        if result is None:
-            # The batch will be appended later. To keep the order, the connection's next request must wait for that.
-            self.response.deferred = None
-            return index, -1, -1, -1
-        return index, result.base_offset, result.log_append_time_ms, result.log_start_offset
-
-    def _find(self, topic: bytes, index: int) -> Partition:
-        """The local replica of a partition, by topic name or id. Raises KafkaError if it is not on this node."""
-        if self.version >= TOPIC_ID_MIN_VERSION:
-            return find_by_id(self.services, topic, index)
-        return find_by_name(self.services, str(topic, "utf-8"), index)
-
-    def all_appended(self) -> None:
-        self.response.deferred = PIPELINED
-        self.response.connection.start_waiting_requests()
-
-    def response_at(self, place: int) -> PartitionProduceResponse:
-        if self.corrections is None:
-            self.corrections = {}
-        response = self.corrections[place] = PartitionProduceResponse()
-        return response
-
-    def complete(self) -> None:
-        if self.corrections is not None:
-            self._respond_with_corrections(self.corrections)
-            return
-        response = self.response
-        if response.connection.quotas.are_set:
-            self._set_throttle_time(response.count_usage(_RESPONSE))
-        response.connection.send_short(response, self.encoded)
-
-    def _set_throttle_time(self, throttle_ms: int) -> None:
-        """Write the throttle time into the encoded response.
-
-        It is the last field. Only the tagged fields of flexible versions follow."""
-        if throttle_ms:
-            end = len(self.encoded) - self.response.flexible_header
-            self.encoded = self.encoded[: end - 4] + throttle_ms.to_bytes(4, "big") + self.encoded[end:]
-
-    def _respond_with_corrections(self, corrections: dict[int, PartitionProduceResponse]) -> None:
-        header_bytes = FLEXIBLE_HEADER_BYTES if self.response.flexible_header else HEADER_BYTES
-        response = decode(ProduceResponse, self.version, memoryview(self.encoded)[header_bytes:])
-        place = 0
-        for topic in response.responses:
-            partitions = topic.partition_responses
-            for position, encoded in enumerate(partitions):
-                correction = corrections.get(place)
-                if correction is not None:
-                    correction.index = encoded.index
-                    partitions[position] = correction
-                place += 1
-        add_leader_hints(self.services, self.version, self.response.connection.session.listener_name, response)
-        self.response.respond(response)
-
-
-def _may_write(authorizer: Authorizer, session: Session, topic: bytes, partitions: Mapping[int, Partition]) -> bool:
-    for partition in partitions.values():
-        return authorizer.may_write(session.principal, session.client_host, partition.topic, topic)
-    return False
 
 
 def begin(
@@ -174,35 +47,143 @@ def begin(
     data: bytes,
     position: int,
     end: int,
-) -> PendingResponse | None:
-    """Append the records and add the pending response to the connection.
+) -> FastProduce | None:
+    """Append the records and add the request to the connection.
 
-    Returns None without side effects if the general path must serve the request."""
+    Returns None without side effects if the general path must serve the request. Hot path."""
     spans = read_produce(data, position, end, version)
     if spans is None:
         return None
-    acks, timeout_ms, topics = spans
-    if acks not in (1, ACKS_ALL):
+    acks, timeout_ms, batches = spans
+    if acks != 1 and acks != ACKS_ALL:
         return None
-    authorizer = services.authorizer
-    if authorizer is not None:
-        if authorizer.logs_allowed():
-            return None
-        session = connection.session
-        writable = authorizer.writable_topics(session.principal, session.client_host)
-    local_topics: list[LocalTopic] = []
-    for topic, batches in topics:
-        partitions = services.partitions.of_encoded_topic(topic)
-        if partitions is None:
-            return None
-        if authorizer is not None and topic not in writable and not _may_write(authorizer, session, topic, partitions):
-            return None
-        local_topics.append((topic, partitions, batches))
-    # Positional arguments take half as long as keywords.
-    response = PendingResponse(connection, correlation_id, encode, version >= FLEXIBLE_MIN_VERSION, end - position)
-    response.deferred = PIPELINED
-    pending = FastProduce(services, version, acks, timeout_ms)
-    pending.append_all(response, data, local_topics)
-    connection.add_pending(response)
-    services.partitions.when_durable(pending.durable)
-    return response
+    local, authorizer = services.partitions.by_encoded_topic, services.authorizer
+    checked = None
+    for span in batches:
+        topic = span[0]
+        if topic is not checked:
+            if topic not in local:
+                return None
+            if authorizer is not None and not _may_write(authorizer, connection.session, topic, local[topic]):
+                return None
+            checked = topic
+    request = FastProduce(services, version, acks, timeout_ms)
+    request.connection = connection
+    request.correlation_id = correlation_id
+    request.encode = encode
+    request.request_bytes = end - position
+    request.frame = request.corrections = None
+    request.deferred = PIPELINED
+    request.encoded = produce_response(version, correlation_id, request.append_all(data, batches, local))
+    request.end_appends()
+    connection.add_pending(request)
+    return request
+
+
+def _may_write(authorizer: Authorizer, session: Session, topic: bytes, partitions: Mapping[int, Partition]) -> bool:
+    """Whether the client may write to the topic, and the audit log need not say so."""
+    if authorizer.logs_allowed():
+        return False
+    if topic in authorizer.writable_topics(session.principal, session.client_host):
+        return True
+    for partition in partitions.values():
+        return authorizer.may_write(session.principal, session.client_host, partition.topic, topic)
+    return False
+
+
+class FastProduce(PendingProduce):
+    """A produce request of the fast path, and the `StartedRequest` of its connection. `begin` sets the fields."""
+
+    __slots__ = (
+        "connection",
+        "corrections",
+        "correlation_id",
+        "deferred",
+        "encode",
+        "encoded",
+        "frame",
+        "request_bytes",
+    )
+
+    connection: ResponseConnection
+    correlation_id: int
+    encode: Encoder
+    request_bytes: int
+    frame: Frame | None
+    deferred: Deferred | None
+    # The response, encoded in advance.
+    encoded: bytes
+    # The results of the rare partitions that were refused or appended later, by place. They replace those in `encoded`.
+    corrections: dict[int, PartitionProduceResponse] | None
+
+    def append_all(
+        self, data: bytes, batches: list[BatchSpan], local: dict[bytes, dict[int, Partition]]
+    ) -> list[BatchResult]:
+        """Append all batches of the request. Returns the results for `produce_response`. Hot path."""
+        now_ms = self.services.clock.now_ms()
+        results: list[BatchResult] = []
+        is_late = False
+        for span in batches:
+            topic, index, start, end, heading = span
+            place, partitions = len(results), local[topic]
+            partition = partitions.get(index)
+            if (
+                partition is not None
+                and not is_late
+                and (offset := partition.append_plain(data, start, end, now_ms, self.acks)) >= 0
+            ):
+                log = partition.log
+                results.append((heading, offset, -1, log.log_start_offset))
+                self.wait_for(place, partition, log.appender.pending.end_offset)
+            else:
+                results.append(self._append_general(place, partition, data, span, now_ms))
+            if self.request_bytes >= _LONG_REQUEST_BYTES_MIN and place & 3 == 3 and not is_late:
+                is_late = self.services.clock.now_ms() > now_ms + LOOP_MS_MAX
+        return results
+
+    def _append_general(
+        self, place: int, partition: Partition | None, data: bytes, span: BatchSpan, now_ms: int
+    ) -> BatchResult:
+        """Append a batch as the general path does, if `append_plain` declines it or the request has run too long."""
+        topic, index, start, end, heading = span
+        try:
+            result = self.append(place, partition or self._find(topic, index), memoryview(data)[start:end], now_ms)
+        except KafkaError as error:
+            self.refuse(place, error)
+            return heading, -1, -1, -1
+        if result is None:
+            # The batch will be appended later. To keep the order, the connection's next request must wait for that.
+            self.deferred = None
+            return heading, -1, -1, -1
+        return heading, result.base_offset, result.log_append_time_ms, result.log_start_offset
+
+    def _find(self, topic: bytes, index: int) -> Partition:
+        """The local replica of a partition, by topic name or id. Raises KafkaError if it is not on this node."""
+        if self.version >= TOPIC_ID_MIN_VERSION:
+            return find_by_id(self.services, topic, index)
+        return find_by_name(self.services, str(topic, "utf-8"), index)
+
+    def all_appended(self) -> None:
+        self.deferred = PIPELINED
+        self.connection.start_waiting_requests()
+
+    def response_at(self, place: int) -> PartitionProduceResponse:
+        if self.corrections is None:
+            self.corrections = {}
+        response = self.corrections[place] = PartitionProduceResponse()
+        return response
+
+    def complete(self) -> None:
+        connection = self.connection
+        if self.corrections is None and not connection.quotas.are_set:
+            connection.send_short(self, self.encoded)
+            return
+        is_flexible = self.version >= FLEXIBLE_MIN_VERSION
+        pending = PendingResponse(connection, self.correlation_id, self.encode, is_flexible, self.request_bytes)
+        if self.corrections is None:
+            connection.send_short(self, with_throttle_time(self.encoded, pending))
+        else:
+            response = with_corrections(self.encoded, self.version, is_flexible, self.corrections)
+            add_leader_hints(self.services, self.version, connection.session.listener_name, response)
+            pending.respond(response)
+            self.frame = pending.frame

@@ -1,4 +1,4 @@
-"""The general path of produce requests: it serves every request that the fast paths leave, and checks all its fields.
+"""The general path of produce requests: it serves every request that the fast path leaves, and checks all its fields.
 
 It also checks permissions, creates missing topics, and has transactions verified before it appends.
 """
@@ -19,15 +19,15 @@ from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_id, find_by_name
 from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.handlers.produce.handover import produce_at_new_leaders
-from millstream.broker.handlers.produce.pending import NO_PROMISE, PendingProduce, fill_in, is_transactional
-from millstream.broker.metadata.listener_view import MOVED, LeaderHints
+from millstream.broker.handlers.produce.pending import PendingProduce
+from millstream.broker.handlers.produce.record_formats import is_transactional
+from millstream.broker.handlers.produce.responses import add_leader_hints, fill_in
 from millstream.broker.partition import Partition
 from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, WRITE_TRANSACTIONAL_ID, Resource
 from millstream.broker.transactions import PartitionKey, Unverified, has_several_producers
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.fetch import LeaderIdAndEpoch, NodeEndpoint
 from millstream.protocol.messages.produce import (
     PartitionProduceData,
     PartitionProduceResponse,
@@ -39,7 +39,6 @@ from millstream.protocol.messages.produce import (
 
 TOPIC_PERMISSION = permission_of(ApiKey.PRODUCE, Resource.TOPIC)
 
-CURRENT_LEADER_MIN_VERSION = 10
 TOPIC_ID_MIN_VERSION = 13
 
 Refused = Mapping[PartitionKey, KafkaError]
@@ -49,8 +48,6 @@ Denied = Sequence[tuple[TopicProduceData, KafkaError]]
 # A request with more partitions than this is handled a few milliseconds at a time, so that other requests are served in
 # between.
 PARTITIONS_AT_ONCE = 500
-# A response names the new leaders of at most so many partitions. The client finds the others in the metadata.
-LEADER_HINTS_MAX = 500
 
 
 def handle(
@@ -226,7 +223,7 @@ def _produce(
         for data in topic.partition_data:
             topic_response.partition_responses.append(pending.refuse_partition(data.index, error))
             yield
-    pending.wait_until_durable()
+    pending.end_appends()
     return pending
 
 
@@ -263,10 +260,9 @@ class GeneralProduce(PendingProduce):
                 raise KafkaError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks is {self.acks}; it must be -1 (all), 0 or 1")
             if data.records is None or not len(data.records):
                 raise KafkaError(ErrorCode.INVALID_RECORD, "the request holds no records for this partition")
-            result = self.append(partition, data.records, now_ms)
+            result = self.append(place, partition, data.records, now_ms)
         except KafkaError as error:
             self.refuse(place, error)
-            self.promises.append(NO_PROMISE)
         else:
             if result is not None:
                 fill_in(response, result)
@@ -275,7 +271,6 @@ class GeneralProduce(PendingProduce):
     def refuse_partition(self, index: int, error: KafkaError) -> PartitionProduceResponse:
         response = PartitionProduceResponse(index=index)
         self._partitions.append(response)
-        self.promises.append(NO_PROMISE)
         self.refuse(len(self._partitions) - 1, error)
         return response
 
@@ -283,17 +278,6 @@ class GeneralProduce(PendingProduce):
         if self.version < TOPIC_ID_MIN_VERSION:
             return find_by_name(self.services, topic.name, index)
         return find_by_id(self.services, topic.topic_id, index)
-
-    def wait_until_durable(self) -> None:
-        """Begin to wait for the group commit, also with acks=0. Call it when all but the large batches are appended.
-
-        Even acks=0 waits, so that the request's bytes count as memory in use until the commit. Otherwise a producer
-        that is faster than the disk could fill the memory.
-        """
-        if any(promise is not NO_PROMISE for promise in self.promises):
-            self.services.partitions.when_durable(self.durable)
-        else:
-            self.durable()
 
     async def appended(self) -> Deferred:
         """Wait until `LargeBatches` has appended its batches of this request."""
@@ -322,20 +306,3 @@ class GeneralProduce(PendingProduce):
         if failed is None:
             return None
         return CloseConnection(f"a produce request with acks=0 failed with {ErrorCode(failed.error_code).name}")
-
-
-def add_leader_hints(services: Services, version: int, listener: str, response: ProduceResponse) -> None:
-    """KIP-951: name the current leader of each partition that this node does not lead."""
-    if version < CURRENT_LEADER_MIN_VERSION:
-        return
-    moved = [
-        (partition, topic.name or topic.topic_id)
-        for topic in response.responses
-        for partition in topic.partition_responses
-        if partition.error_code in MOVED
-    ]
-    if moved:
-        hints = LeaderHints(services.metadata.image, listener, LeaderIdAndEpoch, NodeEndpoint, services.node_id)
-        for partition, topic_name_or_id in moved[:LEADER_HINTS_MAX]:
-            hints.add(partition, topic_name_or_id, partition.index)
-        response.node_endpoints = hints.endpoints

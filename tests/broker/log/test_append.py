@@ -247,9 +247,9 @@ def test_follower_stores_batches_unchanged_with_offset_gaps() -> None:
     leaders = batch(b"a", base_offset=3, partition_leader_epoch=2) + batch(
         b"b", base_offset=9, partition_leader_epoch=4
     )
-    result = on_disk.log.appender.append_as_follower(leaders)
+    on_disk.log.appender.append_as_follower(leaders)
     on_disk.write_out()
-    assert (result.base_offset, result.last_offset) == (3, 9)
+    assert on_disk.log.log_end_offset == 10
     assert on_disk.log.leader_epochs.entries == [(2, 3), (4, 9)]
     assert on_disk.log.read(0, max_bytes=1000, max_offset=10).records == leaders
     with pytest.raises(KafkaError):

@@ -50,7 +50,9 @@ def state(on_disk: LogOnDisk) -> object:
 
 def append_plain(on_disk: LogOnDisk, data: bytes, leader_epoch: int = EPOCH) -> int:
     """Append a batch from the middle of a larger buffer, as in a request."""
-    return on_disk.log.appender.append_plain(b"before" + data + b"behind", 6, 6 + len(data), leader_epoch, NOW_MS)
+    return on_disk.log.appender.pending.append_plain(
+        b"before" + data + b"behind", 6, 6 + len(data), leader_epoch, NOW_MS
+    )
 
 
 def append_generally(on_disk: LogOnDisk, data: bytes) -> int:

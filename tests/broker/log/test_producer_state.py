@@ -167,9 +167,9 @@ def test_fast_path_continues_at_sequence_zero_after_the_maximum() -> None:
     begin_with(on_disk, produced(SEQUENCE_MAX - 1))
     for offset, sequence in enumerate((SEQUENCE_MAX, 0, 1), start=1):
         data = produced(sequence)
-        assert on_disk.log.appender.append_plain(data, 0, len(data), 1, NOW_MS) == offset
+        assert on_disk.log.appender.pending.append_plain(data, 0, len(data), 1, NOW_MS) == offset
     data = produced(1)
-    assert on_disk.log.appender.append_plain(data, 0, len(data), 1, NOW_MS) == NOT_PLAIN
+    assert on_disk.log.appender.pending.append_plain(data, 0, len(data), 1, NOW_MS) == NOT_PLAIN
     assert on_disk.append(data).is_duplicate
 
 

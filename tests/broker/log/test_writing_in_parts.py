@@ -83,5 +83,5 @@ def test_single_large_batch_stays_in_its_file_for_a_reader(on_disk, max_bytes):
 
 def test_roll_by_time_is_slow_too(on_disk):
     appender = on_disk.log.appender
-    assert appender.would_roll_slowly(batch(b"late", timestamp=appender.roll_timestamp + 1))
-    assert not appender.would_roll_slowly(batch(b"in time", timestamp=appender.roll_timestamp))
+    assert appender.would_roll_slowly(batch(b"late", timestamp=appender.pending.roll_timestamp + 1))
+    assert not appender.would_roll_slowly(batch(b"in time", timestamp=appender.pending.roll_timestamp))

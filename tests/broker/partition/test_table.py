@@ -68,8 +68,8 @@ def test_partition_is_found_by_name_id_and_their_encoded_bytes() -> None:
 
         assert partition is not None
         assert table.find_by_id(topic_id, 0) is partition
-        assert table.of_encoded_topic(b"orders") == {0: partition}
-        assert table.of_encoded_topic(topic_id) == {0: partition}
+        assert table.by_encoded_topic.get(b"orders") == {0: partition}
+        assert table.by_encoded_topic.get(topic_id) == {0: partition}
 
 
 def test_partition_is_announced_when_it_becomes_an_ordinary_one_and_its_replicas_change_at_the_same_time() -> None:
@@ -117,8 +117,8 @@ def test_deleted_topic_is_not_found() -> None:
 
         assert table.find("orders", 0) is None
         assert table.find_by_id(topic_id, 0) is None
-        assert table.of_encoded_topic(b"orders") is None
-        assert table.of_encoded_topic(topic_id) is None
+        assert table.by_encoded_topic.get(b"orders") is None
+        assert table.by_encoded_topic.get(topic_id) is None
 
 
 def test_partition_is_offline_when_its_epoch_file_cannot_be_opened() -> None:

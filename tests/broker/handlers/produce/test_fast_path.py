@@ -23,7 +23,7 @@ from support.processes.metadata_node import LISTENER, MetadataNode
 from support.processes.partition_host import SessionOfFollower
 
 from millstream.broker.handlers import APIS
-from millstream.broker.handlers.produce.one_batch import OneBatchResponse
+from millstream.broker.handlers.produce.fast_path import FastProduce
 from millstream.broker.log import LogConfig
 from millstream.broker.network import Dispatcher, Listener, ListenerLimits
 from millstream.broker.network.connection import Connection
@@ -519,7 +519,7 @@ def test_response_has_the_throttle_time_of_a_client_above_its_quota(fast: bool, 
         assert response.responses[0].partition_responses[0].base_offset == 0
 
 
-# --- requests with one batch, which have a path of their own (one_batch.py) ------------------------------------------
+# --- requests with one batch, which librdkafka always sends ----------------------------------------------------------
 
 
 @settings(max_examples=250, suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
@@ -598,7 +598,7 @@ def test_request_with_one_batch_is_answered_as_on_the_general_path_whatever_happ
             for disturb in before:
                 disturb(broker, partition)
             broker.send(request(("orders", [(0, batch(b"x"))]), acks=-1), version)
-            assert not fast or isinstance(broker.begun[-1], OneBatchResponse)
+            assert not fast or isinstance(broker.begun[-1], FastProduce)
             for disturb in while_waiting:
                 disturb(broker, partition)
             received = broker.receive()

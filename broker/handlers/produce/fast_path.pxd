@@ -1,0 +1,26 @@
+# The C types of fast_path.py.
+cimport cython
+from libc.stdint cimport int64_t
+
+from millstream.broker.handlers.produce.pending cimport PendingProduce
+
+cdef int ACKS_ALL
+cdef int64_t _LONG_REQUEST_BYTES_MIN
+cdef object PIPELINED, produce_response, read_produce
+
+cdef class FastProduce(PendingProduce):
+    cdef public object connection, deferred, frame
+    cdef object correlation_id, encode, encoded
+    cdef dict corrections
+    cdef int64_t request_bytes
+
+    @cython.locals(place=Py_ssize_t, is_late=bint, partitions=dict, span=tuple)
+    cdef list append_all(self, data, list batches, dict local)
+    cdef tuple _append_general(self, place, partition, data, tuple span, now_ms)
+    cdef _find(self, topic, index)
+    cpdef complete(self)
+
+@cython.locals(spans=tuple, acks=int, batches=list, span=tuple, local=dict, request=FastProduce)
+cpdef begin(services, connection, encode, correlation_id, version, data, int64_t position, int64_t end)
+
+cdef bint _may_write(authorizer, session, topic, dict partitions) except -1

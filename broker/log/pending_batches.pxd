@@ -1,0 +1,25 @@
+# The C types of pending_batches.py. Offsets and timestamps stay Python's integers: their sums can exceed 64 bits.
+cimport cython
+from libc.stdint cimport int64_t
+
+cdef int64_t COPIED_BYTES_MAX, LOG_OVERHEAD, PLAIN_BATCH_BYTES_MIN
+cdef object pack_unchecked, read_intact_header, read_plain_batch
+
+@cython.final
+cdef class PendingBatches:
+    cdef readonly list batches, buffers
+    cdef readonly int64_t size_bytes
+    cdef public int64_t leader_epoch, segment_bytes_left
+    cdef public object end_offset, roll_timestamp
+    cdef int64_t _plain_batch_bytes_max
+    cdef object _last_offset_max, _producers, _timestamp_after_max_ms
+
+    cpdef bint fits(self, last_offset, int64_t size, timestamp) except -1
+
+    cpdef add(self, last_offset, int64_t size, timestamp, head=*, rest=*)
+
+    @cython.locals(size=int64_t, plain=tuple)
+    cpdef append_plain(self, bytes data, int64_t start, int64_t end, int64_t leader_epoch, now_ms)
+
+    @cython.locals(position=int64_t, end=int64_t, header=tuple, length=int64_t, size=int64_t, epoch=int64_t)
+    cpdef int64_t append_run(self, records, int64_t start, int64_t latest_epoch) except -1

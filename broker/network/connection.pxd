@@ -1,0 +1,26 @@
+# The C types of connection.py. Every attribute of `Connection` needs an entry.
+cimport cython
+from libc.stdint cimport int64_t
+
+cdef int64_t FRAME_BYTES_MIN
+cdef object _unpack_size
+
+@cython.final
+cdef class Connection:
+    cdef public object dispatcher, encoded_client_id, listener, quotas, session
+    cdef public bint is_active
+    cdef readonly object _in_flight, _lingering, _reader, _transport, _unsent, _waiting
+    cdef readonly bint _client_reads, _reading_paused
+    cdef object _budget, _closing, _last_active_ms, _long_work, _unmuting
+    cdef bint _draining, _flush_scheduled, _is_encrypted, _is_postponed, _reads_no_more
+    cdef int64_t _free_bytes_max, _sent_parts, _waiting_bytes
+
+    cdef _linger(self)
+    cdef _abandon_waits(self)
+    cdef bint _may_start(self, data, start) except -1
+    cdef _start_waiting(self)
+    cdef _send_part(self, pieces)
+    cdef _close_unreadable(self, error)
+    cpdef pause_or_resume_reading(self)
+    cpdef response_ready(self)
+    cpdef close(self)
