@@ -127,7 +127,7 @@ class Housekeeping:
         background.every(LATE_TRANSACTIONS_CHECK_S, "late transactions", self._late_transactions.check)
         background.every(OFFLINE_RETRY_S, "offline partitions", self._open_offline)
         background.every(DESCRIPTORS_CHECK_S, "descriptors", self._check_descriptors)
-        background.every(REMOVAL_CHECK_S, "removal", self._remove_deleted)
+        background.every(REMOVAL_CHECK_S, "removal", self._reclaim_space)
 
     # --- checkpoints -------------------------------------------------------------------------------------------
 
@@ -446,19 +446,51 @@ class Housekeeping:
     async def _check_descriptors(self) -> None:
         self._descriptors.check()
 
+    async def _reclaim_space(self) -> None:
+        """Remove deleted files. If space is short, what an operator deletes does not wait for a retention check."""
+        state, reserve = self._disk_state(), self._logs.disk.reserve
+        if reserve.is_in_use or state.is_full or state.is_nearly_full:
+            deleted = [partition for partition in self._partitions if _has_segment_before_start(partition.log)]
+            await self._free_space([partition.log for partition in deleted if await self._drop_before_start(partition)])
+        if reserve.is_in_use:  # as it is on a full disk after a change of the metadata, such as a shorter retention
+            await self.apply_retention()
+            self._checkpoint_due_ms = 0  # it trims the journal
+        await self._remove_deleted()
+
+    async def _drop_before_start(self, partition: Partition) -> bool:
+        """Like `_retain`, but also deletes the active segment of an emptied log, which retention keeps as in Kafka."""
+        log = partition.log
+        try:
+            if not log.failure:
+                await awaited(log.load_producers())
+            if partition.is_truncating or not _has_segment_before_start(log):
+                return False
+            self._logs.disk.reserve.release()  # a new segment and the checkpoint need some space first
+            if log.log_start_offset == log.log_end_offset > log.active.base_offset:
+                log.roll()
+        except StorageError as error:
+            logger.error("retention of %s failed; the next check tries again: %s", log, error)
+        return await self._retain(partition)
+
     async def _remove_deleted(self) -> None:
         """Remove the files of deleted segments and logs.
 
         On a disk that is nearly full, files do not wait for `file.delete.delay.ms`."""
-        if self._logs.disk.reserve.is_in_use:
-            # The disk is full. Apply retention and request a checkpoint at once, so that an operator who deletes
-            # records or shortens the retention frees space quickly. Deleted segments stay on disk until a checkpoint.
-            await self.apply_retention()
-            self._checkpoint_due_ms = 0
-        directory, state = self._logs.data_directory, DiskState()
-        # An unreadable disk is ignored here, because the health checks report it.
-        with suppress(OSError):
-            state = DiskState(self._filesystem.free_bytes(directory), self._filesystem.total_bytes(directory))
+        state = self._disk_state()
         due = self._logs.take_deleted(self._clock.monotonic_ms(), at_once=state.is_full or state.is_nearly_full)
         if due:
             await in_worker(remove_paths, self._filesystem, due)
+
+    def _disk_state(self) -> DiskState:
+        directory = self._logs.data_directory
+        try:
+            return DiskState(self._filesystem.free_bytes(directory), self._filesystem.total_bytes(directory))
+        except OSError:
+            return DiskState()  # the health checks report an unreadable disk
+
+
+def _has_segment_before_start(log: PartitionLog) -> bool:
+    """Whether all records of the oldest segment were deleted."""
+    if log.failure or log.log_start_offset <= log.segments[0].base_offset:
+        return False
+    return log.log_start_offset >= (log.segments[1].base_offset if len(log.segments) > 1 else log.log_end_offset)

@@ -26,6 +26,7 @@ from support.processes.confluent import consumer, create_topic, take
 from support.waiting import wait_until
 
 from millstream.broker.log.opening import FREE_BYTES_MIN
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.topics import (
     DeleteRecordsPartition,
@@ -314,6 +315,46 @@ def test_topic_is_read_and_deleted_on_a_full_disk_and_writes_continue(
             wait_until(lambda: not list((disk.path / "data").glob("large-*")))
             assert producer.send(0) is ErrorCode.NONE
             producer.check(producer.wire)
+
+
+def write_large_topic(broker: BrokerProcess, configs: dict[str, str]) -> None:
+    create_topic(broker.bootstrap, "large", configs=configs)
+    with Wire(broker.bootstrap) as wire:
+        for _ in range(12):
+            assert wire.produce("large", batch(bytes(900_000), timestamp=int(time.time() * 1000))).error_code == 0
+
+
+@pytest.mark.parametrize(
+    ("command", "configs", "leave_bytes"),
+    [
+        ("topics empty large --yes", {}, 0),
+        ("topics empty large --yes", {}, 4 << 20),
+        ("records delete large --to-offset 11 --yes", {"segment.bytes": "1048576"}, 0),
+        ("configs alter topic large --set retention.ms=1", {}, 0),
+    ],
+)
+def test_deleted_records_free_their_space_before_the_next_retention_check_when_space_is_short(
+    tmp_path: Path, start_broker: StartBroker, command: str, configs: dict[str, str], leave_bytes: int
+) -> None:
+    with mounted(tmp_path / "disk", megabytes=64) as disk:
+        broker = start_broker({"log.dirs": str(disk.path / "data"), "journal.profile": "low"})
+        write_large_topic(broker, configs)
+        with Wire(broker.bootstrap) as wire:
+            wire.create_topic("t", 2)
+            producer = Producer(wire)
+            assert {producer.send(0), producer.send(0)} == {ErrorCode.NONE}
+            assert run(["records", "delete", "t:0", "--to-offset", "1", "--yes", "-b", broker.bootstrap]) == 0
+            disk.fill(leave_bytes=leave_bytes)
+
+            assert run([*command.split(), "-b", broker.bootstrap]) == 0
+
+            wait_until(lambda: shutil.disk_usage(disk.path).free > leave_bytes + 8_000_000, "free space")
+            assert producer.send(0) is ErrorCode.NONE
+        broker.kill()
+        with Wire(broker.start().bootstrap) as wire:
+            assert wire.produce("large", batch(b"x", timestamp=int(time.time() * 1000))).base_offset == 12
+            assert [record.offset for record in records_of(wire.fetch("t", 1).records)] == [1, 2]
+        assert [path.stem for path in (disk.path / "data" / "t-0").glob("*.log")] == [f"{0:020}"]
 
 
 def test_partition_is_opened_later_when_the_disk_was_full_at_the_start(
