@@ -38,6 +38,7 @@ from millstream.broker.config.listener_security import (
     check_listener_keys,
     check_logins,
     check_protections,
+    is_loopback,
     security_of,
     warn_of_ignored_settings,
     warn_of_open_listeners,
@@ -380,10 +381,21 @@ def _resolve_listeners(values: dict[str, Any], static: Mapping[str, str]) -> lis
     own = tuple(listener for name in dict.fromkeys(controllers) for listener in served if listener.name == name)
     values["controller_listeners"] = own if "controller" in values["process_roles"] else ()
     values["advertised_controller_listeners"], _ = advertise(
-        values["controller_listeners"],
+        [_with_voter_host(listener, values) for listener in values["controller_listeners"]],
         [listener for listener in advertised if listener in own or listener.name in controllers],
     )
     return guesses + warnings
+
+
+def _with_voter_host(listener: Listener, values: Mapping[str, Any]) -> Listener:
+    """Give a controller listener on all interfaces the host by which controller.quorum.voters names it.
+
+    Other nodes may not resolve the machine's own name, and certificates may lack it."""
+    for voter in parse_voters("controller.quorum.voters", values["controller_quorum_voters"]):
+        is_own = voter.node_id == values["node_id"] and voter.address.port == listener.port
+        if is_own and listener.is_wildcard and not is_loopback(voter.address.host):
+            return dataclasses.replace(listener, host=voter.address.host)
+    return listener
 
 
 def _dialed_ports(values: Mapping[str, Any]) -> set[int]:

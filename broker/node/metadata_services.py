@@ -205,7 +205,8 @@ class MetadataServices:
             return
         logger.warning(
             "a controller has accepted this node, but its messages do not arrive at %s:%d: check that it can reach "
-            "this address, and that its principal is in super.users if this node has an authorizer",
+            "this address (advertised.listeners), that this node's certificate names it, and that its principal is in "
+            "super.users if this node has an authorizer",
             *(self._legacy_address or self._own_address()),
         )
 

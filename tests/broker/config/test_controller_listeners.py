@@ -1,10 +1,11 @@
-"""The security of a second controller listener, which had that of the first up to 0.5.0."""
+"""The advertised address of a controller listener, and the security of a second one."""
 
 from __future__ import annotations
 
 import pytest
 
 from millstream.broker.config import BrokerConfig
+from millstream.broker.config.listeners import reachable_host
 
 OWN_KEY = {"listener.name.second.ssl.keystore.location": "second.pem"}
 OWN_AUTH = {"listener.name.second.ssl.client.auth": "required"}
@@ -76,3 +77,30 @@ def test_other_nodes_get_the_address_of_the_first_name():
     config = config_with("PLAINTEXT", {})
 
     assert config.controller_listeners[0].port == config.advertised_controller_listeners[0].port == 9093
+
+
+@pytest.mark.parametrize(
+    ("bound", "voter", "advertised", "host"),
+    [
+        ("", "kafka-2:9093", "", "kafka-2"),
+        ("0.0.0.0", "kafka-2:9093", "", "kafka-2"),
+        ("", "kafka-2:9093", ",CONTROLLER://other:9093", "other"),
+        ("10.0.0.2", "kafka-2:9093", "", "10.0.0.2"),
+        ("", "127.0.0.1:9093", "", None),
+        ("", "0.0.0.0:9093", "", None),
+        ("", "proxy:19093", "", None),
+    ],
+)
+def test_controller_on_all_interfaces_advertises_its_host_among_the_voters(bound, voter, advertised, host):
+    config = BrokerConfig.from_properties(
+        {
+            "node.id": "2",
+            "listeners": f"PLAINTEXT://:9092,CONTROLLER://{bound}:9093",
+            "advertised.listeners": f"PLAINTEXT://public:9092{advertised}",
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.voters": f"1@kafka-1:9093,2@{voter}",
+        }
+    )
+
+    assert config.advertised_controller_listeners[0].host == (host or reachable_host(""))
+    assert config.controller_listeners[0].host == bound
