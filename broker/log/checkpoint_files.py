@@ -145,7 +145,9 @@ class CheckpointFiles:
             if not disk.exists(f"{self.directory}/{CLOSED_SIZES}"):
                 checked[CLOSED_SIZES] = {}
             for name in (name for name, table in tables.items() if table != checked[name]):
-                logger.warning("%s/%s is not used, because it differs from %s", self.directory, name, ALL_TABLES)
+                # `begin_log` adds an entry of 0, which can reach `logs-checkpoint` before the separate file.
+                if name != EMPTY_PRODUCER_STATES or dict.fromkeys(checked[name], 0) | tables[name] != checked[name]:
+                    logger.warning("%s/%s is not used, because it differs from %s", self.directory, name, ALL_TABLES)
                 self._unwritten, self._separate = True, tables
             tables = checked
         for name, table in self._tables().items():

@@ -42,7 +42,7 @@ _IN_DATA_DIRECTORY = re.compile(
     re.VERBOSE,
 )
 # Directories of the node that are not partitions, and one that file systems make.
-_EXPECTED = frozenset({"journal", "metadata", "processes", "test-control", "lost+found"})
+_EXPECTED = frozenset({"journal", "metadata", "metadata.incomplete", "processes", "test-control", "lost+found"})
 
 
 @dataclass(slots=True)

@@ -22,7 +22,8 @@ from millstream.broker.log import (
     apply_retention,
     decode_metadata,
 )
-from millstream.broker.log.partition_directory import decode_creation_id, encode_metadata
+from millstream.broker.log.checkpoint_files import EMPTY_PRODUCER_STATES, CheckpointFiles
+from millstream.broker.log.partition_directory import LogIdentity, decode_creation_id, encode_metadata
 from millstream.broker.partition import HIGH_WATERMARKS, HighWatermarkCheckpoint
 from millstream.protocol.records import ControlType, end_transaction_marker
 from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError
@@ -67,6 +68,21 @@ def test_start_keeps_the_segments_when_a_log_start_offset_without_a_checksum_is_
     on_disk.disk.content(path)[-3:] = b"10\n"
     on_disk.start()
     assert (on_disk.log.log_start_offset, on_disk.log.log_end_offset) == (10, 100)
+
+
+def test_start_warns_of_a_changed_checkpoint_file_but_not_of_a_new_replica(caplog):
+    on_disk = filled()
+    logs = on_disk.logs
+    logs.checkpoint(0)
+    logs.files.begin_log(logs.disk, LogIdentity(f"{DIRECTORY}/{TOPIC}-7", TOPIC, TOPIC_ID, 7, creation_id=1))
+    logs.name_directories([(TOPIC_ID, 7)])
+
+    CheckpointFiles(DIRECTORY).read(logs.disk)
+    assert "is not used" not in caplog.text
+
+    on_disk.disk.content(f"{DIRECTORY}/{EMPTY_PRODUCER_STATES}")[-2:] = b"9\n"
+    CheckpointFiles(DIRECTORY).read(logs.disk)
+    assert f"{EMPTY_PRODUCER_STATES} is not used" in caplog.text
 
 
 def test_next_checkpoint_deletes_the_segments_that_a_start_has_skipped():
