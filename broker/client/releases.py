@@ -18,19 +18,23 @@ TIMEOUT_S = 3.0
 THREADS_MAX = 16
 
 
-def releases_of(bootstrap: Bootstrap, addresses: Sequence[Address]) -> list[str | None]:
-    """The release of each broker. None if it does not answer, is older than 0.5.0, or is not Millstream."""
+def releases_of(bootstrap: Bootstrap, addresses: Sequence[Address]) -> list[str | ClientError | None]:
+    """The release of each broker, or why no connection to it works. None if it does not tell its release."""
     timeout_s = min(bootstrap.timeout_s, TIMEOUT_S)
     brokers = [replace(bootstrap, addresses=[address], timeout_s=timeout_s) for address in addresses]
     with ThreadPoolExecutor(THREADS_MAX) as pool:
         return list(pool.map(_release_of, brokers))
 
 
-def _release_of(broker: Bootstrap) -> str | None:
+def _release_of(broker: Bootstrap) -> str | ClientError | None:
     request = DescribeClusterRequest(unknown_tagged_fields=[(RELEASE_TAG, b"")])
     try:
         with closing(Client(broker)) as client:
-            response = client.any().send(request, DescribeClusterResponse)
+            try:
+                connection = client.any()
+            except ClientError as error:
+                return error
+            response = connection.send(request, DescribeClusterResponse)
     except (ClientError, KafkaError, ProtocolError):
         return None
     release = dict(response.unknown_tagged_fields or ()).get(RELEASE_TAG)

@@ -51,7 +51,8 @@ SetupFile = Annotated[
 def describe(client: Client, as_json: Json = False) -> None:
     """Show the cluster id, the controller, and the brokers with their versions.
 
-    A broker has no version if it does not answer, is older than 0.5.0, or is not Millstream.
+    The command connects to each advertised address, and warns if that fails. A broker has no version if it does not
+    answer, is older than 0.5.0, or is not Millstream.
 
     \b
     Example:
@@ -62,6 +63,9 @@ def describe(client: Client, as_json: Json = False) -> None:
     response = client.retry(lambda: client.metadata([]))
     listed = sorted(response.brokers, key=lambda broker: broker.node_id)
     releases = releases_of(client.bootstrap, [(broker.host, broker.port) for broker in listed])
+    for broker, release in zip(listed, releases, strict=True):
+        if isinstance(release, ClientError):
+            say(f"Node {broker.node_id} cannot be reached from here at its advertised address: {release}")
     brokers = [
         {
             "node_id": broker.node_id,
@@ -69,7 +73,7 @@ def describe(client: Client, as_json: Json = False) -> None:
             "port": broker.port,
             "rack": broker.rack,
             "controller": broker.node_id == response.controller_id,
-            "version": release,
+            "version": release if isinstance(release, str) else None,
         }
         for broker, release in zip(listed, releases, strict=True)
     ]
@@ -178,7 +182,7 @@ def start(
     ] = None,
     setup: SetupFile = None,
     secure: Annotated[
-        bool, typer.Option("--secure", help="Use TLS and logins, with new certificates and a new user.")
+        bool, typer.Option("--secure", help="Use TLS and SASL, with new certificates and a new user.")
     ] = False,
     as_json: Annotated[
         bool, typer.Option("--json", help="Print one line of JSON when the cluster is ready, instead of text.")
