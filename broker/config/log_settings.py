@@ -33,7 +33,7 @@ class StorageSettings:
     )
     journal_profile: str = string(
         "medium",
-        "How much data one group commit may hold. low uses the least memory; ultra allows the largest requests. "
+        "How much data one WAL commit may hold. low uses the least memory; ultra allows the largest requests. "
         "Kafka does not have this setting.",
         choices=("low", "medium", "high", "ultra"),
     )
@@ -57,7 +57,7 @@ class StorageSettings:
     )
     log_flush_offset_checkpoint_interval_ms: int = integer(
         60000,
-        "How often segments are synced to disk and recovery points are written. Afterwards the journal can be trimmed.",
+        "How often segments are synced to disk and recovery points are written. Afterwards the WAL can be trimmed.",
         minimum=0,
     )
     log_segment_delete_delay_ms: int = long(
@@ -296,7 +296,7 @@ class SegmentSettings:
     )
     log_preallocate: bool = boolean(
         False,
-        "Only false is accepted. Preallocation would not help, because appends are made durable in the journal.",
+        "Only false is accepted. Preallocation would not help, because appends are made durable in the WAL.",
         update=_CLUSTER_WIDE,
         unsupported="preallocated segments",
     )

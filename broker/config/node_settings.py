@@ -68,7 +68,8 @@ class NodeSettings:
         None,
         "The addresses that clients connect to, as NAME://host:port for each listener. If an address or its host "
         "is missing, the listener's own host is used, or this machine's host name if it listens on all "
-        "interfaces. Port 0 means the port that the listener uses.",
+        "interfaces. A controller then prefers its host in controller.quorum.voters. Port 0 means the port that the "
+        "listener uses.",
     )
     listener_security_protocol_map: tuple[str, ...] = listing(
         (
@@ -95,8 +96,8 @@ class NodeSettings:
     )
     admin_host: str = string(
         "127.0.0.1",
-        "The address on which the HTTP server of admin.port listens. Health checks and metrics have no logins, so make "
-        "it reachable only for those who may see the names of topics and groups.",
+        "The address on which the HTTP server of admin.port listens. Health checks and metrics have no "
+        "authentication, so make it reachable only for those who may see the names of topics and groups.",
     )
     admin_ssl_enable: bool = boolean(
         False,
@@ -104,8 +105,8 @@ class NodeSettings:
     )
     admin_console_remote_enable: bool = boolean(
         False,
-        "Whether the console is served without logins if other machines can reach admin.host. Everybody who connects "
-        "can then read and change everything.",
+        "Whether the console is served without authentication if other machines can reach admin.host. Everybody who "
+        "connects can then read and change everything.",
     )
     admin_console_changes_enable: bool = boolean(
         True, "Whether people can change topics, groups and users in the console, and send messages."
@@ -114,7 +115,7 @@ class NodeSettings:
         ConfigType.PASSWORD,
         None,
         "The address of a Kafka Connect worker whose connectors the console shows, such as http://127.0.0.1:8083. "
-        "Separate the workers of several Connect clusters by commas. An address may contain a login, as in "
+        "Separate the workers of several Connect clusters by commas. An address may contain credentials, as in "
         "http://alice:PASSWORD@HOST:8083; the console does not show it.",
         item_pattern=r"https?://[^\s/]+(/\S*)?",
         form="addresses such as http://127.0.0.1:8083, separated by commas",
@@ -219,7 +220,7 @@ class SchemaRegistrySettings:
     schema_registry_host: str = string(
         "127.0.0.1",
         "The address on which the schema registry listens. Everybody who can reach it can read and change schemas, "
-        "unless clients of the cluster have to log in.",
+        "unless clients of the cluster have to authenticate.",
     )
     schema_registry_port: int = integer(
         8081, "The port of the schema registry. 0 means any free port.", minimum=0, maximum=65535

@@ -30,7 +30,7 @@ class SecuritySettings:
     )
     sasl_enabled_mechanisms: tuple[str, ...] = listing(
         ("GSSAPI",),
-        "The mechanisms with which clients can log in: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI "
+        "The SASL mechanisms that clients can use: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI "
         "(Kerberos).",
         update=UpdateMode.CLUSTER_WIDE,
     )
@@ -43,28 +43,28 @@ class SecuritySettings:
     )
     sasl_mechanism_inter_broker_protocol: str = string(
         "GSSAPI",
-        "The mechanism with which brokers log in to each other.",
+        "The mechanism with which brokers authenticate to each other.",
         update=UpdateMode.CLUSTER_WIDE,
     )
     sasl_mechanism_controller_protocol: str = string(
         "GSSAPI",
-        "The mechanism with which nodes log in to controllers.",
+        "The mechanism with which nodes authenticate to controllers.",
     )
     sasl_server_max_receive_size: int = integer(
-        524288, "The maximum size of a request before the client has logged in.", unit="bytes", minimum=1
+        524288, "The maximum size of a request before the client has authenticated.", unit="bytes", minimum=1
     )
     connection_failed_authentication_delay_ms: int = integer(
-        100, "How long the answer to a failed login is delayed. It slows down guessing.", minimum=0
+        100, "How long the answer to a failed authentication is delayed. It slows down guessing.", minimum=0
     )
     connections_max_reauth_ms: int = long(
         0,
-        "The time after which clients must log in again. The broker closes the connection of a client that does not. "
+        "The time after which clients must reauthenticate. The broker disconnects a client that does not. "
         "0 means never. Values below 2000 are refused.",
         minimum=0,
     )
     sasl_kerberos_service_name: str | None = string(
         None,
-        "The first part of the Kerberos principals of the nodes, with which they log in to each other. By default it "
+        "The first part of the Kerberos principals of the nodes, for authentication between them. By default it "
         "is that of this node's own principal.",
         update=UpdateMode.CLUSTER_WIDE,
     )

@@ -4,7 +4,7 @@ A node has one data directory, so a replica can only stay where it is. kafka-rea
 when it executes the rollback file that it printed for an earlier reassignment.
 
 Not implemented:
-- other directories: LOG_DIR_NOT_FOUND. A node has one, because all its partitions share one journal.
+- other directories: LOG_DIR_NOT_FOUND. A node has one, because all its partitions share one WAL.
 
 Unlike Kafka:
 - a topic with the longest possible name is not refused, because no directory with a longer name is needed.

@@ -44,7 +44,6 @@ def page() -> str:
 # Commands
 
 Each command prints its part of this page with `--help`. [Command line](../guides/command-line.md) shows common tasks.
-The help calls authentication "login", the WAL "journal", and seed data "first records".
 
 {table(["Command", "What it does"], index)}
 ## Exit codes

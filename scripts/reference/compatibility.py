@@ -50,6 +50,7 @@ gets UNSUPPORTED_VERSION if its response has a field for that error, and closes 
 
 {table(["Key", "API", "Versions"], rows)}
 If `telemetry.otlp.endpoint` is set, there are also GetTelemetrySubscriptions (71) and PushTelemetry (72), version 0.
+Keys from 10000 on are for Millstream's own commands and nodes.
 
 A controller's listener serves these to admin clients with `--bootstrap-controller` (KIP-919): {at_controllers}.
 

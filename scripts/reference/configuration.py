@@ -133,8 +133,6 @@ warning. Kubernetes creates such variables for a service named kafka.
 Compose files for Kafka's images work here. If `KAFKA_ADVERTISED_LISTENERS` is set and `KAFKA_LISTENERS` is not, the
 broker listens on the advertised ports on all interfaces, as these images do.
 
-Names and descriptions of settings call the WAL "journal", and authentication "login".
-
 ## How files are read
 
 - Files have the format of Java's `.properties`. If a key occurs twice, the last value is used, with a warning.

@@ -109,7 +109,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.MIRROR_FAILED: (
         "A mirror has stopped copying some partitions.",
-        "[`millstream mirrors status`](../operations/mirrors.md#status) says why, and what to do.",
+        "[`millstream mirrors status`](mirrors.md#states) says why, and what to do.",
     ),
     Kind.SHARE_GROUPS_PAUSED: ("These share groups get no records.", "`millstream groups resume NAME`"),
     Kind.SHARE_LOCKS_EXPIRED: (

@@ -16,6 +16,15 @@ from reference.markdown import GENERATED, plain, table
 
 # The functions of text_format.py that take the name and the description of a metric.
 WRITERS = ("family", "single", "summary")
+GROUPS = """\
+The group is in the label `consumergroup`, or in `group` for lag in seconds, dead letters and delays. A share group's
+lag is its unfinished records.
+
+- Without a committed offset, all records of a partition count, so a consumer that is stuck on its first record has a
+  lag. So has one with `auto.offset.reset=latest`, until it commits or you run `groups reset-offsets --to-latest`. A
+  node counts up to 200,000 such partitions. They have no `kafka_consumergroup_current_offset`.
+- A node reports up to 100,000 partitions of groups one by one, and counts the rest in
+  `millstream_group_partitions_left_out`. The sums include all."""
 SECTIONS = (
     ("Node", node_metrics, "The label `kind` of `millstream_problems` is a [health warning](health-warnings.md)."),
     (
@@ -29,11 +38,7 @@ SECTIONS = (
         "All have the label `topic`, and those of a partition also `partition`. Every replica reports `kafka_log_*`, "
         "and the leader reports the others.",
     ),
-    (
-        "Groups",
-        group_metrics,
-        "The group is in the label `consumergroup`, or in `group` for lag in seconds, dead letters and delays.",
-    ),
+    ("Groups", group_metrics, GROUPS),
     ("Mirrors", mirror_metrics, "All have the labels `mirror` and `topic`."),
 )
 
@@ -49,6 +54,9 @@ def page() -> str:
 A node with `admin.port` serves these at `/metrics`, in Prometheus' format. A metric without samples is absent, such as
 the lag on a node without groups. Only one node reports a value of the whole cluster, so sums over all nodes are right.
 [Monitoring](../operations/monitoring.md) has the set-up, a dashboard and alerts.
+
+The names are those of Strimzi's JMX export and of kafka_exporter. Strimzi's dashboards work if you add the labels
+`namespace` and `strimzi_io_cluster`, except for panels on the JVM, the container, and KRaft's rates and latencies.
 
 {chr(10).join(sections)}"""
 

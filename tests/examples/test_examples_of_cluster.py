@@ -19,7 +19,7 @@ EXAMPLE = re.compile(r"^\| `(cluster\.(\w+)\(.*\))` \|", re.MULTILINE)
 
 @pytest.mark.exhaustive
 def test_every_method_of_cluster_has_an_example_that_runs() -> None:
-    guide = (ROOT / "docs" / "guides" / "testing.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs" / "reference" / "testing.md").read_text(encoding="utf-8")
     examples = {method: code for code, method in EXAMPLE.findall(guide)}
     names = {name for name in dir(millstream.Cluster) if not name.startswith("_")}
     assert {name for name in names if callable(getattr(millstream.Cluster, name))} == set(examples)

@@ -116,6 +116,7 @@ def test_printed_configurations_form_a_cluster(tmp_path):
 def test_secure_cluster_replicates_and_refuses_a_wrong_password(tmp_path):
     cluster = ClusterProcess(tmp_path)
     places = addresses(cluster) | {"DNS:kafka-1": "IP:127.0.0.1", "/etc/millstream": tmp_path, DATA: tmp_path / "users"}
+    places["admin.port=9644"] = "admin.port=0"
     with Page("cluster-security.md", tmp_path, cluster.bootstrap, places) as page, ExitStack() as running:
         first, admin, *_ = page.blocks("properties")
         page.run_through("users set admin")
@@ -148,7 +149,7 @@ def test_user_of_a_secure_broker_writes_only_where_acls_allow_it(tmp_path):
         page.run_through("users set admin")
         as_admin = {"acls create": "acls create --command-config admin.properties"}
         with node, Page("acls.md", tmp_path, node.bootstrap, as_admin) as acls:
-            page.run_through("users list")
+            page.run_through("users set alice")
             acls.run_through("User:bob")
 
             assert page.shell("echo 1 | millstream produce orders --command-config alice.properties").returncode == 0
@@ -183,9 +184,11 @@ def test_records_survive_reassignments_and_the_exchange_of_a_node(tmp_path):
             page.repeat("partitions status")
             page.shell("millstream partitions move orders --replicas 3 --execute").check_returncode()
 
-        listeners = "PLAINTEXT://127.0.0.1:{},CONTROLLER://127.0.0.1:{}".format(*free_ports(2))
-        page = Page("scaling.md", tmp_path, cluster.nodes[1].bootstrap, addresses(cluster))
-        own = {"node.id": "4", "listeners": listeners} | settings_of(page.localized(*page.blocks("properties")))
+        for_clients, for_controllers = [f"127.0.0.1:{port}" for port in free_ports(2)]
+        places = addresses(cluster) | {"kafka-4:9092": for_clients, "kafka-4:9093": for_controllers}
+        page = Page("scaling.md", tmp_path, cluster.nodes[1].bootstrap, places)
+        own = settings_of(page.localized(*page.blocks("properties")))
+        own["listeners"] = own["advertised.listeners"]
         fourth = BrokerProcess(tmp_path / "node-4", cluster.nodes[1].settings | own)
         del fourth.settings["controller.quorum.voters"]
         with fourth, page:
@@ -212,7 +215,7 @@ def test_backup_restores_a_node_and_a_deleted_topic(tmp_path):
         page.run_through("--check")
         write(node.bootstrap, [b"after the backup"])
         node.stop()
-        page.run_through("--as-new-cluster")
+        assert "did not make" not in page.run_through("--as-new-cluster")
         assert orders(node.start().bootstrap) == ORDERS
 
         page.shell("millstream topics delete orders").check_returncode()
@@ -271,7 +274,7 @@ def test_each_step_of_disaster_recovery_keeps_the_remaining_records(tmp_path):
 
         for each in cluster.nodes.values():
             each.kill()
-        page.run_through("--as-new-cluster")
+        assert "did not make" not in page.run_through("--as-new-cluster")
         node.settings["controller.quorum.voters"] = f"1@127.0.0.1:{cluster.controller_ports[1]}"
         assert orders(node.start().bootstrap) == large[1:]
 

@@ -30,7 +30,7 @@ def test_every_setting_is_documented() -> None:
 def test_index_links_to_every_page_of_the_manual() -> None:
     index = (ROOT / "docs" / "README.md").read_text(encoding="utf-8")
     pages = {f"{page.parent.name}/{page.name}" for page in ROOT.glob("docs/*/*.md") if page.parent.name != "decisions"}
-    only_for_old_links = {"operations/deployment.md", "operations/maintenance.md"}
+    only_for_old_links = {"operations/deployment.md", "operations/log-messages.md", "operations/maintenance.md"}
     assert not [page for page in pages - only_for_old_links if f"({page})" not in index]
 
 
@@ -47,7 +47,7 @@ def test_every_missing_feature_named_by_a_handler_is_documented() -> None:
 
 @pytest.mark.exhaustive
 def test_every_message_in_the_manual_is_logged() -> None:
-    manual = (ROOT / "docs" / "operations" / "log-messages.md").read_text(encoding="utf-8")
+    manual = (ROOT / "docs" / "reference" / "log-messages.md").read_text(encoding="utf-8")
     phrases = re.findall(r"^\| `(.+?)` \|", manual, re.MULTILINE)
     assert phrases
     texts = [
@@ -90,6 +90,14 @@ def test_folders_that_the_documentation_names_exist() -> None:
     ]
     assert named
     assert not [f"{page}: {name}" for page, name in named if not (ROOT / name).exists()]
+
+
+def test_manual_uses_the_words_of_kafka() -> None:
+    """Code, output and quoted names may have others."""
+    own_words = re.compile(r"(?<= )(logins?(?! module)|log in to|journal|in-sync set|first records)\b", re.IGNORECASE)
+    pages = [page for folder in ("guides", "operations", "reference") for page in (ROOT / "docs" / folder).glob("*.md")]
+    prose = {page: re.sub("`[^`]+`", "", without_code(page.read_text(encoding="utf-8"))) for page in pages}
+    assert not [f"{page.name}: {word}" for page, text in prose.items() for word in own_words.findall(text)]
 
 
 def anchors(text: str) -> set[str]:

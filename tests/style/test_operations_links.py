@@ -22,6 +22,7 @@ RELEASED = {
         several-cores systemd kubernetes topics-and-users more-or-fewer-nodes several-cores-for-a-node encryption
     """,
     "kerberos.md": "the-broker names-of-users clients nodes-of-a-cluster",
+    "log-messages.md": "",
     "maintenance.md": """
         what-needs-attention accept-the-loss-of-records upgrade replace-a-node-or-its-disk add-a-node remove-a-node
         move-partitions change-the-controllers back-up when-a-node-hangs-or-is-slow when-the-disk-fails-or-is-full

@@ -113,7 +113,7 @@ def share_group_families(
     )
     yield from family(
         "millstream_dead_letters_waiting",
-        "Records that a share group has given up, but whose dead letters are not written yet.",
+        "Failed records of a share group whose dead letters are not written yet.",
         (
             (
                 labels(

@@ -23,7 +23,7 @@ CommandConfig = Annotated[
         "--command-config",
         envvar="MILLSTREAM_COMMAND_CONFIG",
         metavar="FILE",
-        help="Client settings for TLS and the login, in the format of Kafka's client.properties.",
+        help="Client settings for TLS and SASL, in the format of Kafka's client.properties.",
     ),
 ]
 Topic = Annotated[

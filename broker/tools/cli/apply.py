@@ -25,7 +25,7 @@ def apply(
     schema_registry: SchemaRegistry = None,
     as_json: Json = False,
 ) -> None:
-    """Create the topics, settings, schemas, users and first records of a set-up file.
+    """Create the topics, settings, schemas, users and seed data of a set-up file.
 
     It prints one line for each change. It never deletes anything, and a second run changes nothing.
 

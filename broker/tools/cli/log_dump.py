@@ -35,15 +35,13 @@ TEXT_FILES = {"meta.properties", ".kafka_cleanshutdown"}
 
 @app.command("dump")
 def dump(
-    path: Annotated[
-        str, typer.Argument(metavar="FILE", help="A segment, index, snapshot, checkpoint or journal file.")
-    ],
+    path: Annotated[str, typer.Argument(metavar="FILE", help="A segment, index, snapshot, checkpoint or WAL file.")],
     records: Annotated[bool, typer.Option("--records", "-r", help="Include the records of each batch.")] = False,
     as_json: Json = False,
 ) -> None:
-    """Print the contents of a file: one line for each record batch, index entry or journal entry.
+    """Print the contents of a file: one line for each record batch, index entry or WAL entry.
 
-    For a journal, give a .wal file or the directory that contains them. If the file is damaged, the command prints
+    For the WAL, give a .wal file or the directory that contains them. If the file is damaged, the command prints
     what it can read, and the exit code is 1. The file is never changed.
 
     \b

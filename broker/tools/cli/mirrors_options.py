@@ -26,7 +26,7 @@ SourceConfig = Annotated[
     typer.Option(
         "--command-config",
         metavar="FILE",
-        help="Client settings for the other cluster, with TLS and the login, as in Kafka's client.properties.",
+        help="Client settings for the other cluster, with TLS and SASL, as in Kafka's client.properties.",
     ),
 ]
 BootstrapServer = Annotated[
@@ -44,7 +44,7 @@ OtherRegistry = Annotated[
     typer.Option(
         "--schema-registry",
         metavar="URL",
-        help="The schema registry of the other cluster, to copy schemas with their ids. The URL can have a login: "
+        help="The schema registry of the other cluster, to copy schemas with their ids. The URL can have credentials: "
         "http://USER:PASSWORD@HOST:8081.",
     ),
 ]
@@ -54,7 +54,7 @@ ClusterConfig = Annotated[
         "--cluster-config",
         envvar=COMMAND_CONFIG_VARIABLE,
         metavar="FILE",
-        help="Client settings for the Millstream cluster, if it needs TLS or a login.",
+        help="Client settings for the Millstream cluster, if it needs TLS or SASL.",
     ),
 ]
 

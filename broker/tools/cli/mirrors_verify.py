@@ -50,7 +50,7 @@ def verify(
         typer.Option(
             "--schema-registry",
             metavar="URL",
-            help="The schema registry of the other cluster, if it needs a login: http://USER:PASSWORD@HOST:8081.",
+            help="The schema registry of the other cluster, if it needs credentials: http://USER:PASSWORD@HOST:8081.",
         ),
     ] = None,
     bootstrap_server: BootstrapServer = DEFAULT_BOOTSTRAP,
@@ -59,7 +59,7 @@ def verify(
 ) -> None:
     """Compare both clusters: records, settings, groups, permissions and schemas. Nothing is changed.
 
-    This command reads both clusters itself. If the other one needs TLS or a login, give --command-config. The exit
+    This command reads both clusters itself. If the other one needs TLS or SASL, give --command-config. The exit
     status is 0 if they are equal, 3 if they differ, and 1 if something could not be compared.
 
     \b

@@ -82,7 +82,7 @@ def _cluster_options(
             "--command-config",
             envvar=COMMAND_CONFIG_VARIABLE,
             metavar="FILE",
-            help="Client settings for TLS and the login, in the format of Kafka's client.properties.",
+            help="Client settings for TLS and SASL, in the format of Kafka's client.properties.",
         ),
     ] = None,
 ) -> None:

@@ -55,7 +55,7 @@ def delete(
     yes: Yes = False,
     as_json: Json = False,
 ) -> None:
-    """Delete the first records of partitions, up to an offset or a time.
+    """Delete the oldest records of partitions, up to an offset or a time.
 
     Shows what would be deleted, and asks for a confirmation, which is read from standard input. The records cannot be
     restored. Consumers continue with the first record that is left.

@@ -61,7 +61,7 @@ def format_storage(
     """Choose the id and the first users of a cluster.
 
     A data directory of Millstream needs no formatting. This command is for scripts that were written for Kafka, and
-    for clusters in which nobody could log in to create the first user. It changes a directory only before the first
+    for clusters that need a user before any client can authenticate. It changes a directory only before the first
     start. Run it for each controller.
 
     \b

@@ -22,7 +22,7 @@ from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGrou
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import say, show_rows
 
-app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, add and delete users that log in with SCRAM.")
+app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, add and delete SCRAM users.")
 
 PASSWORD_BYTES_MAX = 64 * 1024
 # Kafka's form: SCRAM-SHA-256=[iterations=8192,password=secret]
@@ -83,7 +83,7 @@ def set_password(
     The password is read from the terminal or from standard input, because other users of this computer can see command
     lines.
 
-    If a cluster has no listener without a login, nobody could create its first user. In that case, use --data before
+    If all listeners require authentication, nobody could create its first user. In that case, use --data before
     the first start, for each node with the role of a controller.
 
     \b
