@@ -347,7 +347,8 @@ class Journal:
         active.referenced_bytes += self._unwritten_bytes
         self._unwritten_bytes = 0
         if commit.expects_overlap and active.header.salt and not active.more_files:
-            active.open_more(self._directory.filesystem, RUNNING_COMMITS_MAX)
+            active.prepare_overlap(self._directory.filesystem, RUNNING_COMMITS_MAX)
+            self._may_prepare = self.limits.spare_segments_max > 0  # syncs that extend a file wait for each other
         commit.frame = active.place_frame(commit.body, durable_sequence + 1, durable_sequence, fills_block=False)
 
     def _sync_references(self, last_sequence: int) -> bool:

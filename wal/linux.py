@@ -1,4 +1,4 @@
-"""System calls of Linux that the standard library does not offer."""
+"""System calls that only Linux has or needs."""
 
 from __future__ import annotations
 
@@ -37,6 +37,12 @@ def sync_filesystem(fd: int) -> None:
     """Sync the whole file system that contains this file. Raises OSError."""
     if _libc().syncfs(fd):
         raise _last_error()
+
+
+def drop_cached_pages(fd: int) -> None:
+    """Remove the synced pages of a file from the page cache. Does nothing on other systems. Raises OSError."""
+    if sys.platform == "linux":
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 class MappedFile:

@@ -39,6 +39,7 @@ from millstream.wal.entry_format import (
 )
 from millstream.wal.errors import CorruptionError
 from millstream.wal.filesystem import BLOCK_BYTES, Buffer, File, Filesystem
+from millstream.wal.linux import drop_cached_pages
 
 SEGMENT_MAGIC = b"MSJOURNL"
 FIRST_VERSION = 1
@@ -155,7 +156,7 @@ class SegmentFile:
         """Whether a frame can be placed before the earlier ones are durable."""
         return bool(self._idle_files) and not self.placed_position % BLOCK_BYTES
 
-    def open_more(self, filesystem: Filesystem, count: int) -> None:
+    def prepare_overlap(self, filesystem: Filesystem, count: int) -> None:
         """Open descriptors for `count` overlapping frames. If that fails, fewer frames overlap."""
         with suppress(OSError):
             for _ in range(count):
@@ -164,6 +165,10 @@ class SegmentFile:
                 # The name may belong to another file by now.
                 if file.pread(SEGMENT_HEADER_BYTES, 0) == self.header.encode():
                     self._idle_files.append(file)
+            # Linux caches the large writes that filled a spare in large folios, and the syncs of one folio run one at a
+            # time. Without them, each frame gets its own.
+            if (descriptor := self._file.descriptor()) is not None:
+                drop_cached_pages(descriptor)
 
     def place_frame(
         self, body: FrameBody, first_sequence: int, durable_sequence: int, *, fills_block: bool
