@@ -59,6 +59,8 @@ ENTRY_HEADER_BYTES = _ENTRY_HEADER.size
 # Bodies below this size are joined into one buffer. For small bodies this is faster than writing and checksumming many
 # buffers; for large bodies the copy costs more.
 _JOIN_BYTES_MAX = 512 * 1024
+# Copying a shorter frame costs less than a second call of the checksum.
+_SHORT_FRAME_BYTES_MAX = 16 * 1024
 
 QueuedEntry = tuple[int, Sequence[Buffer]]
 
@@ -139,10 +141,13 @@ def encode_frame(
     else:
         assert durable_sequence == first_sequence - 1, "an unsalted frame must follow a durable one"
         fields = _UNSALTED_FIELDS.pack(body.size_bytes, body.entry_count, first_sequence)
-    crc = crc32c(fields)
-    for piece in body.buffers:
-        # Keep the GIL: taking it back from a busy event loop costs more than the checksum.
-        crc = crc32c(piece, crc, gil_release_mode=0)
+    if length < _SHORT_FRAME_BYTES_MAX:
+        crc = crc32c(fields + body.buffers[0])
+    else:
+        crc = crc32c(fields)
+        for piece in body.buffers:
+            # Keep the GIL: taking it back from a busy event loop costs more than the checksum.
+            crc = crc32c(piece, crc, gil_release_mode=0)
     header = _MAGIC_AND_CRC.pack(FRAME_MAGIC if salt else UNSALTED_FRAME_MAGIC, crc) + fields
     return [header, *body.buffers, bytes(padding)], length + padding
 

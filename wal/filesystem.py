@@ -35,6 +35,8 @@ BLOCK_BYTES = 4096
 
 # IOV_MAX: the kernel accepts at most 1024 buffers per call.
 BUFFERS_PER_WRITE_MAX = 1024
+# A durable write up to this size is faster as one buffer.
+_JOINED_BYTES_MAX = 4 * BLOCK_BYTES
 
 # Write and datasync in one system call (Linux). The thread then has to reacquire the GIL only once, which matters while
 # the event loop is busy. 0 on systems without this flag, which need two calls.
@@ -192,35 +194,42 @@ class OsFile:
         # To change a part of a block that has left the page cache, the system would read it first, behind the reads of
         # consumers. So a write repeats the start of its block if that is known. The disk gets whole blocks anyway.
         repeated = position % BLOCK_BYTES if self._last_end - BLOCK_BYTES < position < self._last_end else 0
-        if repeated:
-            buffers = [self._last_block[:repeated], *buffers]
+        buffers = [self._last_block[:repeated], *buffers]
+        total = 0
+        for buffer in buffers:
+            total += len(buffer)
+        if total <= _JOINED_BYTES_MAX:
+            joined = b"".join(buffers)
+            buffers, last_block = [joined], joined[-BLOCK_BYTES:]
+        else:
+            last_block = _last_block(buffers)
         self._last_end = 0
-        total = self._write_and_sync(buffers, position - repeated)
+        self._write_and_sync(buffers, position - repeated, total)
         end = position - repeated + total
+        if end > self._size:
+            self._size = end
         if total >= BLOCK_BYTES and not end % BLOCK_BYTES:
-            self._last_block, self._last_end = _last_block(buffers), end
+            self._last_block, self._last_end = last_block, end
         return total - repeated
 
-    def _write_and_sync(self, buffers: Sequence[Buffer], position: int) -> int:
+    def _write_and_sync(self, buffers: Sequence[Buffer], position: int, total: int) -> None:
         if self._durably_flag is None:
             self._durably_flag = _WRITE_DURABLY_FLAG if filesystem_type(self._fd) in _HONOUR_THE_FLAG else 0
         if not self._durably_flag or len(buffers) > BUFFERS_PER_WRITE_MAX:
-            total = self._write_all(buffers, position)
+            self._write_all(buffers, position)
             sync_data(self._fd)
-            return total
-        total = sum(map(len, buffers))
+            return
         try:
             done = os.pwritev(self._fd, buffers, position, self._durably_flag)
         except OSError as error:
             if error.errno not in _FLAG_UNKNOWN:
                 raise
             self._durably_flag = 0
-            return self._write_and_sync(buffers, position)
+            self._write_and_sync(buffers, position, total)
+            return
         if done < total:
             self._write_rest(buffers, position, done, total)
             sync_data(self._fd)
-        self._size = max(self._size, position + total)
-        return total
 
     def _write_all(self, buffers: Sequence[Buffer], position: int) -> int:
         written = 0

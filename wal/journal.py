@@ -173,6 +173,11 @@ class Journal:
         return self._next_sequence
 
     @property
+    def has_queued(self) -> bool:
+        """Whether there are entries that no commit has taken."""
+        return len(self._queue) > 0
+
+    @property
     def first_sequence(self) -> int:
         """The first entry that a replay reads. It grows when `trim` removes segments."""
         sealed, active = self._segments()
@@ -289,7 +294,8 @@ class Journal:
 
     def _take(self, queue: deque[QueuedEntry], count: int, expects_overlap: bool) -> Commit:
         limits, active, first_sequence = self.limits, self._active, self.begun_sequence + 1
-        body = take_entries(queue, bytes_max=limits.commit_bytes_max, entries_max=min(count, limits.commit_entries_max))
+        entries_max = count if count < limits.commit_entries_max else limits.commit_entries_max
+        body = take_entries(queue, bytes_max=limits.commit_bytes_max, entries_max=entries_max)
         self.begun_sequence += body.entry_count
         commit = Commit(self.begun_sequence, body, body.size_bytes, expects_overlap)
         if self._running or (self._is_plain(body.size_bytes) and (active.more_files or not expects_overlap)):
@@ -332,7 +338,7 @@ class Journal:
             else:
                 self.durable_sequence = oldest.last_sequence
                 self._active.mark_durable(oldest.frame)
-        return max(self.durable_sequence, self._synced_sequence)
+        return self.durable_sequence if self.durable_sequence > self._synced_sequence else self._synced_sequence
 
     def _prepare_alone(self, commit: Commit) -> None:
         """Do the I/O that must precede the frame of a commit, and place the frame."""

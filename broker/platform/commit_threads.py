@@ -18,7 +18,7 @@ from functools import partial
 from millstream.broker.platform.core_sharing import FollowingThread, new_follower
 from millstream.broker.platform.platform import Platform, Worker
 from millstream.broker.platform.sync_overlap import SPACING_S_MIN, SyncOverlap
-from millstream.wal import RUNNING_COMMITS_MAX, Commit, Journal, StorageError
+from millstream.wal import RUNNING_COMMITS_MAX, Journal, StorageError
 
 logger = logging.getLogger(__name__)
 
@@ -167,26 +167,24 @@ class CommitThreads:
             self.writing[index] = self.appended_bytes
         journal.write_commit(commit)
         with self._lock:
-            self._committed_bytes = max(self._committed_bytes, self.writing.pop(index))
-            self._count(commit, began_s, is_alone)
+            # A commit that waits behind others shows no hanging disk, as long as those end.
+            self._waiting_since_s = ended_s = self._now_s()
+            self._ended_count += 1
+            if (appended_bytes := self.writing.pop(index)) > self._committed_bytes:
+                self._committed_bytes = appended_bytes
+            if commit.is_plain and (commit.size_bytes < MEASURED_BYTES_MAX or not is_alone):
+                self._overlap.sync_ended(ended_s - began_s, is_alone)
+            if self._on_timed is not None:
+                self._on_timed(ended_s - began_s)
             sequence = journal.end_commit(commit)
             if sequence > self._committed_sequence:
                 self._committed_sequence = sequence
                 self._on_committed(sequence)
-        return True
+        return journal.has_queued
 
     def _is_overlap_due(self, now_s: float) -> bool:
         is_wanted = self._wanted_sequence > self._journal.begun_sequence
         return is_wanted and now_s >= self._last_began_s + self._overlap.spacing_s
-
-    def _count(self, commit: Commit, began_s: float, began_alone: bool) -> None:
-        # A commit that waits behind others shows no hanging disk, as long as those end.
-        self._waiting_since_s = ended_s = self._now_s()
-        self._ended_count += 1
-        if commit.is_plain and (commit.size_bytes < MEASURED_BYTES_MAX or not began_alone):
-            self._overlap.sync_ended(ended_s - began_s, began_alone=began_alone)
-        if self._on_timed is not None:
-            self._on_timed(ended_s - began_s)
 
 
 def _wake_anywhere(worker: Worker) -> Callable[[], None]:

@@ -49,7 +49,7 @@ class SyncOverlap:
         self._count = 0
         self._count_to_measure = MEASURED_SYNCS_MIN
 
-    def sync_ended(self, took_s: float, *, began_alone: bool) -> None:
+    def sync_ended(self, took_s: float, began_alone: bool) -> None:
         if self.running_max > 1:
             self._judge(took_s, began_alone)
         elif took_s < SLOW_S:
