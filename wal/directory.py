@@ -92,16 +92,15 @@ class JournalDirectory:
     The committer thread creates segments. One other thread trims segments and prepares spares.
     """
 
-    __slots__ = ("_prepared", "_spares", "_spares_max", "filesystem", "path")
+    __slots__ = ("_prepared", "_spares", "filesystem", "path")
 
-    def __init__(self, filesystem: Filesystem, path: str, *, spares_max: int = 0) -> None:
+    def __init__(self, filesystem: Filesystem, path: str) -> None:
         self.filesystem = filesystem
         self.path = path
         self._spares: deque[str] = deque()
         # The zero-filled spare, at most one. It is separate from trimmed segments because the journal switches to it
         # immediately instead of waiting until the active segment is full.
         self._prepared: deque[str] = deque()
-        self._spares_max = spares_max
 
     def prepare(self) -> list[int]:
         """Create the directory, delete leftover files and sync. Returns the first sequences of all segments, ascending.
@@ -159,11 +158,9 @@ class JournalDirectory:
         Reuses the blocks of a spare segment if there is one.
         """
         path = self.segment_path(header.first_sequence)
-        for spares in (self._prepared, self._spares):
-            if spares:
-                source = spares.popleft()
-                break
-        else:
+        try:
+            source = self._prepared[0] if self._prepared else self._spares.popleft()
+        except IndexError:
             source = path + TEMPORARY_SUFFIX
         file = self.filesystem.open(source, create=True)
         try:
@@ -175,12 +172,20 @@ class JournalDirectory:
         except BaseException:
             file.close()
             raise
+        if source.endswith(PREPARED_NAME):
+            self._prepared.clear()  # not before the rename: the next spare gets the same name
         return SegmentFile(file, path, header)
 
-    def retire_segment(self, first_sequence: int, size_bytes: int, *, reusable_bytes: range) -> None:
+    def remove_spares(self, kept_count: int) -> None:
+        """Remove all trimmed segments but `kept_count`. If that fails, the next start removes them."""
+        while len(self._spares) > kept_count:
+            with suppress(IndexError, OSError):
+                self.filesystem.remove(self._spares.pop())
+
+    def retire_segment(self, first_sequence: int, size_bytes: int, *, reusable_bytes: range, spares_max: int) -> None:
         """Remove the oldest segment durably, or keep its blocks as a spare if its size is in `reusable_bytes`."""
         path = self.segment_path(first_sequence)
-        keep = len(self._spares) < self._spares_max and size_bytes in reusable_bytes
+        keep = len(self._spares) < spares_max and size_bytes in reusable_bytes
         spare = path.removesuffix(SEGMENT_SUFFIX) + SPARE_SUFFIX
         try:
             # The file is already gone if an earlier attempt failed in the directory sync.

@@ -72,7 +72,7 @@ _PREPARE_AFTER_BYTES = 256 * 1024
 _PREPARE_AFTER_SEGMENT_DIVISOR = 4
 # The maximum size of a zero-filled spare. A segment that needs more space extends the file.
 _PREPARED_BYTES_MAX = 64 * 1024 * 1024
-# Create a zero-filled spare only if the free disk space is at least this many times the spare's size.
+# Create a zero-filled spare, or keep further spares, only if the free disk space is this many times their size.
 _FREE_FACTOR_MIN = 8
 
 _INTERRUPTED = "a commit was interrupted"
@@ -151,8 +151,8 @@ class Journal:
         self._unwritten_bytes = 0
         # The sequence after which a new segment must begin. `end_segment` sets it.
         self._last_of_segment = 0
-        # Whether a zero-filled spare (a file for the next segment) may still be created. One is enough, because later
-        # segments reuse the files of trimmed ones.
+        # Whether a zero-filled spare (a file for the next segment) may still be created. One is usually enough,
+        # because later segments reuse the files of trimmed ones.
         self._may_prepare = limits.spare_segments_max > 0
         self._new_spare: ZeroFilledSpare | None = None
         # The salts of new segments are derived from it. Empty while the journal is unsalted.
@@ -164,7 +164,7 @@ class Journal:
 
         Raises CorruptionError if acknowledged entries of the last segment are damaged (see `wal.recovery`).
         """
-        files = JournalDirectory(filesystem, directory, spares_max=limits.spare_segments_max)
+        files = JournalDirectory(filesystem, directory)
         return Journal(files, recover(files), limits)
 
     @property
@@ -476,6 +476,7 @@ class Journal:
         starts = [segment.first_sequence for segment in segments]
         ends = [*starts[1:], active.first_sequence]
         removable = sum(end <= below_sequence for end in ends[: len(starts)])
+        self._directory.remove_spares(self.limits.spare_segments_max)
         sealed = self._sealed
         for _ in range(removable):
             segment = sealed[0]
@@ -483,9 +484,15 @@ class Journal:
                 segment.first_sequence,
                 segment.size_bytes,
                 reusable_bytes=self._reusable_bytes,
+                spares_max=self._spares_max(),
             )
             del sealed[0]
         return removable
+
+    def _spares_max(self) -> int:
+        limits = self.limits
+        has_room = self._directory.free_bytes() >= _FREE_FACTOR_MIN * limits.busy_spares_max * limits.segment_bytes
+        return max(limits.spare_segments_max, limits.busy_spares_max if has_room else 0)
 
     @property
     def _reusable_bytes(self) -> range:
@@ -494,17 +501,21 @@ class Journal:
 
     @property
     def wants_spare(self) -> bool:
-        """Whether to call `prepare`: commits are extending the active file, and there is no spare segment."""
+        """Whether to call `prepare`: there is no spare segment, and commits are extending the active file.
+
+        Overlapping commits fill a segment soon, so they get their spare in advance."""
         if not self._may_prepare or self._failure is not None or self._directory.has_spare:
             return False
-        return self._active.grown_bytes >= min(
-            _PREPARE_AFTER_BYTES, self.limits.segment_bytes // _PREPARE_AFTER_SEGMENT_DIVISOR
-        )
+        active = self._active
+        part_bytes = min(self.limits.segment_bytes, _PREPARED_BYTES_MAX) // _PREPARE_AFTER_SEGMENT_DIVISOR
+        if active.more_files and active.position >= part_bytes:
+            return True
+        return active.grown_bytes >= min(_PREPARE_AFTER_BYTES, part_bytes)
 
     def prepare(self) -> None:
         """Write and sync the next piece of a zero-filled spare segment. Call repeatedly while `wants_spare`.
 
-        Trimming thread only. The first commit after the last piece switches to the new segment.
+        Trimming thread only. Commits switch to the new segment as soon as they extend the active file.
         Raises StorageError if the write fails. The journal then continues without a prepared spare.
         """
         size_bytes = min(self.limits.segment_bytes, _PREPARED_BYTES_MAX)
@@ -526,6 +537,7 @@ class Journal:
         if self._failure is None:
             with suppress(OSError):
                 self._active.truncate_unused()
+            self._directory.remove_spares(self.limits.spare_segments_max)
         self._failure = self._failure or f"the journal in {self._directory.path} is closed"
         self._queue.clear()
         if self._new_spare is not None:

@@ -16,6 +16,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 _MIB = 1 << 20
+_BUSY_SPARES_MIB = 256
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,6 +36,9 @@ class JournalLimits:
     # the first write to a block that it allocated still changes metadata. Before any segment is trimmed,
     # `Journal.prepare` creates a spare by filling a new file with zeros.
     spare_segments_max: int
+    # If the disk has room, a trim keeps up to this many spares, because a busy journal fills several segments before
+    # the next trim. That one removes those which were not needed.
+    busy_spares_max: int = 0
 
     @staticmethod
     def named(profile: str) -> JournalLimits:
@@ -50,6 +54,7 @@ def _profile(commit_mib: int, entries: int, segment_mib: int) -> JournalLimits:
         commit_entries_max=entries,
         segment_bytes=segment_mib * _MIB,
         spare_segments_max=1,
+        busy_spares_max=_BUSY_SPARES_MIB // segment_mib,
     )
 
 

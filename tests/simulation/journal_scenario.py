@@ -25,7 +25,7 @@ DIRECTORY = "data/journal"
 # Small limits, so that a few dozen operations fill several segments and reuse one.
 TINY_LIMITS = JournalLimits(commit_bytes_max=3000, commit_entries_max=8, segment_bytes=6144, spare_segments_max=1)
 # Overlapping commits take a block each.
-ROOMY_LIMITS = replace(TINY_LIMITS, segment_bytes=40_000)
+ROOMY_LIMITS = replace(TINY_LIMITS, segment_bytes=40_000, busy_spares_max=3)
 
 FAULTS = (
     ("datasync", errno.EIO),

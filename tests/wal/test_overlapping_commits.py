@@ -7,7 +7,9 @@ from contextlib import closing
 
 import pytest
 from simulation import SimulatedFilesystem
+from support.log.cold_files import evict
 
+from millstream.broker.platform.page_cache import is_cached
 from millstream.wal import RUNNING_COMMITS_MAX, Journal, JournalPoisoned, OsFilesystem, StorageError
 from millstream.wal.filesystem import BLOCK_BYTES
 
@@ -92,3 +94,15 @@ def test_commits_run_one_at_a_time_when_the_segment_cannot_be_opened_again(obsta
 
     assert begin(journal) is None
     assert (finish(journal, running), journal.commit()) == (2, 3)
+
+
+def test_segment_leaves_the_page_cache_only_when_commits_are_to_overlap(tmp_path):
+    """Frames in one large folio would be synced one at a time."""
+    with closing(salted(OsFilesystem(), str(tmp_path))) as journal, next(tmp_path.iterdir()).open() as file:
+        evict(str(tmp_path))
+        for payload in (bytes(1 << 20), b"alone"):
+            journal.enqueue(1, [payload])
+            journal.commit()
+        assert is_cached(file.fileno(), 1 << 19, 1)
+        finish(journal, begin(journal))
+        assert not is_cached(file.fileno(), 1 << 19, 1)

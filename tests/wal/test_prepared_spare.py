@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import errno
+from dataclasses import replace
 
 import pytest
 from simulation import SimulatedFilesystem
 
 from millstream.wal import Journal, JournalLimits, StorageError
-from millstream.wal.directory import PIECE_BYTES
+from millstream.wal.directory import PIECE_BYTES, JournalDirectory
+from millstream.wal.segment_file import SegmentHeader
 
 LIMITS = JournalLimits(
     commit_bytes_max=4096, commit_entries_max=8, segment_bytes=2 * PIECE_BYTES + 512, spare_segments_max=1
@@ -167,3 +169,45 @@ def test_no_spare_is_wanted_when_spares_are_disabled(disk: SimulatedFilesystem) 
         commit_bytes_max=4096, commit_entries_max=8, segment_bytes=LIMITS.segment_bytes, spare_segments_max=0
     )
     assert not written_journal(disk, without).wants_spare
+
+
+@pytest.mark.parametrize("running_max", [1, 2])
+def test_next_spare_is_prepared_in_advance_only_when_commits_overlap(disk, running_max) -> None:
+    journal = Journal.open(disk, "journal", LIMITS)
+    journal.use_salts(b"the seed")
+    fill(journal, 40)
+    prepare_completely(journal)
+
+    for _ in range(40):
+        journal.enqueue(1, [bytes(4000)])
+        journal.write_commit(commit := journal.begin_commit(running_max))
+        journal.end_commit(commit)
+
+    assert bool(prepare_completely(journal)) == (running_max > 1)
+    segments = disk.list("journal")
+    fill(journal, 1)
+    assert disk.list("journal") == segments, "the active segment still has room"
+
+
+@pytest.mark.parametrize("release", [Journal.close, lambda journal: journal.trim(0)], ids=["close", "next trim"])
+@pytest.mark.parametrize(("capacity_bytes", "kept"), [(None, 3), (100_000, 1)])
+def test_busy_journal_keeps_more_spares_for_a_while_when_the_disk_has_room(disk, capacity_bytes, kept, release) -> None:
+    def spare_count() -> int:
+        return sum(name.endswith(".spare") for name in disk.list("journal"))
+
+    disk.capacity_bytes = capacity_bytes
+    journal = Journal.open(disk, "journal", replace(LIMITS, segment_bytes=5000, busy_spares_max=3))
+    fill(journal, 6)
+    journal.trim(6)
+    assert spare_count() == kept
+    release(journal)
+    assert spare_count() == 1
+
+
+def test_prepared_spare_counts_until_its_name_is_free_for_the_next(disk) -> None:
+    directory, seen = JournalDirectory(disk, "journal"), set()
+    directory.prepare()
+    directory.add_prepared_spare(directory.create_spare(4096))
+    disk.before_operation = lambda operation, path: seen.add(directory.has_spare)
+    directory.create_segment(SegmentHeader(1))
+    assert (seen, directory.has_spare) == ({True}, False)
