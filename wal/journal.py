@@ -75,6 +75,11 @@ _PREPARED_BYTES_MAX = 64 * 1024 * 1024
 # Create a zero-filled spare, or keep further spares, only if the free disk space is this many times their size.
 _FREE_FACTOR_MIN = 8
 
+# Commits overlap only while the journal takes less than the free disk space divided by this, and less than this size in
+# addition to one segment. Regular trimming keeps it below that size.
+_OVERLAP_FREE_DIVISOR = 4
+_OVERLAP_BYTES_MAX = 512 * 1024 * 1024
+
 _INTERRUPTED = "a commit was interrupted"
 
 
@@ -104,6 +109,7 @@ class Journal:
         "_directory",
         "_failure",
         "_last_of_segment",
+        "_may_overlap",
         "_may_prepare",
         "_new_spare",
         "_next_sequence",
@@ -130,6 +136,8 @@ class Journal:
         self.begun_sequence = self.durable_sequence
         # The commits that have begun, in order, from the oldest one that has not ended.
         self._running: deque[Commit] = deque()
+        # Whether there is room for the padding of overlapping commits, see `note_free_space`.
+        self._may_overlap = True
         # Bytes that recovery truncated: a torn commit, or the unused rest of a reused segment.
         self.truncated_bytes = recovered.truncated_bytes
         self._directory = directory
@@ -256,8 +264,18 @@ class Journal:
         self.write_commit(commit)
         return self.end_commit(commit)
 
+    def note_free_space(self, free_bytes: int) -> None:
+        """Let commits overlap only if there is room for that. Call it regularly, on any thread.
+
+        Each takes a whole block, which would soon fill a small disk, or any disk while the journal is not trimmed."""
+        used_bytes = sum(segment.size_bytes for segment in list(self._sealed)) + self._active.position
+        bytes_max = min(free_bytes // _OVERLAP_FREE_DIVISOR, _OVERLAP_BYTES_MAX + self.limits.segment_bytes)
+        self._may_overlap = used_bytes < bytes_max
+
     def can_overlap(self, running_max: int) -> bool:
         """Whether the queued entries need not wait for the running commits. Only a hint outside `begin_commit`."""
+        if not self._may_overlap:
+            return False
         running = self._running.copy()
         return 0 < len(running) < running_max and running[0].is_plain and self._active.can_overlap and self._is_plain(0)
 
@@ -285,7 +303,7 @@ class Journal:
             commit = Commit(last_sequence)
         else:
             try:
-                commit = self._take(queue, count, running_max > 1)
+                commit = self._take(queue, count, running_max > 1 and (self._may_overlap or bool(running)))
             except BaseException:
                 self._poison(_INTERRUPTED)
                 raise

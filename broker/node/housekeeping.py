@@ -449,6 +449,7 @@ class Housekeeping:
     async def _reclaim_space(self) -> None:
         """Remove deleted files. If space is short, what an operator deletes does not wait for a retention check."""
         state, reserve = self._disk_state(), self._logs.disk.reserve
+        self._journal.note_free_space(state.free_bytes)
         if reserve.is_in_use or state.is_full or state.is_nearly_full:
             deleted = [partition for partition in self._partitions if _has_segment_before_start(partition.log)]
             await self._free_space([partition.log for partition in deleted if await self._drop_before_start(partition)])

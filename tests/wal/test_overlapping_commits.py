@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 from simulation import SimulatedFilesystem
@@ -106,3 +107,23 @@ def test_segment_leaves_the_page_cache_only_when_commits_are_to_overlap(tmp_path
         assert is_cached(file.fileno(), 1 << 19, 1)
         finish(journal, begin(journal))
         assert not is_cached(file.fileno(), 1 << 19, 1)
+
+
+@pytest.mark.parametrize(("free_bytes", "bytes_max"), [(200_000, 1 << 30), (1 << 40, 20_000)])
+def test_commits_are_not_padded_until_a_trim_when_the_journal_takes_too_much_space(monkeypatch, free_bytes, bytes_max):
+    monkeypatch.setattr("millstream.wal.journal._OVERLAP_BYTES_MAX", bytes_max)
+    journal = ready(SimulatedFilesystem())
+    journal.limits = replace(journal.limits, segment_bytes=30_000)
+    for payload in (bytes(60_000), b"in the next segment"):
+        finish(journal, begin(journal, payload))
+    running = begin(journal)
+
+    journal.note_free_space(free_bytes)
+
+    assert begin(journal) is None
+    finish(journal, running)
+    finish(journal, alone := begin(journal))
+    assert alone.frame.end_position - alone.frame.position < BLOCK_BYTES
+    journal.trim(journal.next_sequence)
+    journal.note_free_space(free_bytes)
+    assert None not in (begin(journal), begin(journal))

@@ -25,6 +25,7 @@ from millstream.broker.log import AppendOrigin
 from millstream.broker.log.log_cleaner import OUTGROWN_BYTES_MIN
 from millstream.broker.node.late_transactions import LateTransactionWatch
 from millstream.protocol.records import ControlType, end_transaction_marker
+from millstream.wal import Journal
 
 QUICK = {
     "log.cleaner.backoff.ms": "50",
@@ -186,3 +187,16 @@ def test_transaction_is_logged_once_with_the_command_that_ends_it(caplog: pytest
         )
         partition.append(marker, now_ms=NOW_MS, origin=AppendOrigin.COORDINATOR)
         assert states.late_transaction(clock.time_ms, 0) is None
+
+
+@pytest.mark.parametrize(("capacity_bytes", "overlaps"), [(300_000, False), (1_000_000, True)])
+def test_commits_overlap_only_while_the_disk_has_room_for_their_padding(capacity_bytes: int, overlaps: bool) -> None:
+    with data_node() as node, closing(Journal.open(node.disk, "journal")) as journal:
+        journal.enqueue(1, [bytes(100_000)])
+        journal.commit()
+        node.disk.capacity_bytes = capacity_bytes
+
+        node.metadata.run(node.housekeeping(journal)._reclaim_space())
+
+        journal.enqueue(1, [b"entry"])
+        assert journal.begin_commit(running_max=2).expects_overlap == overlaps
