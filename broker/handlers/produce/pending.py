@@ -153,6 +153,10 @@ class PendingProduce:
         """Called when the wait for the high watermark of a partition has ended."""
         if error:
             self.refuse(place, KafkaError(error))
+            if error is ErrorCode.REQUEST_TIMED_OUT:
+                # The disk may be the cause. The request's bytes must count as in use while the journal holds them.
+                self.services.partitions.when_durable(_bind(self._durable, []))
+                return
         self._wait_ended()
 
     def _wait_ended(self) -> None:

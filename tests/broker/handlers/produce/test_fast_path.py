@@ -464,6 +464,34 @@ def test_request_with_acks_all_is_not_answered_before_the_leader_has_synced(brok
     assert not broker.client.received.done()
 
 
+def send_while_the_disk_hangs(broker: Broker) -> Partition:
+    broker.node.committer.stop()
+    partition = broker.partitions["orders"]
+    assigned = broker.node.metadata.image.topics_by_name["orders"].partitions[0]
+    partition.lead(msgspec.structs.replace(assigned, replicas=(1, 2), isr=(1, 2), partition_epoch=99))
+    wanted = request(("orders", [(0, batch(bytes(100_000)))]), acks=-1)
+    wanted.timeout_ms = 0
+    broker.send(wanted, 9)
+    broker.node.run_loop()
+    return partition
+
+
+def test_request_that_timed_out_counts_in_the_budget_until_the_leader_has_synced(broker: Broker) -> None:
+    budget = broker.connection.dispatcher.budget
+    send_while_the_disk_hangs(broker).run_periodic_checks(StoppedClock().monotonic_ms())
+    broker.node.run_loop()
+    assert budget.held_bytes > 100_000
+    broker.node.committer.journal.commit()
+    broker.node.committer.stop()
+    assert answer_of(broker.receive(), 9) == [(ErrorCode.REQUEST_TIMED_OUT, -1)]
+    assert budget.held_bytes == 0
+
+
+def test_request_with_acks_all_does_not_wait_for_the_disk_when_the_leader_resigns(broker: Broker) -> None:
+    send_while_the_disk_hangs(broker).resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    assert answer_of(broker.receive(), 9) == [(ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)]
+
+
 def test_request_with_acks_all_fails_when_too_few_replicas_are_in_sync_after_the_append(broker: Broker) -> None:
     """While the request waits, the partition gets a second replica, which is not in sync yet."""
     wanted = three_topics()
