@@ -464,8 +464,12 @@ def resume(waiter: Callable[[], None]) -> None:
 
 
 def resume_all(waiters: Iterable[Callable[[], None]]) -> None:
+    """Like `resume`, without a call of it for each request. Hot path."""
     for waiter in waiters:
-        resume(waiter)
+        try:
+            waiter()
+        except Exception:
+            logger.exception("a callback of the journal failed")
 
 
 def _complete(waiting: asyncio.Future[None]) -> None:

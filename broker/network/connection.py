@@ -428,8 +428,12 @@ class Connection:
     def send_short(self, pending: StartedRequest, frame: bytes | bytearray) -> None:
         """Complete a request with a response of a few bytes. It is sent at once if nothing else waits. Hot path."""
         in_flight, transport = self._in_flight, self._transport
-        is_busy = self._reading_paused or self._draining or bool(self._waiting or self._unsent)
-        if not is_busy and len(in_flight) == 1 and in_flight[0] is pending and transport is not None:
+        if (
+            not (self._reading_paused or self._draining or self._waiting or self._unsent)
+            and len(in_flight) == 1
+            and in_flight[0] is pending
+            and transport is not None
+        ):
             in_flight.pop()
             transport.write(frame)
             if self._reader.account.charges:

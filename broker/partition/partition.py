@@ -52,6 +52,7 @@ class Partition:
         """`high_watermark` is the value from the checkpoint file, if there is one."""
         self.log = log
         self.write_part = log.appender.write_part  # bound here, which saves each group commit a call
+        self.pending = log.appender.pending
         self.topic = log.topic
         self.topic_id = log.topic_id
         self.index = log.partition
@@ -205,7 +206,7 @@ class Partition:
             return NOT_PLAIN
         if role.under_min_isr and (acks == ACKS_ALL or role.is_provisional):
             return NOT_PLAIN
-        base_offset = self.log.appender.pending.append_plain(data, start, end, role.leader_epoch, now_ms)
+        base_offset = self.pending.append_plain(data, start, end, role.leader_epoch, now_ms)
         if not self._write_scheduled and base_offset >= 0:
             self._write_soon()
         return base_offset
@@ -348,9 +349,9 @@ class Partition:
         self._writer.committed_bytes.committed(self.high_watermark)
         self.readers.high_watermark_moved()
 
-    def when_committed(self, end_offset: int, waiter: Waiter, *, timeout_ms: int | None = None) -> None:
+    def when_committed(self, end_offset: int, waiter: Waiter, timeout_ms: int | None = None) -> None:
         """acks=all: run `waiter` when the high watermark reaches `end_offset`, or with an error if the wait fails."""
-        role = self._leader()
+        role = self.leading or self._leader()
         deadline_ms = NO_DEADLINE if timeout_ms is None else self._host.clock.monotonic_ms() + timeout_ms
         role.committed.wait_for(end_offset, waiter, deadline_ms)
         self._unsettled[self] = None

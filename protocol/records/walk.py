@@ -62,7 +62,7 @@ def _walk(data: Buffer, at: int, end_of_batch: int, count: int, headers_max: int
             timestamp, at = _read_zigzag(data, at + 1, _VARLONG_BITS)
         if timestamp != previous_timestamp or not index:
             previous_timestamp = timestamp
-            delta = _signed(timestamp)
+            delta = _signed(timestamp) if timestamp else 0
             low = delta if delta < low else low
             high = delta if delta > high else high
 

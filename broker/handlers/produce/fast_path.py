@@ -132,9 +132,8 @@ class FastProduce(PendingProduce):
                 and not is_late
                 and (offset := partition.append_plain(data, start, end, now_ms, self.acks)) >= 0
             ):
-                log = partition.log
-                results.append((heading, offset, -1, log.log_start_offset))
-                self.wait_for(place, partition, log.appender.pending.end_offset)
+                results.append((heading, offset, -1, partition.log.log_start_offset))
+                self.wait_for(place, partition, partition.pending.end_offset)
             else:
                 results.append(self._append_general(place, partition, data, span, now_ms))
             if self.request_bytes >= _LONG_REQUEST_BYTES_MIN and place & 3 == 3 and not is_late:

@@ -120,7 +120,7 @@ class PendingProduce:
         assert role is not None, "only a leader appends"
         if self.acks == ACKS_ALL and role.followers:
             self.outstanding += 1
-            partition.when_committed(end_offset, _bind(self._replicated, place), timeout_ms=self.timeout_ms)
+            partition.when_committed(end_offset, _bind(self._replicated, place), self.timeout_ms)
         else:
             self.promises.append((place, role.promise))
 
