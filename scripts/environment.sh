@@ -1,5 +1,5 @@
 # Sourced by the other scripts. Creates the virtual environment .venv and installs this project in it. Updates it if
-# pyproject.toml has changed or the checkout was moved, and compiles the parsers again if their sources have changed.
+# pyproject.toml has changed or the checkout was moved, and compiles the hot modules again if they have changed.
 
 # Without this, bash goes on if Ctrl-C arrives while a command runs that handles the signal itself.
 trap 'exit 130' INT

@@ -176,7 +176,7 @@ class FrameReader:
                 return
             self.discard_frame()
             self._connection.join_burst(whole)
-            # The fast paths of produce requests need `bytes`.
+            # The fast path of produce requests needs `bytes`.
             self._connection.frame_received(
                 whole if len(whole) >= LARGE_FRAME_BYTES_MIN else bytes(whole), 4, len(whole)
             )

@@ -152,16 +152,15 @@ def test_sources_run_when_the_build_is_outdated_or_incomplete(tmp_path, change):
 
 
 QUICK = ["protocol/records/test_records_check.py", "protocol/test_produce_bytes.py", "broker/log/test_append_plain.py"]
+ALL = ["protocol", "broker/log", "broker/network", "broker/handlers/produce"]
 
 
 @pytest.mark.exhaustive
 @needs_build
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(
-    "paths", [QUICK, pytest.param(["protocol", "broker/log"], marks=pytest.mark.exhaustive)], ids=["parsers", "all"]
-)
-def test_tests_of_protocol_and_log_pass_with_the_sources(paths):
+@pytest.mark.parametrize("paths", [QUICK, pytest.param(ALL, marks=pytest.mark.exhaustive)], ids=["parsers", "all"])
+def test_tests_of_compiled_packages_pass_with_the_sources(paths):
     command = [sys.executable, "-m", "pytest", "-q", "-m", "not slow", *[f"tests/{path}" for path in paths]]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
 

@@ -63,7 +63,11 @@ def installed_parsers():
 
 
 def source_parsers():
-    return Parsers(lambda name: load_file(name, compiled.stem_of(name) + ".py"))
+    return Parsers(source_of)
+
+
+def source_of(name):
+    return load_file(name, compiled.stem_of(name) + ".py")
 
 
 def load_file(name, path):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from contextlib import nullcontext
 
 import pytest
 from hypothesis import given, settings
@@ -10,12 +11,14 @@ from hypothesis import strategies as st
 from support.log import batch
 from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
+from support.parsers import source_of
 
-from millstream.broker.log import NOT_PLAIN, AppendOrigin, LogConfig
+from millstream.broker.log import NOT_PLAIN, AppendOrigin, LogConfig, appending
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.records import Compression
+from millstream.protocol.records import Compression, read_batch_header, stamp
 
 EPOCH = 3
+SOURCE = source_of("millstream.broker.log.pending_batches")
 
 BATCHES = st.one_of(
     st.builds(batch, st.binary(max_size=200)),
@@ -79,6 +82,46 @@ def test_fast_path_leaves_the_same_state_as_the_general_path(sent: list[bytes], 
         if number % write_every == 0:
             assert state(quick) == state(general)
     assert state(quick) == state(general)
+
+
+@settings(max_examples=40, deadline=None)
+@given(
+    sent=st.lists(st.tuples(BATCHES, st.sampled_from([0, 0, 5]), st.sampled_from([0, 0, 0, 1])), max_size=20),
+    offset=st.sampled_from([1, 2**31 - 10]),
+    ending=st.sampled_from(["intact", "wrong checksum", "cut", "short header", "earlier offset"]),
+)
+def test_run_of_a_follower_leaves_the_same_state_as_single_batches(sent, offset, ending):
+    config = LogConfig(segment_bytes=1500, segment_ms=5 * 10**6)
+    single, installed = LogOnDisk(config), LogOnDisk(config)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(appending, "PendingBatches", SOURCE.PendingBatches)
+        source = LogOnDisk(config)
+    run, epoch = b"", EPOCH
+    for data, gap, epoch_step in [(batch(b"first"), 0, 0), *sent]:
+        epoch += epoch_step
+        stamped = stamp(data, offset + gap, epoch)
+        single.log.appender.append_stored(memoryview(stamped), read_batch_header(stamped))
+        run, offset = run + stamped, single.log.log_end_offset
+    last = stamp(batch(b"last"), offset - (ending == "earlier offset"), epoch)
+    endings = {"intact": b"", "wrong checksum": last[:-1] + b"?", "cut": last[:-1], "short header": last[:60]}
+
+    for on_disk in (installed, source):
+        with nullcontext() if ending == "intact" else pytest.raises(KafkaError):
+            on_disk.log.appender.append_as_follower(run + endings.get(ending, last))
+
+        assert state(on_disk) == state(single)
+        assert on_disk.log.leader_epochs.entries == single.log.leader_epochs.entries
+
+
+@pytest.mark.parametrize("end", ["fail", "close"])
+def test_fast_path_declines_when_the_log_accepts_no_more_records(end):
+    on_disk = LogOnDisk()
+    append_generally(on_disk, batch(b"first"))
+    assert append_plain(on_disk, batch(b"x")) == 1
+
+    getattr(on_disk.log.appender, end)("a reason")
+
+    assert append_plain(on_disk, batch(b"x")) == NOT_PLAIN
 
 
 @pytest.mark.parametrize("codec", Compression)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import struct
+import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -18,18 +19,19 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from support.log import batch, records_of
 from support.log.batches import NOW_MS, keyed_batch
+from support.parsers import source_of
 from support.processes.data_node import DataNode
 from support.processes.metadata_node import LISTENER, MetadataNode
 from support.processes.partition_host import SessionOfFollower
 
 from millstream.broker.handlers import APIS
 from millstream.broker.handlers.produce.fast_path import FastProduce
-from millstream.broker.log import LogConfig
-from millstream.broker.network import Dispatcher, Listener, ListenerLimits
+from millstream.broker.log import LogConfig, appending
+from millstream.broker.network import Dispatcher, Listener, ListenerLimits, dispatch
 from millstream.broker.network.connection import Connection
 from millstream.broker.partition import Partition
 from millstream.broker.security import QuotaEntity, QuotaKey
-from millstream.protocol import ApiKey, decode, encode
+from millstream.protocol import IS_COMPILED, ApiKey, decode, encode
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import RequestHeader, encode_request_header
@@ -239,6 +241,52 @@ def test_both_paths_give_the_same_response_and_store_the_same_records(
     fast, general = (broker.call(request(*topics, acks=acks), version) for broker in brokers)
     assert fast == general
     assert brokers[0].stored() == brokers[1].stored()
+
+
+@pytest.fixture(scope="module")
+def compiled_and_source() -> Iterator[tuple[Broker, Broker]]:
+    if not IS_COMPILED:
+        pytest.skip("nothing is compiled")
+    with running_broker() as compiled, pytest.MonkeyPatch.context() as patch:
+        for name in ("millstream.protocol.produce_bytes", "millstream.broker.handlers.produce.pending"):
+            patch.setitem(sys.modules, name, source_of(name))
+        patch.setattr(appending, "PendingBatches", source_of("millstream.broker.log.pending_batches").PendingBatches)
+        patch.setattr(dispatch, "FastRoutes", source_of("millstream.broker.network.fast_routes").FastRoutes)
+        patch.setitem(globals(), "Connection", source_of("millstream.broker.network.connection").Connection)
+        api = replace(APIS[ApiKey.PRODUCE], begin_fast=source_of("millstream.broker.handlers.produce.fast_path").begin)
+        with running_broker() as source:
+            patch.undo()
+            source.connection.dispatcher.replace_apis({ApiKey.PRODUCE: api})
+            yield compiled, source
+
+
+EXTREME_BATCHES = st.builds(
+    batch,
+    VALUES,
+    timestamp=st.sampled_from([-(2**63), -1, NOW_MS, 2**63 - 1]),
+    producer_id=st.sampled_from([-(2**63), -1, 2**63 - 1]),
+    producer_epoch=st.sampled_from([-(2**15), 2**15 - 1]),
+    base_sequence=st.sampled_from([-(2**31), 0, 1, 2**31 - 1]),
+)
+INT32 = st.sampled_from([0, 0, 0, 0, -(2**31), 2**31 - 1])
+
+
+@settings(max_examples=100, deadline=None)
+@given(
+    partitions=st.lists(st.tuples(INT32, BATCHES) | st.tuples(INT32, EXTREME_BATCHES), min_size=1, max_size=4),
+    version=st.integers(3, 13),
+    acks=st.sampled_from([1, -1]),
+    timeout_ms=INT32,
+)
+def test_compiled_fast_path_and_its_source_answer_and_store_the_same(
+    compiled_and_source, partitions, version, acks, timeout_ms
+):
+    compiled, source = compiled_and_source
+    sent = request(("orders", partitions), acks=acks)
+    sent.timeout_ms = timeout_ms
+
+    assert compiled.call(sent, version) == source.call(sent, version) != b"closed"
+    assert compiled.stored() == source.stored()
 
 
 @pytest.mark.parametrize("version", [7, 9, 13])
