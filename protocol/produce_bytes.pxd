@@ -3,8 +3,11 @@ cimport cython
 from libc.stdint cimport int64_t
 
 cdef int _FLEXIBLE_SINCE, _LOG_START_SINCE, _RECORD_ERRORS_SINCE, _TOPIC_IDS_SINCE, _ZSTD_SINCE
-cdef object _unpack_head, _unpack_flexible_head, _unpack_partition, _unpack_int16, _unpack_int32
-cdef object _pack_header, _pack_result
+cdef object _END, _FLEXIBLE_END, _FLEXIBLE_NO_ERRORS, _NO_ERRORS, _pack_header, _pack_result
+cdef dict _ONE_BATCH
+
+cdef int64_t _int16(bytes data, int64_t at) except? -1
+cdef int64_t _int32(bytes data, int64_t at) except? -1
 
 cpdef tuple read_produce(bytes data, int64_t position, int64_t end, int version)
 
@@ -25,5 +28,5 @@ cdef (int64_t, int64_t) _compact_length(bytes data, int64_t position)
 
 cdef bint _is_zstd(bytes data, int64_t start, int64_t end) except -1
 
-@cython.locals(parts=list)
+@cython.locals(parts=list, key=object)
 cpdef bytes produce_response(int version, correlation_id, list results)

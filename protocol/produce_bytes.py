@@ -18,7 +18,8 @@ This module is compiled if possible, with the types in produce_bytes.pxd.
 
 from __future__ import annotations
 
-from struct import Struct, error
+from collections.abc import Callable
+from struct import Struct
 
 MIN_VERSION = 3
 # The maximum number of partitions per topic. The general path serves more in slices.
@@ -29,17 +30,14 @@ _RECORD_ERRORS_SINCE = 8
 _FLEXIBLE_SINCE = 9
 _TOPIC_IDS_SINCE = 13
 
-# Length of the transactional id, acks, timeout, topic count, length of the first name.
-_unpack_head = Struct(">hhiih").unpack_from
-# Length of the transactional id + 1, acks, timeout, first byte of the topic count + 1.
-_unpack_flexible_head = Struct(">BhiB").unpack_from
-_unpack_partition = Struct(">ii").unpack_from  # index, size of the records
-_unpack_int16 = Struct(">h").unpack_from
-_unpack_int32 = Struct(">i").unpack_from
-
 _pack_header = Struct(">ii").pack  # size, correlation id
 _pack_result = Struct(">2xqqq").pack  # no error, base offset, log append time, log start offset
 _RESULT_BYTES_WITHOUT_LOG_START = 18
+# What follows a result: no record errors and a null message. What ends a response: the throttle time and tagged fields.
+_NO_ERRORS, _END = b"\0\0\0\0\xff\xff", bytes(4)
+_FLEXIBLE_NO_ERRORS, _FLEXIBLE_END = b"\1\0", bytes(7)
+# Functions that pack a whole response for one batch, and its size. By version and length of the heading.
+_ONE_BATCH: dict[int, tuple[Callable[..., bytes], int]] = {}
 
 # (topic name or, from v13 on, topic id; partition index; start and end of the records; heading)
 BatchSpan = tuple[bytes, int, int, int, bytes]
@@ -57,23 +55,22 @@ def read_produce(data: bytes, position: int, end: int, version: int) -> ProduceS
         if version >= _FLEXIBLE_SINCE:
             return _read_flexible(data, position, end, version)
         return _read_fixed(data, position, end, version)
-    except (error, IndexError):
+    except IndexError:
         return None
 
 
 def _read_fixed(data: bytes, position: int, end: int, version: int) -> ProduceSpans | None:
     """Read a request of v3 to v8. `data` may continue after the request, so parsing must finish exactly at `end`."""
-    no_transactional_id, acks, timeout_ms, topic_count, name_size = _unpack_head(data, position)
-    if no_transactional_id != -1 or topic_count <= 0:
+    acks, timeout_ms, topic_count = _int16(data, position + 2), _int32(data, position + 4), _int32(data, position + 8)
+    if _int16(data, position) != -1 or topic_count <= 0:
         return None
     heading_at, at = position + 8, position + 12
     spans: list[BatchSpan] = []
     while topic_count:
         topic_count -= 1
-        if spans:
-            (name_size,) = _unpack_int16(data, at)
+        name_size = _int16(data, at)
         end_of_name = at + 2 + name_size
-        (partition_count,) = _unpack_int32(data, end_of_name)
+        partition_count = _int32(data, end_of_name)
         if name_size < 0 or not 0 < partition_count <= PARTITIONS_MAX or end_of_name > end:
             return None
         topic = data[at + 2 : end_of_name]
@@ -81,7 +78,7 @@ def _read_fixed(data: bytes, position: int, end: int, version: int) -> ProduceSp
         # Hot path: once per partition of every request.
         while partition_count:
             partition_count -= 1
-            index, size = _unpack_partition(data, at)
+            index, size = _int32(data, at), _int32(data, at + 4)
             start = at + 8
             at = start + size
             if size <= 0 or (version < _ZSTD_SINCE and _is_zstd(data, start, at)):
@@ -94,13 +91,13 @@ def _read_fixed(data: bytes, position: int, end: int, version: int) -> ProduceSp
 
 
 def _read_flexible(data: bytes, position: int, end: int, version: int) -> ProduceSpans | None:
-    no_transactional_id, acks, timeout_ms, topic_count = _unpack_flexible_head(data, position)
+    acks, timeout_ms, topic_count = _int16(data, position + 1), _int32(data, position + 3), data[position + 7]
     # Hot path: the usual short numbers are read in place, and only the others by `_compact_length`.
     if topic_count < 128:
         topic_count, at = topic_count - 1, position + 8
     else:
         topic_count, at = _compact_length(data, position + 7)
-    if no_transactional_id or topic_count <= 0:
+    if data[position] or topic_count <= 0:
         return None
     heading_at = position + 7
     spans: list[BatchSpan] = []
@@ -122,7 +119,7 @@ def _read_flexible(data: bytes, position: int, end: int, version: int) -> Produc
             return None
         while partition_count:
             partition_count -= 1
-            (index,) = _unpack_int32(data, at)
+            index = _int32(data, at)
             low, high = data[at + 4], data[at + 5]
             if low > 127 and high < 128:
                 size, start = low + (high << 7) - 129, at + 6
@@ -139,6 +136,14 @@ def _read_flexible(data: bytes, position: int, end: int, version: int) -> Produc
             return None
         at += 1
     return (acks, timeout_ms, spans) if at + 1 == end and not data[at] else None
+
+
+def _int16(data: bytes, at: int) -> int:
+    return ((data[at] ^ 128) - 128) * 256 + data[at + 1]
+
+
+def _int32(data: bytes, at: int) -> int:
+    return ((((data[at] ^ 128) - 128) * 256 + data[at + 1]) * 256 + data[at + 2]) * 256 + data[at + 3]
 
 
 def _compact_length(data: bytes, position: int) -> tuple[int, int]:
@@ -163,11 +168,19 @@ def _is_zstd(data: bytes, start: int, end: int) -> bool:
 
 def produce_response(version: int, correlation_id: int, results: list[BatchResult]) -> bytes:
     """The response for successful appends of all batches, as a complete frame with size and header. Hot path."""
-    # `no_errors` is an empty list of record errors and a null message. `end` is the throttle time, and tagged fields.
     if version >= _FLEXIBLE_SINCE:
-        parts, no_errors, end = [b"\0"], b"\1\0", b"\0\0\0\0\0\0\0"
+        tags, no_errors, end = b"\0", _FLEXIBLE_NO_ERRORS, _FLEXIBLE_END
     else:
-        parts, no_errors, end = [], b"\0\0\0\0\xff\xff" if version >= _RECORD_ERRORS_SINCE else b"", b"\0\0\0\0"
+        tags, no_errors, end = b"", _NO_ERRORS if version >= _RECORD_ERRORS_SINCE else b"", _END
+    if len(results) == 1 and version >= _LOG_START_SINCE:
+        heading, base_offset, log_append_time_ms, log_start_offset = results[0]
+        key = len(heading) * 256 + version
+        if key not in _ONE_BATCH:
+            layout = Struct(f">ii{len(tags)}x{len(heading)}s2xqqq{len(no_errors)}s{len(end)}x")
+            _ONE_BATCH[key] = layout.pack, layout.size - 4
+        pack, size = _ONE_BATCH[key]
+        return pack(size, correlation_id, heading, base_offset, log_append_time_ms, log_start_offset, no_errors)
+    parts = [tags]
     for heading, base_offset, log_append_time_ms, log_start_offset in results:
         result = _pack_result(base_offset, log_append_time_ms, log_start_offset)
         parts.append(heading)

@@ -3,7 +3,6 @@ cimport cython
 from libc.stdint cimport int64_t
 
 cdef int64_t FRAME_BYTES_MIN
-cdef object _unpack_size
 
 @cython.final
 cdef class Connection:
@@ -14,6 +13,9 @@ cdef class Connection:
     cdef object _budget, _closing, _last_active_ms, _long_work, _unmuting
     cdef bint _draining, _flush_scheduled, _is_encrypted, _is_postponed, _reads_no_more
     cdef int64_t _free_bytes_max, _sent_parts, _waiting_bytes
+
+    @cython.locals(end=int64_t)
+    cpdef data_received(self, bytes data)
 
     cdef _linger(self)
     cdef _abandon_waits(self)

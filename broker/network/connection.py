@@ -23,7 +23,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import struct
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import replace
@@ -42,8 +41,6 @@ from millstream.broker.request import APPENDED, Session
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
-
-_unpack_size = struct.Struct(">i").unpack_from
 
 # A connection stops reading at this many unanswered requests. By default, librdkafka sends any number of them.
 REQUESTS_IN_FLIGHT_MAX = 1000
@@ -230,7 +227,8 @@ class Connection:
         if (
             not (self._in_flight or reader.received_bytes or self._waiting or self._reading_paused or self._unsent)
             and FRAME_BYTES_MIN + 4 <= end <= self._free_bytes_max
-            and _unpack_size(data)[0] == end - 4
+            and not (data[0] or data[1])
+            and 256 * data[2] + data[3] == end - 4
             and self._transport is not None
         ):
             # Hot path: exactly one small request of an idle client. It starts at once, and needs no budget.

@@ -6,15 +6,11 @@ This module is compiled if possible, with the types in fast_routes.pxd.
 from __future__ import annotations
 
 from collections.abc import Callable
-from struct import Struct
 
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.served_apis import Route
 from millstream.protocol.errors import ProtocolError
 from millstream.protocol.headers import decode_request_header
-
-# Reads the start of a request header: API key and version as one number, and the correlation id.
-_unpack_header_start = Struct(">ii").unpack_from
 
 
 class FastRoutes:
@@ -59,17 +55,19 @@ class FastRoutes:
 
     def serve(self, connection: Connection, data: bytes | bytearray, start: int, end: int) -> bool:
         """Try the fast path. Returns False if the general path must handle the request."""
-        key_and_version, correlation_id = _unpack_header_start(data, start)
-        # A large frame arrives as a bytearray, and would gain nothing.
-        if key_and_version not in self._routes or type(data) is not bytes:
-            return False
-        route, version = self._routes[key_and_version], key_and_version & 0xFFFF
+        if type(data) is not bytes:
+            return False  # a large frame would gain nothing
+        frame = data
+        key_and_version = _int32(frame, start)
+        route, version = self._routes.get(key_and_version), key_and_version & 0xFFFF
         if route is None:
+            if key_and_version not in self._routes:
+                return False
             route = self._routes[key_and_version] = self._route_of(key_and_version >> 16, version)
             assert route is not None, "fast paths exist only for versions that are served"
-        frame, client_id = data, connection.encoded_client_id
+        correlation_id, client_id = _int32(frame, start + 4), connection.encoded_client_id
         position = start + 8 + len(client_id)
-        if frame[start + 8 : position] != client_id:
+        if not frame.startswith(client_id, start + 8):
             position = _read_client_id(connection, frame, start, end)
         if position >= end:
             return False
@@ -85,6 +83,10 @@ class FastRoutes:
             self._on_failure(connection, route, version)
             return True
         return request is not None
+
+
+def _int32(data: bytes, at: int) -> int:
+    return ((((data[at] ^ 128) - 128) * 256 + data[at + 1]) * 256 + data[at + 2]) * 256 + data[at + 3]
 
 
 def _read_client_id(connection: Connection, data: bytes, start: int, end: int) -> int:

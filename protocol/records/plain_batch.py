@@ -21,8 +21,10 @@ from millstream.protocol.records.walk import walk_records
 HeaderFields = tuple[int, int, int, int, int, int, int, int, int, int, int, int, int]
 
 _unpack = Struct(">qiibIHiqqqhii").unpack_from
+_IS_COMPILED = not __file__.endswith((".py", ".pyc"))
 _HEADER_BYTES = 61
 _CHECKED_FROM = 21
+_UINT32_COUNT = 1 << 32
 PLAIN_BATCH_BYTES_MIN = _HEADER_BYTES
 PLAIN_BATCH_BYTES_MAX = 128 * 1024
 # Batches up to this size are copied out of the request. That is faster than creating a memoryview and passing it to a
@@ -47,10 +49,18 @@ def read_plain_batch(data: bytes, start: int, end: int) -> PlainBatch | None:
     The batch must have PLAIN_BATCH_BYTES_MIN to PLAIN_BATCH_BYTES_MAX bytes.
     """
     # Hot path: once per batch of almost every produce request.
-    (
-        base_offset, length, _, magic, crc, attributes, last_offset_delta, base_timestamp, max_timestamp, producer_id,
-        producer_epoch, sequence, count,
-    ) = _unpack(data, start)  # fmt: skip
+    if _IS_COMPILED:  # `_unpack` creates an object for each field, but without a compiler it is far faster
+        base_offset, length, magic = _int64(data, start), _int32(data, start + 8), data[start + 16]
+        crc, attributes = _uint32(data, start + 17), 256 * data[start + 21] + data[start + 22]
+        last_offset_delta = _int32(data, start + 23)
+        base_timestamp, max_timestamp = _int64(data, start + 27), _int64(data, start + 35)
+        producer_id, producer_epoch = _int64(data, start + 43), _int32(data, start + 51) >> 16
+        sequence, count = _int32(data, start + 53), _int32(data, start + 57)
+    else:
+        (
+            base_offset, length, _, magic, crc, attributes, last_offset_delta, base_timestamp, max_timestamp,
+            producer_id, producer_epoch, sequence, count,
+        ) = _unpack(data, start)  # fmt: skip
     # Attributes above 4 mean an unknown codec, a transaction, a control batch or timestamps of the broker.
     if base_offset or magic != 2 or length != end - start - 12 or attributes > 4:
         return None
@@ -87,6 +97,19 @@ def read_intact_header(batches: memoryview, start: int) -> HeaderFields | None:
     if header[3] != 2 or not _HEADER_BYTES <= size <= bytes_left:
         return None
     return header if crc32c(batches[start + _CHECKED_FROM : start + size]) == header[4] else None
+
+
+def _uint32(data: bytes, at: int) -> int:
+    first = data[at]
+    return ((first * 256 + data[at + 1]) * 256 + data[at + 2]) * 256 + data[at + 3]
+
+
+def _int32(data: bytes, at: int) -> int:
+    return _uint32(data, at) - (_UINT32_COUNT if data[at] > 127 else 0)
+
+
+def _int64(data: bytes, at: int) -> int:
+    return _int32(data, at) * _UINT32_COUNT + _uint32(data, at + 4)
 
 
 def _walk_compressed(codec: Compression, block: memoryview, count: int) -> tuple[int, int, int]:
