@@ -21,6 +21,7 @@ from contextlib import suppress
 
 from millstream.wal.errors import storage_error
 from millstream.wal.filesystem import BLOCK_BYTES, File, Filesystem
+from millstream.wal.linux import drop_cached_pages
 from millstream.wal.segment_file import SegmentFile, SegmentHeader
 
 SEGMENT_SUFFIX = ".wal"
@@ -234,6 +235,10 @@ class ZeroFilledSpare:
                 self._file = self._filesystem.open(self.path, create=True)
             written = self._file.size()
             self._file.write_durably([bytes(min(PIECE_BYTES, self._size_bytes - written))], written)
+            if (descriptor := self._file.descriptor()) is not None:
+                # Linux caches these writes in large folios, which would make each small commit slower.
+                with suppress(OSError):
+                    drop_cached_pages(descriptor)
             is_complete = self._file.size() >= self._size_bytes
             if is_complete:
                 self.close()
