@@ -17,7 +17,7 @@ from typing import Protocol
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.event_loop.earliest_timer import EarliestTimer
-from millstream.broker.event_loop.loop_iteration import EndOfIteration
+from millstream.broker.event_loop.loop_iteration import EndOfIteration, may_gather
 from millstream.broker.platform.commit_threads import CommitThreads
 from millstream.broker.platform.early_syncs import EarlySyncs
 from millstream.broker.platform.platform import Platform, WorkerThread
@@ -32,10 +32,8 @@ PrepareSync = Callable[[], Callable[[], None]]
 # With flush=interval: unsynced bytes above which entries are synced at once, and acknowledged only afterwards.
 UNSYNCED_BYTES_MAX = 64 * 1024 * 1024
 
-# With at least DELAYED_ENTRIES_MIN entries waiting, a commit is delayed to collect more, by up to COMMIT_DELAYS_MAX
-# event-loop iterations.
+# With this many entries waiting, or while the event loop is busy, a commit is delayed to collect more.
 DELAYED_ENTRIES_MIN = 8
-COMMIT_DELAYS_MAX = 3
 # A commit of at least this size is not delayed. Copying its bytes costs more than starting the commit.
 LARGE_COMMIT_BYTES_MIN = 256 * 1024
 # An event-loop iteration that appends this much, about ten single records, shows that the loop needs its whole core.
@@ -191,17 +189,18 @@ class Committer:
             self._busy_iterations = BUSY_ITERATIONS
         elif self._busy_iterations:
             self._busy_iterations -= 1
-        if new_bytes >= LARGE_COMMIT_BYTES_MIN or len(self._waiting) < DELAYED_ENTRIES_MIN:
+        is_busy = self._busy_iterations or len(self._waiting) >= DELAYED_ENTRIES_MIN
+        if new_bytes >= LARGE_COMMIT_BYTES_MIN or not is_busy:
             self._begin_commit()
         elif self._delays is None:
             self._delays = 0
-            self._loop.call_soon(self._wake_or_delay)
+            self._loop.call_soon(self._wake_or_delay, self._loop.time())
 
-    def _wake_or_delay(self) -> None:
+    def _wake_or_delay(self, began_s: float) -> None:
         assert self._delays is not None
-        if self._end_of_iteration.has_work and self._delays < COMMIT_DELAYS_MAX:
+        if self._end_of_iteration.has_work and may_gather(self._delays, self._loop.time() - began_s):
             self._delays += 1
-            self._loop.call_soon(self._wake_or_delay)
+            self._loop.call_soon(self._wake_or_delay, began_s)
         else:
             self._delays = None
             self._begin_commit()

@@ -13,7 +13,7 @@ A response costs both nodes as much as dozens of small records. So it keeps a di
 |---|---|
 | records or errors | no delay |
 | the same, while a response is unacknowledged | its acknowledgement, or `OVERLAP_MS` |
-| records for which no client waits, if the last response had many | `UNAWAITED_MS` |
+| records for which no client waits, if the last response had many small ones | `UNAWAITED_MS` |
 | only a high watermark or a log start offset | `OFFSETS_MS`, unless consumers wait at the follower |
 | what did not fit into the last response | no delay |
 
@@ -31,6 +31,7 @@ from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from millstream.broker.event_loop.earliest_timer import EarliestTimer
+from millstream.broker.event_loop.loop_iteration import may_gather
 from millstream.broker.fetching.replica_loads import ReplicaLoads
 from millstream.broker.fetching.replica_target import Follower, ReplicaTarget
 from millstream.broker.fetching.replica_waits import ReplicaWaits
@@ -54,16 +55,15 @@ logger = logging.getLogger(__name__)
 
 # A fast disk acknowledges sooner, so responses overlap only if the disk or the network is slow.
 OVERLAP_MS = 2
-UNAWAITED_MS = 5
-MANY_RECORDS_MIN = 8
+UNAWAITED_MS = 20
+MANY_RECORDS_MIN = 32
+# A larger response gains nothing by waiting, and its records would leave the cache of the newest writes.
+UNAWAITED_BYTES_MAX = 384 * 1024
 # KIP-1166: a follower needs the high watermark soon, to serve consumers or to be elected. Without a delay, each commit
 # would need a response of its own, which doubles the number of fetches under light load.
 OFFSETS_MS = 20
 # A session counts as in use for this long after a response. A healthy follower fetches again immediately.
 REQUESTS_APART_S_MAX = 2.0
-# While producers keep appending, the response to a follower's waiting fetch is delayed, so that it carries more
-# records. This is the longest delay, in event-loop iterations.
-ITERATIONS_GATHERED_MAX = 3
 
 FindPartition = Callable[[bytes, int], Partition]
 _Topics = dict[bytes, FetchableTopicResponse]
@@ -99,7 +99,8 @@ class ReplicaSession:
         self._delay_ms: int | None = None
         self._timer = EarliestTimer(loop, self._answer_if_due)
         self._is_scheduled = False
-        # Whether the last response has left records behind, and how many offsets it had.
+        self._gathered_count, self._gathered_since_s = 0, 0.0
+        # Whether the last response has left records behind, and how many offsets it had if it was small.
         self._has_backlog = False
         self._sent_count = 0
         self._answered_s = loop.time()
@@ -195,8 +196,8 @@ class ReplicaSession:
     def has_records(self, target: ReplicaTarget) -> None:
         self._with_records[target] = None
         if self._delay_ms != 0 and not self._is_held_back(target):
-            may_gather = self.has_window and self._sent_count >= MANY_RECORDS_MIN and not self._has_backlog
-            self._answer_within(UNAWAITED_MS if may_gather and not target.is_awaited else 0)
+            is_busy = self.has_window and self._sent_count >= MANY_RECORDS_MIN and not self._has_backlog
+            self._answer_within(UNAWAITED_MS if is_busy and not target.is_awaited else 0)
 
     def offsets_moved(self, target: ReplicaTarget) -> None:
         self._with_moved_offsets[target] = None
@@ -215,23 +216,33 @@ class ReplicaSession:
             self._delay_ms = delay_ms
             self._answer_soon()
 
-    def _answer_soon(self, iterations_left: int = ITERATIONS_GATHERED_MAX) -> None:
+    def _answer_soon(self) -> None:
         """Answer after this event-loop iteration at the earliest, with the records that other partitions get in it."""
         if not self._is_scheduled and self._is_due():
             self._is_scheduled = True
-            self._loop.call_soon(self._answer_scheduled, iterations_left)
+            self._loop.call_soon(self._answer_scheduled)
 
-    def _answer_scheduled(self, iterations_left: int) -> None:
+    def _answer_scheduled(self) -> None:
         self._is_scheduled = False
-        self._answer_if_due(iterations_left)
+        self._answer_if_due()
 
-    def _answer_if_due(self, iterations_left: int = ITERATIONS_GATHERED_MAX) -> None:
+    def _answer_if_due(self) -> None:
         if not self._is_due():
             return
-        if iterations_left and any(target.partition.log.has_pending for target in self._with_records):
-            self._answer_soon(iterations_left - 1)
+        if not self._has_backlog and self._gathers():
+            self._answer_soon()
         elif topics := self._read_news():
             self._waits.popleft().resolve(self._response(topics))
+
+    def _gathers(self) -> bool:
+        """Whether to wait for records that producers are appending in this iteration."""
+        if not any(target.partition.log.has_pending for target in self._with_records):
+            return False
+        now_s, count = self._loop.time(), self._gathered_count
+        if not count:
+            self._gathered_since_s = now_s
+        self._gathered_count += 1
+        return may_gather(count, now_s - self._gathered_since_s)
 
     def _is_due(self) -> bool:
         """Whether to respond now. If only time must pass for that, this sets the timer."""
@@ -260,7 +271,7 @@ class ReplicaSession:
         targets = list(self._with_records | self._with_moved_offsets)
         if self._in_sync_first:
             targets.sort(key=self._is_catching_up)
-        self._delay_ms, self._sent_count, self._has_backlog = None, 0, False
+        self._delay_ms, self._sent_count, self._gathered_count, self._has_backlog = None, 0, 0, False
         is_full = self._read(targets, topics)
         self._in_sync_first = is_full and not self._in_sync_first
         if is_full or self._has_backlog:
@@ -313,6 +324,8 @@ class ReplicaSession:
             if (size_bytes or must_wait) and target.has_unsent_records:
                 self._with_records[target] = None
                 self._has_backlog |= not must_wait
+        if free_bytes - remaining >= UNAWAITED_BYTES_MAX:
+            self._sent_count = 0
         return False
 
     def _load(self, target: ReplicaTarget) -> None:

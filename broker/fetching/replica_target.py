@@ -99,9 +99,11 @@ class ReplicaTarget:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether a producer or a consumer waits for the high watermark, or the follower must learn of an error."""
+        """Whether a client or a handover may wait for the follower, or the follower must learn of an error."""
         role = self.partition.leading
-        return role is None or bool(role.committed or self.has_consumers or self.partition.readers.waiting_count)
+        if role is None or role.is_provisional:
+            return True
+        return bool(role.committed) or self.has_consumers or self.partition.readers.was_watched
 
     # --- from the partition --------------------------------------------------------------------------------------
 

@@ -33,15 +33,18 @@ class Watcher(Protocol):
 class WaitingReaders:
     """The sessions that read a partition."""
 
-    __slots__ = ("_replicas", "_watchers")
+    __slots__ = ("_replicas", "_watchers", "was_watched")
 
     def __init__(self) -> None:
         self._replicas: list[ReplicaReader] = []
         self._watchers: dict[Watcher, None] = {}
+        # Whether a consumer has ever reached the end of the log. Between two of its fetches, it is no watcher.
+        self.was_watched = False
 
     def watch(self, watcher: Watcher) -> None:
         """Notify `watcher` of the next change only. So a session that nobody reads costs producers nothing."""
         self._watchers[watcher] = None
+        self.was_watched = True
 
     def unwatch(self, watcher: Watcher) -> None:
         self._watchers.pop(watcher, None)

@@ -102,6 +102,22 @@ def test_records_leave_the_leader_while_no_request_of_the_follower_arrives(start
     assert replica(follower).log.log_end_offset == 41
 
 
+@pytest.mark.parametrize("is_awaited", [False, True])
+def test_many_small_records_share_a_response_unless_a_producer_waits(start, is_awaited):
+    cluster, leader, follower = start()
+    append(cluster, leader, 50, apart_s=0)
+    append(cluster, leader, 50, apart_s=0.00001)
+    if is_awaited:
+        replica(leader).when_committed(1000, lambda error: None)
+    lags = []
+
+    for _ in range(200):
+        append(cluster, leader, 1, apart_s=0.0004)
+        lags.append(replica(leader).log.log_end_offset - replica(follower).log.log_end_offset)
+
+    assert max(lags[100:]) in (range(12) if is_awaited else range(45, 60))
+
+
 def test_idle_follower_sends_one_request_for_each_wait_again_after_a_load(start):
     cluster, leader, follower = start()
     append(cluster, leader, 50)
