@@ -115,7 +115,8 @@ def followers_acknowledge_unsynced_records(patch: pytest.MonkeyPatch) -> None:
 
 
 def diverging_logs_are_not_truncated(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(replica_target, "diverging_epoch", lambda partition, epoch, offset: EpochEndOffset())
+    for name in ("diverging_epoch", "replica_divergence"):
+        patch.setattr(replica_target, name, lambda partition, epoch, offset: EpochEndOffset())
 
 
 def truncation_ignores_leader_epochs(patch: pytest.MonkeyPatch) -> None:

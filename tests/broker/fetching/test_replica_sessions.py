@@ -187,6 +187,24 @@ def test_follower_of_an_earlier_release_gets_records_only_for_a_fetch_offset():
     run_with_leader(scenario)
 
 
+@pytest.mark.parametrize(("last_fetched_epoch", "diverges_at", "counted"), [(1, 1, -1), (2, -1, 2)])
+def test_fetch_offset_acknowledges_nothing_when_the_logs_diverge(last_fetched_epoch, diverges_at, counted):
+    async def scenario(leader):
+        partition, replicas = leader.partition, (NODE_ID, FOLLOWER)
+        leader.append()
+        partition.lead(PartitionImage(0, replicas, replicas, leader=NODE_ID, leader_epoch=2, partition_epoch=1))
+        leader.append()
+        leader.append()
+        partition.write_out()
+
+        (data,) = (await leader.fetch(2, epoch=last_fetched_epoch)).responses[0].partitions
+
+        assert data.diverging_epoch.end_offset == diverges_at
+        assert partition.leading.followers[FOLLOWER].end_offset == counted
+
+    run_with_leader(scenario)
+
+
 def test_paused_partition_continues_at_its_next_fetch_offset():
     async def scenario(leader):
         for offset in range(2):
