@@ -38,7 +38,7 @@ class WaitingReaders:
     def __init__(self) -> None:
         self._replicas: list[ReplicaReader] = []
         self._watchers: dict[Watcher, None] = {}
-        # Whether a consumer has ever reached the end of the log. Between two of its fetches, it is no watcher.
+        # Whether a consumer has fetched since the log was opened. Between two of its fetches, it is no watcher.
         self.was_watched = False
 
     def watch(self, watcher: Watcher) -> None:
