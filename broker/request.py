@@ -65,7 +65,7 @@ class Session:
     last_fetch: Any = None
     # When the client first and last asked for leaders while this node was cut off.
     search_ms: tuple[int, int] | None = None
-    # Whether a broker has fetched as a follower. Its fetches then wait together.
+    # Whether the client is a follower. Several of its fetches may then wait at the same time.
     is_follower: bool = False
 
     @property

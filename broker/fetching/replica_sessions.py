@@ -266,7 +266,7 @@ class ReplicaSession:
         return response
 
     def _read_news(self) -> _Topics:
-        """The caller must send the result, because the partitions continue after it."""
+        """Read the next response. The caller must send it: its records now count as sent."""
         topics: _Topics = {}
         targets = list(self._with_records | self._with_moved_offsets)
         if self._in_sync_first:
