@@ -264,10 +264,10 @@ class BrokerFailures:
         `reason` is logged. It is empty if an earlier step of the same fencing has logged it."""
         if not records:
             return True
-        if reason:
+        is_proposed = self._changes.submit(records, f"could not fence broker {broker.node_id}")
+        if reason and is_proposed:
             log = logger.info if broker.in_controlled_shutdown else logger.warning
             log("fencing broker %d: %s", broker.node_id, reason)
-        is_proposed = self._changes.submit(records, f"could not fence broker {broker.node_id}")
         if not is_proposed and self._is_active:
             self._health.failed(broker.node_id, reason)
         return is_proposed
