@@ -202,6 +202,10 @@ _RETRIABLE = frozenset(
 MESSAGE_CHARACTERS_MAX = 8000
 
 
+# For hot paths: Python 3.11 looks up the member of an enum slowly.
+NO_ERROR = ErrorCode.NONE
+
+
 class KafkaError(Exception):
     """A request is refused for a reason that the client can cause. Has an error code and a message for the user."""
 

@@ -18,6 +18,7 @@ from millstream.protocol.errors import ProtocolError
 from millstream.protocol.messages import REQUESTS
 from millstream.protocol.primitives import read_unknown_tagged_fields, read_uvarint
 
+_API_VERSIONS = int(ApiKey.API_VERSIONS)
 _NEVER_FLEXIBLE = 1 << 15  # Greater than any version: requests for an unknown API are read with header v1.
 
 
@@ -67,7 +68,7 @@ def request_header_is_flexible(api_key: int, api_version: int) -> bool:
 
 
 def response_header_is_flexible(api_key: int, api_version: int) -> bool:
-    return api_key != ApiKey.API_VERSIONS and request_header_is_flexible(api_key, api_version)
+    return api_key != _API_VERSIONS and api_version >= _FLEXIBLE_SINCE[api_key]
 
 
 def decode_request_header(buf: memoryview) -> tuple[RequestHeader, int]:
@@ -114,7 +115,7 @@ def decode_response_header(buf: memoryview, api_key: int, api_version: int) -> t
         (correlation_id,) = _CORRELATION_ID.unpack_from(buf)
         pos = 4
         if response_header_is_flexible(api_key, api_version):
-            pos = _skip_tagged_fields(buf, pos)
+            pos = pos + 1 if buf[pos] == 0 else _skip_tagged_fields(buf, pos)
     except (struct.error, IndexError) as error:
         raise ProtocolError(f"malformed response header: {error}") from error
     return correlation_id, pos

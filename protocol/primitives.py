@@ -12,6 +12,7 @@ or returns a position beyond the end; the callers convert both into `ProtocolErr
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from operator import itemgetter
 from typing import NoReturn
 
 from millstream.protocol.errors import ProtocolError
@@ -27,6 +28,8 @@ STRING_SIZE_MAX = 0x7FFF
 """Kafka refuses longer strings, even if the length is a varint."""
 TAGGED_FIELDS_MAX = 10_000
 """The limit per struct, as in Kafka."""
+
+_tag = itemgetter(0)
 
 
 def read_uvarint(buf: memoryview, pos: int) -> tuple[int, int]:
@@ -141,7 +144,7 @@ def put_tagged_fields(
     unknown: Iterable[tuple[int, bytes]] | None,
 ) -> None:
     """Write the known tagged fields, which are in the order of their tags, and the preserved unknown ones."""
-    fields = sorted([*known, *unknown], key=lambda field: field[0]) if unknown else known
+    fields = sorted([*known, *unknown], key=_tag) if unknown else known
     put_uvarint(out, len(fields))
     for tag, value in fields:
         put_uvarint(out, tag)

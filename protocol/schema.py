@@ -115,9 +115,10 @@ class Struct(metaclass=StructType):
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Struct) or other.__schema__ is not self.__schema__:
             return NotImplemented
-        return self.unknown_tagged_fields == other.unknown_tagged_fields and all(
-            getattr(self, name) == getattr(other, name) for name in self.__schema__.cls.__slots__
-        )
+        for name in self.__schema__.cls.__slots__:
+            if getattr(self, name) != getattr(other, name):
+                return False
+        return self.unknown_tagged_fields == other.unknown_tagged_fields
 
     __hash__ = None  # type: ignore[assignment]
 

@@ -2,20 +2,26 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-cdef int64_t COPIED_BYTES_MAX, LOG_OVERHEAD, PLAIN_BATCH_BYTES_MIN
-cdef object pack_unchecked, read_intact_header, read_plain_batch
+from millstream.protocol.records.plain_batch cimport read_intact_header, read_plain_batch
+
+cdef int64_t _UNKNOWN, COPIED_BYTES_MAX, LOG_OVERHEAD, PLAIN_BATCH_BYTES_MIN
+cdef object pack_unchecked
 
 @cython.final
 cdef class PendingBatches:
-    cdef readonly list batches, buffers
-    cdef readonly int64_t size_bytes
+    cdef readonly list buffers
+    cdef readonly int64_t count, size_bytes
     cdef public int64_t leader_epoch, segment_bytes_left
     cdef public object end_offset, roll_timestamp
-    cdef int64_t _plain_batch_bytes_max
-    cdef object _last_offset_max, _producers, _timestamp_after_max_ms
+    cdef list _indexed
+    cdef int64_t _index_interval_bytes, _merged_bytes, _plain_batch_bytes_max, _unindexed_bytes
+    cdef object _indexed_timestamp, _last_offset_max, _producers, _timestamp_after_max_ms
 
     cpdef bint fits(self, last_offset, int64_t size, timestamp) except -1
 
+    cpdef list to_index(self)
+
+    @cython.locals(distance=int64_t)
     cpdef add(self, last_offset, int64_t size, timestamp, head=*, rest=*)
 
     @cython.locals(size=int64_t, plain=tuple)

@@ -26,18 +26,24 @@ from millstream.protocol.records import (
 NOT_PLAIN = -1
 # Differs from the leader epoch of every append.
 _NO_EPOCH = -2
+_UNKNOWN = -1
 
 
 class PendingBatches:
-    """A part of `LogAppender`. `buffers` has the bytes of `batches`, and `end_offset` is the log end offset."""
+    """A part of `LogAppender`. `buffers` has the bytes of `count` batches, and `end_offset` is the log end offset."""
 
     __slots__ = (
+        "_index_interval_bytes",
+        "_indexed",
+        "_indexed_timestamp",
         "_last_offset_max",
+        "_merged_bytes",
         "_plain_batch_bytes_max",
         "_producers",
         "_timestamp_after_max_ms",
-        "batches",
+        "_unindexed_bytes",
         "buffers",
+        "count",
         "end_offset",
         "leader_epoch",
         "roll_timestamp",
@@ -50,10 +56,12 @@ class PendingBatches:
         self._producers = producers
         self.clear(end_offset)
 
-    def clear(self, end_offset: int) -> None:
+    def clear(self, end_offset: int, unindexed_bytes: int = _UNKNOWN) -> None:
+        """`unindexed_bytes` is the distance from the last index entry of the active segment to its end."""
         self.buffers: list[Buffer] = []
-        self.batches: list[IndexedBatch] = []
-        self.size_bytes = 0
+        self._indexed: list[IndexedBatch] = []
+        self.count = self.size_bytes = self._merged_bytes = self._indexed_timestamp = 0
+        self._unindexed_bytes = unindexed_bytes
         self.end_offset = end_offset
 
     def reset_limits(self, config: LogConfig, segment_base_offset: int) -> None:
@@ -63,6 +71,7 @@ class PendingBatches:
         self._last_offset_max = segment_base_offset + RELATIVE_OFFSET_MAX
         self._plain_batch_bytes_max = config.plain_batch_bytes_max
         self._timestamp_after_max_ms = config.message_timestamp_after_max_ms
+        self._index_interval_bytes, self._unindexed_bytes = config.index_interval_bytes, _UNKNOWN
         self.stop_plain_appends()
 
     def stop_plain_appends(self) -> None:
@@ -79,7 +88,15 @@ class PendingBatches:
 
     def add(self, last_offset: int, size: int, timestamp: int, head: bytes = b"", rest: Buffer = b"") -> None:
         """Add a batch that consists of a new `head` and the `rest`. Without them, the caller adds it to `buffers`."""
-        self.batches.append((last_offset, size, timestamp))
+        distance = self._unindexed_bytes
+        if self.count and 0 <= distance <= self._index_interval_bytes and timestamp <= self._indexed_timestamp:
+            self._merged_bytes += size
+        else:
+            self.to_index().append((last_offset, size, timestamp))
+            self._indexed_timestamp = timestamp
+        if distance != _UNKNOWN:
+            self._unindexed_bytes = size if distance > self._index_interval_bytes else distance + size
+        self.count += 1
         self.size_bytes += size
         self.segment_bytes_left -= size
         self.end_offset = last_offset + 1
@@ -89,6 +106,14 @@ class PendingBatches:
             self.buffers.append(head + rest)
         else:
             self.buffers += (head, rest)
+
+    def to_index(self) -> list[IndexedBatch]:
+        """The batches for `Segment.index`. One that would change no index counts as a part of the batch before it."""
+        if self._merged_bytes:
+            last_offset, size, timestamp = self._indexed[-1]
+            self._indexed[-1] = last_offset, size + self._merged_bytes, timestamp
+            self._merged_bytes = 0
+        return self._indexed
 
     def append_plain(self, data: bytes, start: int, end: int, leader_epoch: int, now_ms: int) -> int:
         """Append `data[start:end]` as the leader, if `read_plain_batch` accepts it and it needs no special handling.

@@ -92,12 +92,12 @@ class Segment:
     `damage` is what the last check has found, in the order of the file. `LogSegments` sets it."""
 
     __slots__ = (
-        "_bytes_since_entry",
         "_has_read_summary",
         "_max_timestamp",
         "_size_bytes",
         "_summary",
         "base_offset",
+        "bytes_since_entry",
         "damage",
         "disk",
         "is_age_confirmed",
@@ -120,7 +120,7 @@ class Segment:
         self.time_index = TimeIndex(disk, stem + TIME_INDEX_SUFFIX, base_offset)
         self.transaction_index = TransactionIndex(disk, stem + TRANSACTION_INDEX_SUFFIX, is_checked=is_new)
         self._size_bytes = size_bytes
-        self._bytes_since_entry = 0
+        self.bytes_since_entry = 0
         self._max_timestamp: int | None = NO_TIMESTAMP if is_new else None
         self.is_age_confirmed = self._has_read_summary = is_new
         self._summary: SegmentSummary | None = None
@@ -168,7 +168,7 @@ class Segment:
         """Add index entries for batches that start at `size_bytes`, one every `interval_bytes`.
 
         Hot path: runs for every produced batch."""
-        position, max_timestamp, since = self._size_bytes, self._max_timestamp, self._bytes_since_entry
+        position, max_timestamp, since = self._size_bytes, self._max_timestamp, self.bytes_since_entry
         if position is None or max_timestamp is None:
             position, max_timestamp = self.size_bytes, self.max_timestamp
         noted_timestamp = NO_TIMESTAMP
@@ -185,7 +185,7 @@ class Segment:
             position += size
             since += size
         self._max_timestamp = max_timestamp
-        self._bytes_since_entry = since
+        self.bytes_since_entry = since
         self._size_bytes = position
 
     def scan(self, position: int = 0, end: int | None = None) -> Iterator[tuple[int, BatchHeader]]:
@@ -266,7 +266,7 @@ class Segment:
         offsets, times = build_indexes(self._ordered_batches(), self.base_offset, interval_bytes)
         self.offset_index.replace(offsets)
         self.time_index.replace(times)
-        self._bytes_since_entry = 0
+        self.bytes_since_entry = 0
 
     def _ordered_batches(self) -> Iterator[tuple[int, BatchHeader]]:
         """Like `scan`, but also raises CorruptionError at a damaged base offset, which must not get into an index."""
@@ -293,7 +293,7 @@ class Segment:
             self._summary, self._has_read_summary = None, True
         if self.offset_of_max_timestamp >= offset:
             self._max_timestamp = None
-        self._size_bytes, self._bytes_since_entry = position, 0
+        self._size_bytes, self.bytes_since_entry = position, 0
         self.offset_index.truncate_to(offset)
         self.time_index.truncate_to(offset)
         if position:

@@ -25,4 +25,6 @@ cdef class Connection:
     cdef _close_unreadable(self, error)
     cpdef pause_or_resume_reading(self)
     cpdef response_ready(self)
+    cpdef add_pending(self, pending)
+    cpdef send_short(self, pending, frame)
     cpdef close(self)

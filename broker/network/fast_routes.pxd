@@ -2,6 +2,8 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+from millstream.broker.network.connection cimport Connection
+
 cdef int64_t _int32(bytes data, int64_t at) except? -1
 
 @cython.final
@@ -9,7 +11,9 @@ cdef class FastRoutes:
     cdef object _dispatch_general, _dispatch_measured, _on_failure, _route_of, _services
     cdef dict _routes
 
+    cpdef dispatch(self, Connection connection, data, start, end)
+
     @cython.locals(frame=bytes, client_id=bytes, position=int64_t, key_and_version=int64_t)
-    cpdef bint serve(self, connection, data, int64_t start, int64_t end) except -1
+    cpdef bint serve(self, Connection connection, data, int64_t start, int64_t end) except -1
 
 cdef _read_client_id(connection, data, start, end)

@@ -78,7 +78,9 @@ class RecordWriter:
         if entry:
             start_offset, end_offset = self._journalled_end_offset, log.appender.written_end_offset
             truncation_count = self._truncation_count
-            size_bytes = sum(map(len, entry)) - journal_entries.APPEND_HEADER_BYTES
+            size_bytes = -journal_entries.APPEND_HEADER_BYTES
+            for part in entry:
+                size_bytes += len(part)
             self.committed_bytes.written(start_offset, end_offset, size_bytes)
             self._journalled_end_offset = end_offset
 
@@ -88,14 +90,14 @@ class RecordWriter:
                     self._on_durable()
 
             if size_bytes < SEGMENT_ONLY_BYTES_MIN or not self._append_reference(size_bytes, on_durable):
-                record_count = max(1, end_offset - start_offset)
+                record_count = end_offset - start_offset if end_offset > start_offset else 1
                 self._host.durability.append(journal_entries.APPEND, entry, on_durable, record_count=record_count)
                 if log.config.has_flush_limit:
                     self._apply_flush_limits(record_count)
         if self._refusal and not log.is_closed:
             self._refusal = ""
             logger.warning("%s accepts writes again", log)
-        return bool(entry)
+        return len(entry) > 0
 
     def _apply_flush_limits(self, record_count: int) -> None:
         """As in Kafka, the write that reaches `flush.messages` is synced before it is acknowledged."""

@@ -44,6 +44,7 @@ class Lanes:
     ) -> None:
         self._is_in_sync = is_in_sync
         self._config = config
+        self._known_limits: dict[bool, tuple[BrokerConfig, FetcherLimits]] = {}
         self._bulk = Lane("copies", self._bulk_limits, bulk_appends.append)
 
     def of(self, partition: Partition) -> Lane:
@@ -57,7 +58,10 @@ class Lanes:
 
     def _limits(self, *, wants_window: bool = False) -> FetcherLimits:
         config = self._config()
-        return FetcherLimits(
+        known = self._known_limits.get(wants_window)
+        if known is not None and known[0] is config:
+            return known[1]
+        limits = FetcherLimits(
             FetchBounds(
                 max_wait_ms=config.replica_fetch_wait_max_ms,
                 max_bytes=config.replica_fetch_response_max_bytes,
@@ -67,6 +71,8 @@ class Lanes:
             timeout_ms=max(config.replica_socket_timeout_ms, 2 * config.replica_fetch_wait_max_ms),
             backoff_s_max=config.replica_fetch_backoff_ms / 1000,
         )
+        self._known_limits[wants_window] = config, limits
+        return limits
 
     def _bulk_limits(self) -> FetcherLimits:
         limits = self._limits()

@@ -3,13 +3,16 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from millstream.broker.handlers.produce.pending cimport PendingProduce
+from millstream.broker.network.connection cimport Connection
+from millstream.protocol.produce_bytes cimport produce_response, read_produce
 
 cdef int ACKS_ALL
 cdef int64_t _LONG_REQUEST_BYTES_MIN
-cdef object PIPELINED, produce_response, read_produce
+cdef object PIPELINED
 
 cdef class FastProduce(PendingProduce):
-    cdef public object connection, deferred, frame
+    cdef public Connection connection
+    cdef public object deferred, frame
     cdef object correlation_id, encode, encoded
     cdef dict corrections
     cdef int64_t request_bytes
@@ -21,6 +24,6 @@ cdef class FastProduce(PendingProduce):
     cpdef complete(self)
 
 @cython.locals(spans=tuple, acks=int, batches=list, span=tuple, local=dict, request=FastProduce)
-cpdef begin(services, connection, encode, correlation_id, version, data, int64_t position, int64_t end)
+cpdef begin(services, Connection connection, encode, correlation_id, version, data, int64_t position, int64_t end)
 
 cdef bint _may_write(authorizer, session, topic, dict partitions) except -1

@@ -162,3 +162,24 @@ def test_fast_path_is_not_used_when_the_leader_epoch_changes() -> None:
     on_disk.log.appender.append_as_leader(batch(b"x"), leader_epoch=EPOCH, now_ms=NOW_MS)
     assert append_plain(on_disk, batch(b"x"), EPOCH + 1) == NOT_PLAIN
     assert append_plain(on_disk, batch(b"x")) == 1
+
+
+@settings(max_examples=60, deadline=None)
+@given(
+    sent=st.lists(st.tuples(st.integers(0, 150), st.integers(0, 3), st.integers(0, 6)), min_size=8, max_size=40),
+    interval_bytes=st.sampled_from([0, 136, 300, 1000]),
+)
+def test_indexes_do_not_depend_on_how_many_batches_are_written_together(sent, interval_bytes):
+    config = LogConfig(segment_bytes=3000, index_interval_bytes=interval_bytes)
+    together, alone = LogOnDisk(config), LogOnDisk(config)
+    for number, (size, later_ms, waits) in enumerate(sent):
+        for each in (together, alone):
+            append_generally(each, batch(bytes(size), timestamp=NOW_MS + number // 5 + later_ms))
+            if each is alone or not waits or number == len(sent) - 1:
+                each.write_out()
+
+    for ours, theirs in zip(together.log.segments, alone.log.segments, strict=True):
+        assert ours.offset_index.load() == theirs.offset_index.load()
+        assert ours.time_index.load() == theirs.time_index.load()
+        assert (ours.max_timestamp, ours.size_bytes) == (theirs.max_timestamp, theirs.size_bytes)
+        assert ours.offset_of_max_timestamp == theirs.offset_of_max_timestamp
