@@ -31,6 +31,8 @@ MODULES = (
     "millstream.protocol.records.plain_batch",
     "millstream.protocol.records.filtering",
     "millstream.broker.network.fast_routes",
+    "millstream.broker.partition.offset_waiters",
+    "millstream.broker.platform.write_loop",
 )
 # If this environment variable is not empty, the Python sources run instead of the compiled modules.
 NO_EXTENSIONS = "MILLSTREAM_NO_EXTENSIONS"

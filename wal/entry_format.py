@@ -34,7 +34,7 @@ from dataclasses import dataclass
 
 from millstream.checksum import crc32c
 from millstream.wal.errors import CorruptionError
-from millstream.wal.filesystem import Buffer
+from millstream.wal.filesystem import BLOCK_BYTES, Buffer
 
 # Frames start on sector boundaries. A write therefore never changes a sector with acknowledged entries, and a search
 # for frames after damage only checks the start of each sector.
@@ -43,6 +43,8 @@ FRAME_MAGIC = b"MSWS"
 UNSALTED_FRAME_MAGIC = b"MSWF"
 SALT_BYTES = 8
 KIND_MAX = 255
+# More than any padding.
+ZEROS = bytes(BLOCK_BYTES)
 BODY_BYTES_MAX = (1 << 32) - 1
 
 _MAGIC_AND_CRC = struct.Struct(">4sI")
@@ -114,10 +116,12 @@ def take_entries(queue: deque[QueuedEntry], *, bytes_max: int, entries_max: int)
     """
     pieces: list[Buffer] = []
     body_bytes = count = 0
-    # Hot path: keep this loop short. It runs on the committer thread and holds the GIL, which stalls the event loop.
+    # Hot path: once for each partition of a commit.
     while True:
         kind, parts = queue.popleft()
-        length = sum(map(len, parts))
+        length = 0
+        for part in parts:
+            length += len(part)
         pieces.append(_pack_entry_header(length, kind))
         pieces += parts
         body_bytes += ENTRY_HEADER_BYTES + length
@@ -149,7 +153,7 @@ def encode_frame(
             # Keep the GIL: taking it back from a busy event loop costs more than the checksum.
             crc = crc32c(piece, crc, gil_release_mode=0)
     header = _MAGIC_AND_CRC.pack(FRAME_MAGIC if salt else UNSALTED_FRAME_MAGIC, crc) + fields
-    return [header, *body.buffers, bytes(padding)], length + padding
+    return [header, *body.buffers, ZEROS[:padding]], length + padding
 
 
 def parse_frame_header(data: Buffer) -> FrameHeader | None:

@@ -29,6 +29,8 @@ except ModuleNotFoundError:  # Windows, where only the commands for clients work
     fcntl = None  # type: ignore[assignment]
 
 Buffer = bytes | bytearray | memoryview
+# The arguments of one `pwritev2`: descriptor, data, position and flags.
+DurableWrite = tuple[int, bytes, int, int]
 
 # The usual size of a block of the file system.
 BLOCK_BYTES = 4096
@@ -191,26 +193,40 @@ class OsFile:
         return self._write_all(buffers, self._size)
 
     def write_durably(self, buffers: Sequence[Buffer], position: int) -> int:
-        # To change a part of a block that has left the page cache, the system would read it first, behind the reads of
-        # consumers. So a write repeats the start of its block if that is known. The disk gets whole blocks anyway.
-        repeated = position % BLOCK_BYTES if self._last_end - BLOCK_BYTES < position < self._last_end else 0
-        buffers = [self._last_block[:repeated], *buffers]
-        total = 0
-        for buffer in buffers:
-            total += len(buffer)
+        repeated = self._start_of_block(position)
+        buffers, start = [repeated, *buffers], position - len(repeated)
+        total = sum(map(len, buffers))
         if total <= _JOINED_BYTES_MAX:
-            joined = b"".join(buffers)
-            buffers, last_block = [joined], joined[-BLOCK_BYTES:]
-        else:
-            last_block = _last_block(buffers)
+            buffers = [b"".join(buffers)]
         self._last_end = 0
-        self._write_and_sync(buffers, position - repeated, total)
-        end = position - repeated + total
+        self._write_and_sync(buffers, start, total)
+        self._wrote(start + total, _last_block(buffers))
+        return total - len(repeated)
+
+    def plan_durable_write(self, buffers: Sequence[Buffer], position: int) -> DurableWrite | None:
+        """Like `write_durably`, but the caller makes the system call. None unless one call is known to be enough.
+
+        If that call writes only a part, pass the same arguments to `write_durably`. If it fails, close this file."""
+        if not self._durably_flag:
+            return None
+        repeated = self._start_of_block(position)
+        data, start = b"".join([repeated, *buffers]), position - len(repeated)
+        self._wrote(start + len(data), data[-BLOCK_BYTES:])
+        return self._fd, data, start, self._durably_flag
+
+    def _start_of_block(self, position: int) -> bytes:
+        """The bytes of the block before `position`, if they are known. A durable write repeats them.
+
+        To change a part of a block that has left the page cache, the system would read it first, behind the reads of
+        consumers. The disk gets whole blocks anyway."""
+        is_known = self._last_end - BLOCK_BYTES < position < self._last_end
+        return self._last_block[: position % BLOCK_BYTES] if is_known else b""
+
+    def _wrote(self, end: int, last_bytes: bytes) -> None:
         if end > self._size:
             self._size = end
-        if total >= BLOCK_BYTES and not end % BLOCK_BYTES:
-            self._last_block, self._last_end = last_block, end
-        return total - repeated
+        is_block = len(last_bytes) == BLOCK_BYTES and not end % BLOCK_BYTES
+        self._last_block, self._last_end = (last_bytes, end) if is_block else (b"", 0)
 
     def _write_and_sync(self, buffers: Sequence[Buffer], position: int, total: int) -> None:
         if self._durably_flag is None:

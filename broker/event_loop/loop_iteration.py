@@ -34,7 +34,7 @@ class EndOfIteration:
 
     @property
     def has_work(self) -> bool:
-        return bool(self._waiting)
+        return len(self._waiting) > 0
 
     def add(self, callback: Callable[[], None]) -> None:
         """Run `callback` once, at the end of this iteration."""
@@ -58,11 +58,13 @@ class EndOfIteration:
             self._end()
 
     def _end(self) -> None:
-        waiting = self._waiting
+        waiting, steps_left = self._waiting, STEPS_PER_ITERATION
         self._has_begun = True
         try:
-            for _ in range(STEPS_PER_ITERATION):
-                for _ in range(len(waiting)):
+            while steps_left and (count := len(waiting)):
+                steps_left -= 1
+                while count:
+                    count -= 1
                     waiting.popleft()()
         finally:
             self._has_begun = False

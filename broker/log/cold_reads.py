@@ -17,7 +17,7 @@ from typing import TypeVar
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.disk import Disk, NotCached
-from millstream.broker.platform.core_sharing import run_on_any_core
+from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.page_cache import CachedRegions, load_without_copy
 from millstream.wal import Filesystem
 

@@ -20,7 +20,7 @@ from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.metadata import UnknownMetadata
 from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.node.node import Node
-from millstream.broker.platform.core_sharing import run_on_any_core
+from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.platform.descriptors import ignore_failed_accepts
 from millstream.broker.platform.memory import MemoryShares

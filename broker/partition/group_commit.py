@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from functools import partial
 from typing import Protocol
 
 from millstream.broker.durability import Durability, resume_all
@@ -120,14 +119,21 @@ class GroupCommit:
                 self._durability.wake()
                 return
         if waiters:
-            self._count += 1
-            self._by_iteration[self._count] = waiters
-            self._durability.after_all(partial(self._resume, self._count))
+            iteration = self._count = self._count + 1
+            self._by_iteration[iteration] = waiters
+            self._durability.after_all(lambda: self._became_durable(iteration))
         self._durability.wake()
 
     def end_all(self) -> None:
         """Resume every request whose appends are written, because the journal has failed."""
         for iteration in tuple(self._by_iteration):
+            self._resume(iteration)
+
+    def _became_durable(self, iteration: int) -> None:
+        """The fetches that these records have woken are answered first, unless a write would run in between."""
+        if self._end_of_iteration.has_work and not self._to_write:
+            self._end_of_iteration.add(lambda: self._resume(iteration))
+        else:
             self._resume(iteration)
 
     def _resume(self, iteration: int) -> None:

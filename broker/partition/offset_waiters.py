@@ -1,11 +1,14 @@
-"""Callbacks that wait until the log reaches an offset."""
+"""Callbacks that wait until the log reaches an offset.
+
+This module is compiled if possible, with the types in offset_waiters.pxd.
+"""
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
 
-from millstream.protocol.errors import ErrorCode
+from millstream.protocol.errors import NO_ERROR, ErrorCode
 
 Waiter = Callable[[ErrorCode], None]
 
@@ -29,7 +32,7 @@ class OffsetWaiters:
         `expire` ends the wait after `deadline_ms` (monotonic).
         """
         if end_offset <= self.progress:
-            waiter(ErrorCode.NONE)
+            waiter(NO_ERROR)
             return
         queue = self._queue
         if queue and queue[-1][0] > end_offset:
@@ -46,12 +49,12 @@ class OffsetWaiters:
         self.progress = end_offset
         queue = self._queue
         while queue and queue[0][0] <= end_offset:
-            queue.popleft()[1](ErrorCode.NONE)
+            queue.popleft()[1](NO_ERROR)
         return True
 
     def expire(self, now_ms: int) -> None:
         """End expired waits with REQUEST_TIMED_OUT. Their records are appended, and may still be committed later."""
-        if not any(deadline_ms <= now_ms for _, _, deadline_ms in self._queue):
+        if not [entry for entry in self._queue if entry[2] <= now_ms]:
             return
         queue, self._queue = self._queue, deque()
         expired: list[Waiter] = []

@@ -1,29 +1,31 @@
 """The threads that commit the journal. A fast disk needs one. On a slow disk, more are started, and syncs overlap.
 
-All threads do the same: they begin a commit, write it, end it, and try to begin the next one. A thread that may not
-begin one goes to sleep. No entry is left behind, because the thread that ends the last running commit always may.
+The event loop begins and ends every commit, and a thread only writes it. So the threads need no lock, and they hardly
+compete with the event loop for the GIL. No entry is left behind, because the end of a commit begins the next one.
 
-The threads share a lock, but do not hold it while they wait for the disk. The event loop never takes it.
+A small commit that runs alone and is a single system call goes to the `NativeWriter` instead, if there is one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import threading
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from millstream.broker.platform.core_sharing import FollowingThread, new_follower
-from millstream.broker.platform.platform import Platform, Worker
+from millstream.broker.platform.native_writer import NativeWriter
+from millstream.broker.platform.platform import Platform, Worker, WorkerThread
 from millstream.broker.platform.sync_overlap import SPACING_S_MIN, SyncOverlap
-from millstream.wal import RUNNING_COMMITS_MAX, Journal, StorageError
+from millstream.wal import Commit, Journal, StorageError
 
 logger = logging.getLogger(__name__)
 
 # The time of a larger commit shows the bandwidth of the disk, which overlapping syncs do not raise.
 MEASURED_BYTES_MAX = 256 * 1024
+# The `NativeWriter` needs a copy of the frame, which costs more than it saves from this size on.
+NATIVE_BYTES_MAX = 256 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,8 +38,21 @@ class CommitActivity:
     ended_count: int = 0
 
 
+@dataclass(slots=True, eq=False)
+class _Writer:
+    """A thread, and its last commit."""
+
+    worker: Worker
+    # The event loop sets it, and the thread clears it when it takes the commit.
+    commit: Commit | None = None
+    is_writing: bool = False
+    began_alone: bool = True
+    # `CommitThreads.appended_bytes` when the commit began.
+    appended_bytes: int = 0
+
+
 class CommitThreads:
-    """Call the public methods on the event loop. The callbacks run on the threads.
+    """The public methods and the callbacks run on the event loop.
 
     `on_committed` gets the last sequence that may be acknowledged. `on_timed` gets the seconds that a commit took."""
 
@@ -57,135 +72,171 @@ class CommitThreads:
         self._on_committed = on_committed
         self._on_failure = on_failure
         self._on_timed = on_timed
-        self._new_worker = partial(new_follower, platform.new_worker, "journal-committer")
-        first = self._new_worker()
-        self._workers = [first]
-        self._wake_here, self._wake_anywhere = first.wake, _wake_anywhere(first)
+        self._new_worker = partial(platform.new_worker, "journal-committer")
+        self._writers = [_Writer(self._new_worker())]
+        self._idle = self._writers.copy()
+        self._has_real_threads = platform.new_worker is WorkerThread
+        self._native: NativeWriter | None = None
+        # The commit that it is writing, and the writer in whose place it does so.
+        self._delegated: tuple[_Writer, Commit] | None = None
+        self._running_count = 0
+        self._overlap = SyncOverlap()
         self._timer: asyncio.TimerHandle | None = None
+        # Whether a commit was requested that could not begin yet.
+        self._is_wanted = False
         self._has_ended = False
-        # The newest entry for which a commit was requested while syncs overlap.
-        self._wanted_sequence = 0
         # The bytes that the disk was given to sync since the start. The owner counts them.
         self.appended_bytes = 0
-
-        # The threads change the rest, with the lock.
-        self._lock = threading.Lock()
-        self._overlap = SyncOverlap()
-        # The indexes of the workers that are writing a commit, each with `appended_bytes` at its start.
-        self.writing: dict[int, int] = {}
-        self._committed_sequence = journal.durable_sequence
         self._committed_bytes = self._ended_count = 0
-        self._last_began_s = self._waiting_since_s = 0.0
+        self._last_began_s = 0.0
+        # The threads write these two. `_written` has the commits that the loop must end, with the seconds they took.
+        self._waiting_since_s = 0.0
+        self._written: deque[tuple[_Writer, Commit, float]] = deque()
 
     def start(self) -> None:
-        self._workers[0].start(partial(self._run, 0))
+        first = self._writers[0]
+        first.worker.start(partial(self._write, first))
+        if self._has_real_threads:
+            self._native = NativeWriter.start(self._loop, self._native_write_ended)
 
     def stop(self) -> None:
-        """Commit the remaining entries, then end the threads. Blocks until the disk has answered."""
+        """End the threads, and commit the remaining entries. Blocks until the disk has answered."""
         self._has_ended = True
-        for worker in self._workers:
-            worker.stop()
+        native, self._native = self._native, None
+        if native is not None:
+            native.stop()
+        for writer in self._writers:
+            writer.worker.stop()
+        self._end_written()
+        try:
+            while self._journal.has_queued and not self._running_count:  # one is left only after a failure
+                self._journal.commit()
+        except Exception as error:  # noqa: BLE001 - see `_fail`
+            self._fail(error)
+
+    @property
+    def is_writing(self) -> bool:
+        return self._running_count > len(self._written)
 
     def activity(self) -> CommitActivity:
-        writing = self.writing.copy()
+        """A commit counts only while it is being written, so that a busy event loop does not look like a slow disk."""
+        writing = [writer.appended_bytes for writer in self._writers if writer.is_writing]
+        ended_count = self._ended_count + len(self._written)
+        if self._delegated is not None and self._native is not None:
+            if self._native.is_writing:
+                writing.append(self._delegated[0].appended_bytes)
+            else:
+                ended_count += 1
         waiting_ms = int(1000 * (self._now_s() - self._waiting_since_s)) if writing else 0
-        running_bytes = max(writing.values(), default=0) - self._committed_bytes
-        return CommitActivity(max(waiting_ms, 0), max(running_bytes, 0), self.appended_bytes, self._ended_count)
+        running_bytes = max(writing, default=0) - self._committed_bytes
+        return CommitActivity(max(waiting_ms, 0), max(running_bytes, 0), self.appended_bytes, ended_count)
 
-    def wake(self, *, is_loop_busy: bool) -> None:
+    def wake(self) -> None:
         """Commit the queued entries as soon as possible."""
-        if self._has_ended:
-            return  # nothing would take the wakes from the queue of the thread
-        if self._overlap.running_max > 1 and self.writing:
-            self._wanted_sequence = self._journal.next_sequence - 1
-            self.wake_another()
-        elif is_loop_busy:
-            self._wake_anywhere()
-        else:
-            self._wake_here()
+        self._is_wanted = True
+        if self._has_ended or (self._running_count and not self._prepare_overlap()):
+            return
+        try:
+            if (commit := self._journal.begin_commit(self._overlap.running_max)) is not None:
+                self._begin_writing(commit)
+        except Exception as error:  # noqa: BLE001 - see `_fail`
+            self._fail(error)
+        self._is_wanted = self._journal.has_queued
 
-    def wake_another(self) -> None:
-        """Begin a commit beside the running ones, if entries wait for it. Call it again when a commit has ended."""
-        if self._wanted_sequence <= self._journal.begun_sequence or self._timer is not None or self._has_ended:
-            return
-        if not self._journal.can_overlap(self._overlap.running_max):
-            return
+    def _begin_writing(self, commit: Commit) -> None:
+        writer, native, is_alone = self._idle.pop(), self._native, not self._running_count
+        writer.began_alone, writer.appended_bytes = is_alone, self.appended_bytes
+        self._running_count += 1
+        if native and is_alone and commit.size_bytes < NATIVE_BYTES_MAX and (write := self._journal.plan_write(commit)):
+            native.begin(*write)
+            self._delegated = writer, commit
+            self._last_began_s = self._waiting_since_s = self._now_s()
+        else:
+            writer.commit, self._last_began_s = commit, self._now_s()
+            writer.worker.wake()
+
+    def _prepare_overlap(self) -> bool:
+        """Whether a commit can begin beside the running ones. If only time must pass for that, this sets the timer."""
+        running_max = self._overlap.running_max
+        if running_max == 1 or self._timer is not None or not self._journal.can_overlap(running_max):
+            return False
         delay_s = self._last_began_s + self._overlap.spacing_s - self._now_s()
         if delay_s > 0:
             self._timer = self._loop.call_later(max(delay_s, SPACING_S_MIN), self._spacing_ended)
-        elif (worker := self._idle_worker()) is not None:
-            _wake_anywhere(worker)()
+            return False
+        if not self._idle:
+            writer = _Writer(self._new_worker())
+            try:
+                writer.worker.start(partial(self._write, writer))
+            except RuntimeError:  # the system's limit of threads is reached
+                return False
+            self._writers.append(writer)
+            self._idle.append(writer)
+        return True
 
     def _spacing_ended(self) -> None:
         self._timer = None
-        self.wake_another()
+        if self._is_wanted:
+            self.wake()
 
-    def _idle_worker(self) -> Worker | None:
-        for index, worker in enumerate(self._workers):
-            if index not in self.writing:
-                return worker
-        if len(self._workers) == RUNNING_COMMITS_MAX:
-            return None
-        worker = self._new_worker()
-        try:
-            worker.start(partial(self._run, len(self._workers)))
-        except RuntimeError:  # the system's limit of threads is reached
-            return None
-        self._workers.append(worker)
-        return worker
-
-    # --- on the threads ----------------------------------------------------------------------------------------
-
-    def _run(self, index: int) -> bool:
-        try:
-            while self._commit(index):
-                pass
+    def _write(self, writer: _Writer) -> bool:
+        """Runs on the writer's thread. Returns False to end it."""
+        commit = writer.commit
+        if commit is None:
             return True
-        except StorageError as error:
-            failure = error
-        except Exception as error:  # whatever ends this thread must be reported to the waiting requests
-            logger.exception("the journal's committer thread failed")
-            failure = StorageError(f"the committer failed: {error!r}")
+        began_s = self._now_s()
+        if writer.began_alone:
+            self._waiting_since_s = began_s
+        writer.commit, writer.is_writing = None, True
+        try:
+            self._journal.write_commit(commit)
+        except Exception as error:  # noqa: BLE001 - see `_fail`
+            self._fail(error)
+            return False
+        finally:
+            writer.is_writing = False
+        # A commit that waits behind others shows no hanging disk, as long as those end.
+        self._waiting_since_s = ended_s = self._now_s()
+        self._written.append((writer, commit, ended_s - began_s))
+        self._loop.call_soon_threadsafe(self._end_written)
+        return True
+
+    def _native_write_ended(self, error: OSError | None, is_whole: bool, took_s: float) -> None:
+        assert self._delegated is not None
+        (writer, commit), self._delegated = self._delegated, None
+        if error is not None:
+            self._fail(self._journal.write_failed(error))
+        elif is_whole:
+            if self._running_count > 1:
+                self._waiting_since_s = self._now_s()
+            self._end(writer, commit, took_s)
+        else:  # a signal or a nearly full disk can cause that
+            writer.commit = commit
+            writer.worker.wake()
+
+    def _end_written(self) -> None:
+        while self._written:
+            self._end(*self._written.popleft())
+
+    def _end(self, writer: _Writer, commit: Commit, took_s: float) -> None:
+        self._idle.append(writer)
+        self._running_count -= 1
+        self._ended_count += 1
+        if writer.appended_bytes > self._committed_bytes:
+            self._committed_bytes = writer.appended_bytes
+        if commit.is_plain and (commit.size_bytes < MEASURED_BYTES_MAX or not writer.began_alone):
+            self._overlap.sync_ended(took_s, writer.began_alone)
+        if self._on_timed is not None:
+            self._on_timed(took_s)
+        sequence = self._journal.end_commit(commit)
+        if self._is_wanted:
+            self.wake()
+        self._on_committed(sequence)
+
+    def _fail(self, error: Exception) -> None:
+        """Whatever ends the commits must be reported to the waiting requests. Any thread."""
         self._has_ended = True
-        self.writing.pop(index, None)
-        self._on_failure(failure)
-        return False
-
-    def _commit(self, index: int) -> bool:
-        """Make one commit if that is possible now. Returns whether to try another."""
-        journal = self._journal
-        with self._lock:
-            began_s, is_alone = self._now_s(), not self.writing
-            if not is_alone and not self._is_overlap_due(began_s):
-                return False
-            commit = journal.begin_commit(self._overlap.running_max)
-            if commit is None:
-                return False
-            if is_alone:
-                self._waiting_since_s = began_s
-            self._last_began_s = began_s
-            self.writing[index] = self.appended_bytes
-        journal.write_commit(commit)
-        with self._lock:
-            # A commit that waits behind others shows no hanging disk, as long as those end.
-            self._waiting_since_s = ended_s = self._now_s()
-            self._ended_count += 1
-            if (appended_bytes := self.writing.pop(index)) > self._committed_bytes:
-                self._committed_bytes = appended_bytes
-            if commit.is_plain and (commit.size_bytes < MEASURED_BYTES_MAX or not is_alone):
-                self._overlap.sync_ended(ended_s - began_s, is_alone)
-            if self._on_timed is not None:
-                self._on_timed(ended_s - began_s)
-            sequence = journal.end_commit(commit)
-            if sequence > self._committed_sequence:
-                self._committed_sequence = sequence
-                self._on_committed(sequence)
-        return journal.has_queued
-
-    def _is_overlap_due(self, now_s: float) -> bool:
-        is_wanted = self._wanted_sequence > self._journal.begun_sequence
-        return is_wanted and now_s >= self._last_began_s + self._overlap.spacing_s
-
-
-def _wake_anywhere(worker: Worker) -> Callable[[], None]:
-    return worker.wake_on_any_core if isinstance(worker, FollowingThread) else worker.wake
+        if not isinstance(error, StorageError):
+            logger.error("the journal's committer thread failed", exc_info=error)
+            error = StorageError(f"the committer failed: {error!r}")
+        self._loop.call_soon_threadsafe(self._on_failure, error)

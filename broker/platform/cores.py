@@ -14,6 +14,9 @@ from pathlib import Path
 
 from millstream.broker.platform.control_groups import group_directories
 
+# The cores of this process, before its event loop was bound to one.
+_ALL_CORES: set[int] = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else set()
+
 
 def usable_cores(root: Path = Path("/")) -> int:
     """How many cores this process may use, at least 1. `root` has the directories `proc` and `sys`."""
@@ -31,6 +34,13 @@ def bind_event_loop(pid: int, index: int, process_count: int) -> None:
         if len(cores) == usable_cores() == process_count > 1:
             with suppress(OSError):  # the process has just ended, or the container forbids it
                 os.sched_setaffinity(pid, {cores[index]})
+
+
+def run_on_any_core() -> None:
+    """Call it in a new thread, which would otherwise stay on the core of the event loop that has started it."""
+    if sys.platform == "linux":
+        with suppress(OSError):  # the cores of this process have just changed, or the container forbids it
+            os.sched_setaffinity(0, _ALL_CORES)
 
 
 def _quotas(root: Path) -> Iterator[int]:

@@ -13,6 +13,7 @@ from queue import SimpleQueue
 from typing import Any, Protocol
 
 from millstream.broker.platform.clock import MachineClock, SystemClock, read_uptime_ms
+from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.data_directory import DirectoryLock
 from millstream.broker.platform.disk_reserve import RESERVE_BYTES_MAX
 from millstream.broker.platform.host_names import LookUp, look_up
@@ -70,6 +71,7 @@ class WorkerThread:
         self._thread.join()
 
     def _run(self) -> None:
+        run_on_any_core()
         woken = self._woken
         while True:
             woken.get()

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import os
-import sys
 import threading
 from collections.abc import Callable
 from functools import partial
@@ -15,7 +13,6 @@ from simulation import SimulatedFilesystem
 
 from millstream.broker.durability import (
     BUSY_BYTES_MIN,
-    BUSY_ITERATIONS,
     DELAYED_ENTRIES_MIN,
     LARGE_COMMIT_BYTES_MIN,
     Committer,
@@ -23,7 +20,6 @@ from millstream.broker.durability import (
     PageCache,
 )
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
-from millstream.broker.platform.core_sharing import FollowingThread
 from millstream.broker.platform.platform import Platform, WorkerThread
 from millstream.wal import Journal, StorageError, SyncFailed
 
@@ -68,25 +64,19 @@ def test_large_commit_begins_before_the_next_iteration() -> None:
     asyncio.run(scenario())
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="other systems do not let a thread choose its core")
-def test_committer_may_use_any_core_only_while_the_event_loop_is_busy() -> None:
-    async def scenario() -> list[int]:
-        loop, worker = asyncio.get_running_loop(), FollowingThread("test")
-        platform = Platform(new_worker=lambda name: worker)
-        journal, ends = Journal.open(SimulatedFilesystem(), "journal"), EndOfIteration(loop)
-        committer = Committer(journal, loop=loop, end_of_iteration=ends, on_failure=print, platform=platform)
+def test_large_append_to_a_segment_is_not_delayed_when_the_loop_is_busy() -> None:
+    async def scenario() -> None:
+        has_begun, committer = threading.Event(), committer_on(SimulatedFilesystem(), [])
         committer.start()
-        core_counts = []
-        for size_bytes in (1, BUSY_BYTES_MIN, *[1] * BUSY_ITERATIONS):
-            is_durable = asyncio.Event()
-            committer.append(1, [bytes(size_bytes)], is_durable.set)
-            committer.wake()
-            await is_durable.wait()
-            core_counts.append(len(os.sched_getaffinity(worker._thread.native_id)))
-        committer.stop()
-        return core_counts
+        committer.append(1, [bytes(BUSY_BYTES_MIN)], lambda: None)
+        committer.append_reference(1, b"a", has_begun.set, LARGE_COMMIT_BYTES_MIN, lambda: None, is_optional=True)
 
-    assert asyncio.run(scenario()) == [1, *[len(os.sched_getaffinity(0))] * BUSY_ITERATIONS, 1]
+        committer.wake()
+
+        assert has_begun.wait(60)  # blocks the event loop
+        committer.stop()
+
+    asyncio.run(scenario())
 
 
 def test_one_commit_serves_the_requests_of_several_iterations() -> None:

@@ -33,7 +33,8 @@ def test_entry_waits_for_little_more_than_one_sync_when_the_disk_is_slow(per_s):
     scenario.machine.disk_delays.slow_down(SYNCS, SYNC_S)
     scenario.load(0.5, per_s=per_s)
     assert median(scenario.waits_s[-100:]) < 1.15 * SYNC_S
-    assert len(scenario.commits_s) == scenario.committer.activity().ended_count > 0.5 / SYNC_S
+    assert len(scenario.commits_s) > 0.5 / SYNC_S
+    assert scenario.committer.activity().ended_count - len(scenario.commits_s) in (0, 1), "the loop may not know yet"
     assert median(scenario.commits_s) == pytest.approx(SYNC_S)
     scenario.cut_power_and_check()
 

@@ -105,6 +105,7 @@ def test_records_leave_the_leader_while_no_request_of_the_follower_arrives(start
 @pytest.mark.parametrize("is_awaited", [False, True])
 def test_many_small_records_share_a_response_unless_a_producer_waits(start, is_awaited):
     cluster, leader, follower = start()
+    cluster.world.network.split_probability = 0  # a split write is as late as the delay that this test looks for
     append(cluster, leader, 50, apart_s=0)
     append(cluster, leader, 50, apart_s=0.00001)
     if is_awaited:

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from millstream.broker.event_loop.background import result_of_thread
-from millstream.broker.platform.core_sharing import run_on_any_core
+from millstream.broker.platform.cores import run_on_any_core
 
 T = TypeVar("T")
 

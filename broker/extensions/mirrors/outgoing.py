@@ -41,7 +41,7 @@ from millstream.broker.extensions.mirrors.settings import CLIENT_ID, STALLED_AFT
 from millstream.broker.extensions.mirrors.sync_schemas import send_schemas
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import Mirror, MirrorState
-from millstream.broker.platform.core_sharing import run_on_any_core
+from millstream.broker.platform.cores import run_on_any_core
 from millstream.protocol import KafkaError, ProtocolError, TopicPartition
 from millstream.protocol.messages.list_offsets import LATEST
 

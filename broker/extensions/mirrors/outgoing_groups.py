@@ -26,7 +26,7 @@ from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.remarks import Skip, skipped_by
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, MirrorSettings
 from millstream.broker.handler_support import Services
-from millstream.broker.platform.core_sharing import run_on_any_core
+from millstream.broker.platform.cores import run_on_any_core
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError, TopicPartition
 
 logger = logging.getLogger(__name__)

@@ -14,7 +14,7 @@ from millstream.broker.client.connection import Address, Connection
 from millstream.broker.client.errors import ClientError, NoBroker, TimedOut, Unreachable
 from millstream.broker.extensions.mirrors.absences import Absences
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
-from millstream.broker.platform.core_sharing import run_on_any_core
+from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.security import Acl
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError
 from millstream.protocol.messages.metadata import MetadataResponse, MetadataResponseTopic

@@ -23,7 +23,7 @@ from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.broker.extensions.mirrors.batches import pieces_of
 from millstream.broker.extensions.mirrors.portions import Portion
-from millstream.broker.platform.core_sharing import run_on_any_core
+from millstream.broker.platform.cores import run_on_any_core
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError, TopicPartition
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
 from millstream.protocol.messages.list_offsets import (

@@ -4,6 +4,7 @@ import asyncio
 import errno
 import threading
 from datetime import UTC, datetime
+from types import SimpleNamespace
 
 import pytest
 from simulation.simulated_filesystem import SimulatedFilesystem
@@ -30,7 +31,8 @@ class Node:
         self.monotonic_ms = 100_000
         self.journal = Journal.open(journal_disk := SimulatedFilesystem(), "journal")
         self.journal_disk, clock = journal_disk, Platform(monotonic_s=lambda: self.monotonic_ms / 1000)
-        self.threads = CommitThreads(self.journal, clock, loop=None, on_committed=int, on_failure=print, on_timed=None)
+        loop = SimpleNamespace(add_reader=print, remove_reader=print, call_soon_threadsafe=print)  # it never runs
+        self.threads = CommitThreads(self.journal, clock, loop=loop, on_committed=int, on_failure=print, on_timed=None)
         self.disk = Disk(
             self.filesystem, "/data", monotonic_ms=lambda: self.monotonic_ms, commits=self.threads.activity, **options
         )
@@ -56,6 +58,7 @@ class Node:
         self.journal_disk.on_write = lambda path, size: results.append(work())
         self.journal.enqueue(1, [b"entry"])
         self.threads.start()
+        self.threads.wake()
         self.threads.stop()
         return results[0]
 

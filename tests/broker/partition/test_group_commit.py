@@ -53,7 +53,8 @@ class World:
     def __init__(self) -> None:
         self.loop, self.disk = VirtualTimeLoop(), Disk()
         self.now_ms = 0
-        self.commit = GroupCommit(self.disk, EndOfIteration(self.loop), lambda: self.now_ms)
+        self.end_of_iteration = EndOfIteration(self.loop)
+        self.commit = GroupCommit(self.disk, self.end_of_iteration, lambda: self.now_ms)
         self.resumed: list[str] = []
 
     def request(self, name: str) -> None:
@@ -77,6 +78,20 @@ def test_requests_resume_when_their_iteration_is_durable(world: World) -> None:
     assert world.resumed == ["first", "second"]
     world.disk.pending[1]()
     assert world.resumed == ["first", "second", "third"]
+
+
+@pytest.mark.parametrize("expected", [["fetch", "produce"], ["produce", "write", "fetch"]])
+def test_woken_fetches_are_answered_first_unless_a_write_would_delay_the_producer(world: World, expected) -> None:
+    world.request("produce")
+    world.loop.settle()
+    if "write" in expected:
+        world.commit.schedule_write(Appended(lambda: world.resumed.append("write")))
+    world.end_of_iteration.add(lambda: world.resumed.append("fetch"))
+
+    world.disk.pending[0]()
+    world.loop.settle()
+
+    assert world.resumed == expected
 
 
 def test_newer_iteration_resumes_first_when_it_is_acknowledged_first(world: World) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from millstream.broker.platform.cores import bind_event_loop, usable_cores
+from millstream.broker.platform.platform import WorkerThread
 
 CORES = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
@@ -76,3 +77,18 @@ def test_event_loops_have_their_own_cores_if_there_is_one_for_each_process(proce
     cores = sorted(os.sched_getaffinity(0))
     has_own = process_count == CORES > 1
     assert found == ([{core} for core in cores] if has_own else [set(cores)] * process_count)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems do not let a thread choose its core")
+def test_worker_may_use_all_cores_when_a_bound_thread_has_started_it():
+    cores, found, worker = os.sched_getaffinity(0), [], WorkerThread("test")
+
+    def start():
+        os.sched_setaffinity(0, {min(cores)})
+        worker.start(lambda: found.append(os.sched_getaffinity(0)))
+        worker.stop()
+
+    bound = threading.Thread(target=start)
+    bound.start()
+    bound.join()
+    assert found == [cores]
