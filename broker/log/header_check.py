@@ -93,6 +93,8 @@ def _confirmed_end(
 
 
 def _epoch_and_end(expected: ExpectedSegment, offset: int) -> tuple[int, int]:
+    if expected.epochs and offset >= expected.epochs[-1][1]:
+        return expected.epochs[-1][0], expected.end_offset
     index = bisect_right(expected.epochs, offset, key=itemgetter(1))
     return expected.epoch_of(offset), expected.epochs[index][1] if index < len(expected.epochs) else expected.end_offset
 

@@ -5,11 +5,12 @@ from libc.stdint cimport int64_t, uint64_t
 cdef int _VARINT_BITS, _VARLONG_BITS
 cdef uint64_t _VARINT_MASK, _VARLONG_MASK
 cdef int64_t _UNINTERRUPTED_BYTES
+cdef object INT64_MAX, INT64_MIN
 
 @cython.final
 cdef class _Cursor:
     cdef bytes data
-    cdef int64_t at, offset_at, end, pause_at, count, records_left, offset_delta, last_offset_delta
+    cdef int64_t size, at, offset_at, end, pause_at, count, records_left, offset_delta, last_offset_delta
     cdef object offset, base_offset, timestamp, base_timestamp
     cdef bint is_log_append_time
 

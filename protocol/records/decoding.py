@@ -69,7 +69,7 @@ class _Cursor:
     def __init__(self, data: bytes, header: BatchHeader) -> None:
         if header.record_count < 0 or header.last_offset > INT64_MAX:
             raise invalid_record(f"a batch cannot have {header.record_count} records to {header.last_offset}")
-        self.data = data
+        self.data, self.size = data, len(data)
         self.at = self.offset_at = self.end = 0
         self.pause_at = _UNINTERRUPTED_BYTES
         self.count = self.records_left = header.record_count
@@ -84,8 +84,8 @@ class _Cursor:
         if self.at != self.end:
             raise invalid_record("the fields of a record do not match its size")
         if not self.records_left:
-            if self.at != len(self.data):
-                raise invalid_record(f"{len(self.data) - self.at} bytes follow the {self.count} records of a batch")
+            if self.at != self.size:
+                raise invalid_record(f"{self.size - self.at} bytes follow the {self.count} records of a batch")
             return False
         self.records_left -= 1
         if self.at > self.pause_at:
@@ -93,7 +93,7 @@ class _Cursor:
             let_other_threads_run()
         size = self.read_number(_VARINT_BITS)
         self.end = self.at + size
-        if size < 0 or self.end > len(self.data):
+        if size < 0 or self.end > self.size:
             raise invalid_record(f"a record of {size} bytes does not fit its batch")
         self.at += 1  # the attributes
         timestamp_delta = self.read_number(_VARLONG_BITS)
@@ -138,20 +138,22 @@ class _Cursor:
 
     def read_number(self, bits: int) -> int:
         """Read a varint or varlong, as varint.py describes them."""
-        try:
-            zigzag = self.data[self.at]
-            self.at += 1
-            if zigzag > 127:
-                zigzag, byte, shift = zigzag & 127, 128, 7
-                while byte > 127:
-                    if shift >= bits:
-                        raise invalid_record(f"a varint is longer than its {shift // 7} bytes")
-                    byte = self.data[self.at]
-                    self.at += 1
-                    zigzag |= (byte & 127) << shift
-                    shift += 7
-                zigzag &= _VARINT_MASK if bits == _VARINT_BITS else _VARLONG_MASK
-        except IndexError:
-            raise invalid_record("a batch ends inside a record") from None
+        # No `try` for the end of the data: compiled, it would take longer than reading the number.
+        if self.at >= self.size:
+            raise invalid_record("a batch ends inside a record")
+        zigzag = self.data[self.at]
+        self.at += 1
+        if zigzag > 127:
+            zigzag, byte, shift = zigzag & 127, 128, 7
+            while byte > 127:
+                if shift >= bits:
+                    raise invalid_record(f"a varint is longer than its {shift // 7} bytes")
+                if self.at >= self.size:
+                    raise invalid_record("a batch ends inside a record")
+                byte = self.data[self.at]
+                self.at += 1
+                zigzag |= (byte & 127) << shift
+                shift += 7
+            zigzag &= _VARINT_MASK if bits == _VARINT_BITS else _VARLONG_MASK
         half = zigzag >> 1
         return -half - 1 if zigzag & 1 else half
