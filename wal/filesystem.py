@@ -174,7 +174,7 @@ class OsFile:
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
-        self._durably_flag: int | None = None  # chosen at the first `write_durably`
+        self._durably_flag: int | None = None  # until a `write_durably` has tried it
         self._size = os.fstat(fd).st_size
         # The last block of the previous `write_durably`, and the position after it. That is 0 if the block is unknown.
         self._last_block, self._last_end = b"", 0
@@ -229,7 +229,7 @@ class OsFile:
         self._last_block, self._last_end = (last_bytes, end) if is_block else (b"", 0)
 
     def _write_and_sync(self, buffers: Sequence[Buffer], position: int, total: int) -> None:
-        if self._durably_flag is None:
+        if self._durably_flag is None and len(buffers) <= BUFFERS_PER_WRITE_MAX:
             self._durably_flag = _WRITE_DURABLY_FLAG if filesystem_type(self._fd) in _HONOUR_THE_FLAG else 0
         if not self._durably_flag or len(buffers) > BUFFERS_PER_WRITE_MAX:
             self._write_all(buffers, position)

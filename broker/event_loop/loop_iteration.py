@@ -25,12 +25,14 @@ GATHERED_S_MAX = 0.004
 
 
 class EndOfIteration:
-    __slots__ = ("_has_begun", "_loop", "_waiting")
+    __slots__ = ("_has_begun", "_loop", "_waiting", "is_ending")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._waiting: deque[Callable[[], None]] = deque()
         self._has_begun = False
+        # Whether the callbacks are running, so that fewer steps are left for those that are added now.
+        self.is_ending = False
 
     @property
     def has_work(self) -> bool:
@@ -59,7 +61,7 @@ class EndOfIteration:
 
     def _end(self) -> None:
         waiting, steps_left = self._waiting, STEPS_PER_ITERATION
-        self._has_begun = True
+        self._has_begun = self.is_ending = True
         try:
             while steps_left and (count := len(waiting)):
                 steps_left -= 1
@@ -67,7 +69,7 @@ class EndOfIteration:
                     count -= 1
                     waiting.popleft()()
         finally:
-            self._has_begun = False
+            self._has_begun = self.is_ending = False
             if waiting:  # left over because they were added in the last step, or because a callback raised
                 self._loop.call_soon(self._end)
 

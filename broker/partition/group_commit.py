@@ -130,8 +130,8 @@ class GroupCommit:
             self._resume(iteration)
 
     def _became_durable(self, iteration: int) -> None:
-        """The fetches that these records have woken are answered first, unless a write would run in between."""
-        if self._end_of_iteration.has_work and not self._to_write:
+        """The fetches that these records have woken are answered first, unless a write or a poll would intervene."""
+        if self._end_of_iteration.has_work and not self._to_write and not self._end_of_iteration.is_ending:
             self._end_of_iteration.add(lambda: self._resume(iteration))
         else:
             self._resume(iteration)

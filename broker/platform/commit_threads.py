@@ -100,7 +100,7 @@ class CommitThreads:
             self._native = NativeWriter.start(self._loop, self._native_write_ended)
 
     def stop(self) -> None:
-        """End the threads, and commit the remaining entries. Blocks until the disk has answered."""
+        """End the threads, and commit the remaining entries without `on_committed`. Blocks."""
         self._has_ended = True
         native, self._native = self._native, None
         if native is not None:
@@ -120,16 +120,19 @@ class CommitThreads:
 
     def activity(self) -> CommitActivity:
         """A commit counts only while it is being written, so that a busy event loop does not look like a slow disk."""
-        writing = [writer.appended_bytes for writer in self._writers if writer.is_writing]
+        writing = [writer.appended_bytes for writer in self._writing()]
         ended_count = self._ended_count + len(self._written)
-        if self._delegated is not None and self._native is not None:
-            if self._native.is_writing:
-                writing.append(self._delegated[0].appended_bytes)
-            else:
-                ended_count += 1
+        if self._delegated is not None and self._native is not None and not self._native.is_writing:
+            ended_count += 1
         waiting_ms = int(1000 * (self._now_s() - self._waiting_since_s)) if writing else 0
         running_bytes = max(writing, default=0) - self._committed_bytes
         return CommitActivity(max(waiting_ms, 0), max(running_bytes, 0), self.appended_bytes, ended_count)
+
+    def _writing(self) -> list[_Writer]:
+        writing = [writer for writer in self._writers if writer.is_writing]
+        if self._delegated is not None and self._native is not None and self._native.is_writing:
+            writing.append(self._delegated[0])
+        return writing
 
     def wake(self) -> None:
         """Commit the queued entries as soon as possible."""
@@ -153,6 +156,8 @@ class CommitThreads:
             self._last_began_s = self._waiting_since_s = self._now_s()
         else:
             writer.commit, self._last_began_s = commit, self._now_s()
+            if not is_alone and not self._writing():  # the event loop is late in ending the others
+                self._waiting_since_s = self._last_began_s
             writer.worker.wake()
 
     def _prepare_overlap(self) -> bool:
@@ -219,19 +224,24 @@ class CommitThreads:
             self._end(*self._written.popleft())
 
     def _end(self, writer: _Writer, commit: Commit, took_s: float) -> None:
+        try:
+            if commit.is_plain and (commit.size_bytes < MEASURED_BYTES_MAX or not writer.began_alone):
+                self._overlap.sync_ended(took_s, writer.began_alone)
+            if self._on_timed is not None:
+                self._on_timed(took_s)
+            sequence = self._journal.end_commit(commit)
+        except Exception as error:  # noqa: BLE001 - see `_fail`
+            self._fail(error)
+            return
         self._idle.append(writer)
         self._running_count -= 1
         self._ended_count += 1
         if writer.appended_bytes > self._committed_bytes:
             self._committed_bytes = writer.appended_bytes
-        if commit.is_plain and (commit.size_bytes < MEASURED_BYTES_MAX or not writer.began_alone):
-            self._overlap.sync_ended(took_s, writer.began_alone)
-        if self._on_timed is not None:
-            self._on_timed(took_s)
-        sequence = self._journal.end_commit(commit)
-        if self._is_wanted:
-            self.wake()
-        self._on_committed(sequence)
+        if not self._has_ended:
+            if self._is_wanted:
+                self.wake()
+            self._on_committed(sequence)
 
     def _fail(self, error: Exception) -> None:
         """Whatever ends the commits must be reported to the waiting requests. Any thread."""

@@ -125,6 +125,21 @@ def test_no_callback_runs_when_a_write_of_the_journal_failed() -> None:
     asyncio.run(scenario())
 
 
+def test_internal_error_at_the_end_of_a_commit_is_reported_as_a_failure() -> None:
+    async def scenario() -> None:
+        loop, journal = asyncio.get_running_loop(), Journal.open(SimulatedFilesystem(), "journal")
+        ends = EndOfIteration(loop)
+        committer = Committer(journal, loop=loop, end_of_iteration=ends, on_failure=print, on_timed=lambda _: 1 / 0)
+        committer.start()
+        committer.append_durably(1, b"running", lambda: None)
+        committer.append_durably(1, b"queued", lambda: None)
+        with pytest.raises(StorageError, match="ZeroDivisionError"):
+            await committer.catch_up()
+        committer.stop()
+
+    asyncio.run(scenario())
+
+
 def test_large_append_is_synced_while_an_earlier_commit_is_running() -> None:
     """The earlier commit ends only when the next sync has begun."""
     first_began, second_began = threading.Event(), threading.Event()

@@ -53,7 +53,6 @@ class NodeMeter:
         self.commit_count = 0
 
     def count_commit(self, took_s: float) -> None:
-        """The committer's threads call it, one at a time."""
         self.commits.add(took_s)
         self.commit_count += 1
 

@@ -16,6 +16,7 @@ from support.waiting import wait_until
 from millstream.broker.durability import Committer
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.platform.commit_threads import NATIVE_BYTES_MAX
+from millstream.broker.platform.native_writer import NativeWriter
 from millstream.protocol import IS_COMPILED
 from millstream.wal import Journal, JournalLimits, OsFilesystem, StorageError
 
@@ -143,6 +144,28 @@ def test_disk_does_not_seem_to_hang_when_only_the_event_loop_is_blocked(tmp_path
     asyncio.run(scenario())
 
 
+def test_write_that_hangs_counts_as_waiting_for_the_disk(tmp_path):
+    """A pipe without a reader blocks like a disk. Its position must be -1."""
+
+    async def scenario():
+        reading, writing = os.pipe()
+        ended = asyncio.get_running_loop().create_future()
+        async with committing(tmp_path):
+            writer = NativeWriter.start(asyncio.get_running_loop(), lambda *result: ended.set_result(result))
+            writer.begin(writing, bytes(left := 4 << 20), -1, 0)
+            left -= len(os.read(reading, 1))
+            assert writer.is_writing
+            while left:
+                left -= len(os.read(reading, left))
+            assert (await ended)[:2] == (None, True)
+            assert not writer.is_writing
+            writer.stop()
+        os.close(reading)
+        os.close(writing)
+
+    asyncio.run(scenario())
+
+
 def test_signals_do_not_end_the_thread(tmp_path):
     async def scenario():
         asyncio.get_running_loop().add_signal_handler(signal.SIGUSR2, int)
@@ -164,7 +187,8 @@ def test_stop_commits_running_and_queued_entries_and_leaves_nothing_open(tmp_pat
         descriptors, threads = set(os.listdir("/proc/self/fd")), set(threading.enumerate())
         async with committing(tmp_path) as committer:
             for number in range(30):
-                assert begin(committer, b"%d" % number, lambda number=number: acknowledged.append(b"%d" % number))
+                begin(committer, b"%d" % number, lambda number=number: acknowledged.append(b"%d" % number))
+            committer._end_of_iteration.add(lambda: 1 / 0)  # work of the event loop is not a part of the stop
         assert len(os.listdir("/proc/self/fd")) <= len(descriptors)
         assert set(threading.enumerate()) <= threads
 
