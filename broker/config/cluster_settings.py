@@ -79,7 +79,8 @@ class ReplicationSettings:
     )
     replica_fetch_max_bytes: int = integer(
         1048576,
-        "The maximum size of a follower's fetch for one partition. The first batch is returned even if it is larger.",
+        "The maximum size of a follower's fetch for one partition. The first batch is returned even if it is larger. "
+        "A follower in the ISR may have twice as much unacknowledged.",
         minimum=0,
     )
     replica_fetch_response_max_bytes: int = integer(

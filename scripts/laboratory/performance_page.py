@@ -75,7 +75,11 @@ def _loads(stored: Stored) -> str:
         return [*_beside_kafka(scenario, rounds), *map(ratio_text, others)]
 
     titles = ["load", "Millstream", "Kafka as shipped", "ratio", "ratio, both without fsync", "ratio, both with fsync"]
-    return _table(titles, [cells(each, stored["scenarios"][each.name]) for each in _LOADS])
+    rows = []
+    for each in _LOADS:
+        medians = [replace(each, title="its median", metric="p50_us")] if each.metric == "p99_us" else []
+        rows += [cells(row, stored["scenarios"][each.name]) for row in (each, *medians)]
+    return _table(titles, rows)
 
 
 def _costs(stored: Stored) -> str:
