@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, host_and_port, is_loopback, load_config
+from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.config.node_settings import BETWEEN_PROCESSES, PROCESSES_DIRECTORY, SETUP_FILE
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import say, show
@@ -253,8 +254,10 @@ def durability_guarantee(config: BrokerConfig) -> str:
     if config.flush == "commit":
         return "acknowledged records are on disk (flush=commit)"
     if config.flush == "interval":
+        limits = {"ms": config.log_flush_interval_ms, "records": config.log_flush_interval_messages}
+        interval = " or ".join(f"{limit} {unit}" for unit, limit in limits.items() if limit < LONG_MAX)
         return (
-            f"acknowledged records are written to disk every {config.log_flush_interval_ms} ms or "
-            f"{config.log_flush_interval_messages} records (flush=interval); a power failure can lose newer ones"
+            f"acknowledged records are written to disk every {interval or 'checkpoint'} (flush=interval); "
+            "a power failure can lose newer ones"
         )
     return "acknowledged records are in the page cache (flush=os); kill -9 loses none, a power failure can lose some"

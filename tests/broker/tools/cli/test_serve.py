@@ -140,7 +140,8 @@ def test_ready_message_is_json_with_json_option(tmp_path: Path) -> None:
     ("settings", "words"),
     [
         ({}, "on disk"),
-        ({"flush": "interval", "log.flush.interval.ms": "50"}, "every 50 ms"),
+        ({"flush": "interval", "log.flush.interval.ms": "50"}, "every 50 ms (flush"),
+        ({"flush": "interval", "log.flush.interval.messages": "7"}, "every 7 records (flush"),
         ({"flush": "os"}, "page cache"),
     ],
 )
