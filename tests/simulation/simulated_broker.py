@@ -69,6 +69,8 @@ def stored_records(log: PartitionLog, start_offset: int | None = None) -> list[S
             read = log.read(offset, max_bytes=1 << 20, max_offset=log.log_end_offset)
         except KafkaError as error:
             raise InvariantViolation(f"every written record can be read: {error}") from error
+        if read.end_offset <= offset:
+            raise InvariantViolation(f"every written record can be read: {log} has no batch at offset {offset}")
         found += records_in(bytes(read.records))
         offset = read.end_offset
     return found
