@@ -9,7 +9,7 @@ import subprocess
 import sys
 import sysconfig
 import threading
-from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -97,7 +97,7 @@ def test_parsers_are_compiled_when_a_compiler_is_present():
         pytest.skip("needs a C compiler and Python's headers")
     is_wanted = not os.environ.get(compiled.NO_EXTENSIONS)
 
-    assert {import_module(name).__file__.endswith(".so") for name in compiled.MODULES} == {is_wanted}
+    assert {find_spec(name).origin.endswith(".so") for name in compiled.MODULES} == {is_wanted}
     assert is_wanted == IS_COMPILED
 
 
