@@ -3,7 +3,6 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from millstream.broker.handlers.produce.pending cimport PendingProduce
-from millstream.broker.network.connection cimport Connection
 from millstream.protocol.produce_bytes cimport produce_response, read_produce
 
 cdef int ACKS_ALL
@@ -11,8 +10,8 @@ cdef int64_t _LONG_REQUEST_BYTES_MIN
 cdef object PIPELINED
 
 cdef class FastProduce(PendingProduce):
-    cdef public Connection connection
-    cdef public object deferred, frame
+    # `connection` has no C type, because the meter replaces it with a wrapper.
+    cdef public object connection, deferred, frame
     cdef object correlation_id, encode, encoded
     cdef dict corrections
     cdef int64_t request_bytes
@@ -24,6 +23,6 @@ cdef class FastProduce(PendingProduce):
     cpdef complete(self)
 
 @cython.locals(spans=tuple, acks=int, batches=list, span=tuple, local=dict, request=FastProduce)
-cpdef begin(services, Connection connection, encode, correlation_id, version, data, int64_t position, int64_t end)
+cpdef begin(services, connection, encode, correlation_id, version, data, int64_t position, int64_t end)
 
 cdef bint _may_write(authorizer, session, topic, dict partitions) except -1

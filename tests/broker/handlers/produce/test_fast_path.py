@@ -24,6 +24,7 @@ from support.processes.data_node import DataNode
 from support.processes.metadata_node import LISTENER, MetadataNode
 from support.processes.partition_host import SessionOfFollower
 
+from millstream.broker.extensions.admin.meter import NodeMeter
 from millstream.broker.handlers import APIS
 from millstream.broker.handlers.produce.fast_path import FastProduce
 from millstream.broker.log import LogConfig, appending
@@ -695,3 +696,14 @@ def test_request_with_one_batch_is_answered_after_an_earlier_one_that_waits_for_
     follower_has_everything(broker, broker.partitions["orders"])
     first, second = broker.receive_all(2)
     assert (b"orders" in first, b"payments" in second) == (True, True)
+
+
+def test_fast_path_answers_the_requests_that_the_meter_times() -> None:
+    with running_broker() as broker:
+        broker.connection.dispatcher.replace_apis(NodeMeter().apis({ApiKey.PRODUCE: APIS[ApiKey.PRODUCE]}))
+        name = next(name for name in TOPICS if name not in CONFIGS)
+        topic = TopicProduceData(name=name, partition_data=[PartitionProduceData(index=0, records=batch(b"x"))])
+        for _ in range(5):
+            broker.send(ProduceRequest(acks=1, timeout_ms=1000, topic_data=[topic]), 9)
+            assert broker.connection._transport is not None, "the connection stays open"
+            assert broker.receive()
