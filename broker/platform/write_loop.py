@@ -35,7 +35,7 @@ class WriteLoop:
         _send(self._begun, _WRITE)
 
     def end(self) -> tuple[int, bool, float] | None:
-        """Returns the error number or 0, whether all bytes were written, and the seconds. None during the write."""
+        """Returns (error number or 0, whether all bytes were written, duration in s), or None if it is not done."""
         if not _receive(self._ended):
             return None
         is_whole, self._data = self._written_bytes == self._buffer.iov_len, None
