@@ -132,9 +132,11 @@ class DeadLetters:
         self._waiting += dead
         self._is_stored = self._is_stored and is_stored
         if self._waiting and self._writing is None:
-            name = f"dead-letters-{self._identity.group_id}"
-            self._writing = self._loop.create_task(self._write_all(), name=name)
-            self._writing.add_done_callback(self._ended)
+            self._begin_writing()
+
+    def _begin_writing(self) -> None:
+        self._writing = self._loop.create_task(self._write_all(), name=f"dead-letters-{self._identity.group_id}")
+        self._writing.add_done_callback(self._ended)
 
     def _ended(self, writing: asyncio.Task[None]) -> None:
         self._writing = None
@@ -143,6 +145,8 @@ class DeadLetters:
         if (error := writing.exception()) is not None:
             self._problem = "internal error, see the log of the broker"
             logger.error("%s are not written until the next leader tries again", self._name, exc_info=error)
+        elif self._waiting:
+            self._begin_writing()  # These were added between the end of the task and this callback.
         else:
             self._on_idle()
 

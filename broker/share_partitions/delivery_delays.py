@@ -138,7 +138,7 @@ class DeliveryDelays:
         self._begin_check()
 
     def _begin_check(self) -> None:
-        if self._checking is None and self._must_check():
+        if (self._checking is None or self._checking.done()) and self._must_check():
             self._checking = self._loop.create_task(self._check(), name=f"delays-{self._name}")
             self._checking.add_done_callback(self._checked)
 
@@ -287,7 +287,6 @@ class DeliveryDelays:
                 self._on_free()
 
     def _checked(self, checking: asyncio.Task[None]) -> None:
-        self._checking = None
         if checking.cancelled():
             return
         error = checking.exception()

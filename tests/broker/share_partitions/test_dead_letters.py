@@ -89,6 +89,26 @@ def test_rejected_record_becomes_a_dead_letter_with_kafkas_headers(queue: Queue)
     assert queue.stored(leader_epoch=1) == (5, [])
 
 
+def test_record_gets_its_letter_when_one_commit_rejects_it_and_archives_another(queue: Queue) -> None:
+    queue.create_queue()
+    queue.take()
+
+    async def reject_and_hold() -> None:
+        await queue.shared.acknowledge("m1", [Acknowledgement(0, 0, [REJECT])])
+        queue.partition.hold()
+
+    queue.run(reject_and_hold())
+    rejecting = queue.loop.create_task(queue.shared.acknowledge("m1", [Acknowledgement(1, 1, [REJECT])]))
+    queue.loop.settle()
+
+    queue.partition.release()
+    queue.loop.settle()
+
+    assert rejecting.exception() is None
+    assert [letter.value for letter in queue.letters()] == [b"r0", b"r1"]
+    assert queue.stored(leader_epoch=1) == (2, [])
+
+
 def test_dead_letter_has_no_key_and_value_unless_the_group_copies_them(queue: Queue) -> None:
     queue.create_queue()
     queue.group_settings["errors.deadletterqueue.copy.record.enable"] = "false"

@@ -103,6 +103,24 @@ def test_waiting_members_are_notified_when_a_job_is_due(jobs: Jobs) -> None:
     assert woken == [began + 1500]
 
 
+@pytest.mark.parametrize("iterations", range(8))
+def test_due_times_are_read_again_at_any_moment_of_an_earlier_read(jobs: Jobs, iterations: int) -> None:
+    jobs.group_settings["share.delivery.delay.ms"] = str(HOUR_MS)
+    jobs.write(None)
+    limits = FetchLimits(records=1, size_bytes=1 << 24, batch_size=1, is_strict=True)
+
+    async def fetch_twice() -> None:
+        jobs.shared.fetch("m1", limits)
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        jobs.group_settings["share.delivery.delay.ms"] = "1000"
+        jobs.shared.fetch("m1", limits)
+
+    jobs.run(fetch_twice())
+
+    assert jobs.shared.jobs.next_due_ms == jobs.clock.now_ms() + 1000
+
+
 def test_group_delays_all_jobs_without_a_header(jobs: Jobs) -> None:
     jobs.group_settings["share.delivery.delay.ms"] = "1000"
     jobs.write(None, ("deliver-after", 0), None)
