@@ -15,6 +15,7 @@ from millstream.broker.durability import (
     BUSY_BYTES_MIN,
     DELAYED_ENTRIES_MIN,
     LARGE_COMMIT_BYTES_MIN,
+    MANY_REQUESTS_MIN,
     Committer,
     IntervalCommitter,
     PageCache,
@@ -74,6 +75,22 @@ def test_large_append_to_a_segment_is_not_delayed_when_the_loop_is_busy() -> Non
         committer.wake()
 
         assert has_begun.wait(60)  # blocks the event loop
+        committer.stop()
+
+    asyncio.run(scenario())
+
+
+def test_busy_loop_delays_each_commit_only_until_many_requests_wait_for_it() -> None:
+    async def scenario() -> None:
+        committer = committer_on(SimulatedFilesystem(), [])
+        committer.start()
+        for _ in range(3):
+            committer.append(1, [bytes(BUSY_BYTES_MIN)], lambda: None)
+            committer.wake(MANY_REQUESTS_MIN - 1)
+            assert committer.journal.has_queued
+            committer.wake(1)
+            assert not committer.journal.has_queued
+            await committer.catch_up()
         committer.stop()
 
     asyncio.run(scenario())
