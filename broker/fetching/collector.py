@@ -113,7 +113,7 @@ class Collector:
         # The state of the current or last `read`.
         self.passed_over: Sequence[PartitionKey] = ()
         self._passed_over: set[FetchTarget] = set()
-        self._size_bytes = 0
+        self.size_bytes = 0
         self._copied_bytes = 0
         self._missing_bytes = 0
         self._is_filled = False
@@ -128,7 +128,7 @@ class Collector:
         `passed_over` then has the partitions that got no record for a reason that the client cannot know, such as
         the broker's limit on memory. Pass those partitions to the next fetch as `first`."""
         limits, session = self.limits, self.session
-        self._size_bytes, self._copied_bytes, self._missing_bytes = 0, 0, limits.min_bytes
+        self.size_bytes, self._copied_bytes, self._missing_bytes = 0, 0, limits.min_bytes
         self._is_filled, self._must_answer = False, not may_wait
         self._passed_over.clear()
         found: Found = {}
@@ -147,7 +147,7 @@ class Collector:
                 if data.records and limits.version < RECORD_BATCH_MIN_VERSION:
                     yield from self._convert_within_limit(target, data)
                 if data.records:
-                    self._size_bytes += len(data.records)
+                    self.size_bytes += len(data.records)
                 elif is_urgent(data):
                     self._must_answer = True
             yield
@@ -190,6 +190,8 @@ class Collector:
         """Returns None for a quiet partition. Raises NotCached."""
         if target not in self.session.news:
             return None  # another request has changed or closed the session during a pause
+        if self._is_filled and target.behind is not None:
+            return plain_partition(target.request.partition, target.behind, self._is_committed)
         try:
             return self._read_partition(target, self._consumer.find(target))
         except (KafkaError, StorageError) as error:
@@ -238,9 +240,11 @@ class Collector:
             # OFFSET_OUT_OF_RANGE would make the consumer reset its position.
             return data
         if offset < log.log_start_offset and self._remote_records and self._remote_records.covers(partition, offset):
-            free_bytes, is_first = limits.max_bytes - self._size_bytes, not (self._size_bytes or self._remote_reads)
+            free_bytes, is_first = limits.max_bytes - self.size_bytes, not (self.size_bytes or self._remote_reads)
             self._remote_reads[target] = RemoteRead(partition, request, data, free_bytes, is_first)
         else:
+            if self._is_filled and self._choose_replica is None and log.log_start_offset <= offset < end_offset:
+                target.behind = offsets
             self._add_records(data, partition, target, end_offset)
         return data
 
@@ -249,9 +253,9 @@ class Collector:
 
         A client that is behind does not wait for `min_bytes`: new records would not get into its response."""
         limits, request, log = self.limits, target.request, partition.log
-        offset, remaining = request.fetch_offset, 0 if self._is_filled else limits.max_bytes - self._size_bytes
+        offset, remaining = request.fetch_offset, 0 if self._is_filled else limits.max_bytes - self.size_bytes
         max_bytes = request.partition_max_bytes if request.partition_max_bytes < remaining else max(0, remaining)
-        at_least_one = not self._size_bytes if limits.version >= AT_LEAST_ONE_BATCH_MIN_VERSION else remaining > 0
+        at_least_one = not self.size_bytes if limits.version >= AT_LEAST_ONE_BATCH_MIN_VERSION else remaining > 0
         if data.preferred_read_replica >= 0:
             max_bytes, at_least_one = 0, False
         elif self._copied_bytes >= limits.copied_bytes_max:
@@ -270,7 +274,7 @@ class Collector:
         read = partial(self._read_or_search, partition, offset, end_offset, max_bytes, at_least_one)
         if (batches := self._attempt(partition, read)) is not None:
             self._add_batches(data, batches)
-            if batches.next_offset < end_offset and (batches.records or self._size_bytes):
+            if batches.next_offset < end_offset and (batches.records or self.size_bytes):
                 self._must_answer = True
                 # After a long read up to the limit of the response, it is not worth looking into each other partition.
                 self._is_filled |= max_bytes == remaining and len(batches.records) >= STORED_BYTES_MIN
@@ -293,7 +297,7 @@ class Collector:
         if self.limits.version < RECORD_BATCH_MIN_VERSION:
             stored_bytes_min = NEVER_STORED  # no `sendfile`: converting to the old format needs the records in memory
         else:
-            is_long = self._size_bytes >= LONG_RESPONSE_BYTES or self.limits.copied_bytes_max < LONG_RESPONSE_BYTES
+            is_long = self.size_bytes >= LONG_RESPONSE_BYTES or self.limits.copied_bytes_max < LONG_RESPONSE_BYTES
             stored_bytes_min = LONG_RESPONSE_STORED_BYTES_MIN if is_long else STORED_BYTES_MIN
         batches = self._read_segments(partition, offset, end_offset, max_bytes, at_least_one, stored_bytes_min)
         if not offset < batches.next_offset < end_offset or shows_record(batches.records, offset):
@@ -326,7 +330,7 @@ class Collector:
         self._add_batches(data, batches)
         if search.lacks_space:
             self._passed_over.add(target)
-        if batches.next_offset < search.end_offset and (batches.records or self._size_bytes):
+        if batches.next_offset < search.end_offset and (batches.records or self.size_bytes):
             self._must_answer = True
         return data
 
@@ -373,11 +377,11 @@ class Collector:
     def _convert_within_limit(self, target: FetchTarget, data: PartitionData) -> Steps[None]:
         yield from self._convert(data, target.request.fetch_offset)
         if not data.records:  # only transaction markers, which old formats lack and which must not end the wait
-            self._missing_bytes = self.limits.min_bytes - self._size_bytes
+            self._missing_bytes = self.limits.min_bytes - self.size_bytes
         elif self.limits.version < AT_LEAST_ONE_BATCH_MIN_VERSION:
             # Before v3, cut the records at the size limit, even within a message. A partial message shows the consumer
             # that its fetch size is too small. An empty response would not.
-            max_bytes = min(self.limits.max_bytes - self._size_bytes, target.request.partition_max_bytes)
+            max_bytes = min(self.limits.max_bytes - self.size_bytes, target.request.partition_max_bytes)
             data.records = data.records[: max(0, max_bytes)]
 
     def _convert(self, data: PartitionData, first_offset: int) -> Steps[None]:

@@ -63,22 +63,26 @@ class Fetch(Protocol):
 
 
 class FetchWait(Deferred):
-    """A fetch that found less than `min_bytes`."""
+    """A fetch that found less than `min_bytes`, or whose `first_read` is still to be done."""
 
     __slots__ = ("_alarm", "_fetch", "_fetches", "_is_woken", "_may_wait", "_reading")
 
-    def __init__(self, fetch: Fetch, max_wait_ms: int, fetches: WaitingFetches) -> None:
+    def __init__(
+        self, fetch: Fetch, max_wait_ms: int, fetches: WaitingFetches, first_read: Steps[Any] | None = None
+    ) -> None:
         Deferred.__init__(self)
         self._fetch = fetch
         self._fetches = fetches
-        self._is_woken = False
+        self._is_woken = first_read is not None
         self._may_wait = True
         self._reading: asyncio.Future[object] | None = None
         session = fetch.session
         self._alarm = session.lend_alarm() or Alarm(fetches.loop)
         self._alarm.set(max_wait_ms / 1000, self._expire)
         session.news.on_added = self._on_news
-        if session.news:
+        if first_read is not None:
+            self._read_in_slices(first_read)
+        elif session.news:
             self._check_missed_news()
 
     def _check_missed_news(self) -> None:
@@ -115,10 +119,16 @@ class FetchWait(Deferred):
         except Exception as error:  # noqa: BLE001 - a bug must not keep the other woken fetches from their answers
             result = _failed(error)
         if type(result) is GeneratorType:
-            self._reading = self._fetches.slices.start(result)
-            self._reading.add_done_callback(self._has_read_in_slices)
+            self._read_in_slices(result)
         else:
             self._has_read(result)
+
+    def _read_in_slices(self, steps: Steps[Any]) -> None:
+        reading = self._reading = self._fetches.slices.start(steps)
+        if reading.done():
+            self._has_read_in_slices(reading)
+        else:
+            reading.add_done_callback(self._has_read_in_slices)
 
     def _has_read_in_slices(self, reading: asyncio.Future[object]) -> None:
         self._reading = None

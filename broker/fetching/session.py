@@ -57,6 +57,7 @@ class FetchTarget:
     __slots__ = (
         "_news",
         "_partition",
+        "behind",
         "counted",
         "encoded",
         "encoded_request",
@@ -84,6 +85,8 @@ class FetchTarget:
         # After `read_tail` has found records, until the partition changes: the fetch offset and the epochs of a request
         # that continues behind them, and the offsets that it would get.
         self.end: tuple[tuple[int, int, int], Offsets] | None = None
+        # The offsets of a partition whose records did not fit into a response. They hold as long as it would be quiet.
+        self.behind: Offsets | None = None
         # The offsets that the client knows.
         self.sent_offsets: Offsets | None = None
         # For `ConnectionSession`: the bytes of `request`, and those of the response while the partition is quiet.
@@ -104,16 +107,16 @@ class FetchTarget:
     def watch(self, partition: Partition) -> None:
         self._partition = weakref.ref(partition)
         self.was_found, self.has_changed = True, False
-        self.counted = self.end = None
+        self.counted = self.end = self.behind = None
         partition.readers.watch(self)
 
     def unwatch(self) -> None:
         if self._partition is not None and (partition := self._partition()) is not None:
             partition.readers.unwatch(self)
-        self._partition, self.was_found, self.has_changed = None, False, False
+        self._partition, self.behind, self.was_found, self.has_changed = None, None, False, False
 
     def partition_changed(self) -> None:
-        self.has_changed, self.end = True, None
+        self.has_changed, self.end, self.behind = True, None, None
         self._news.add(self)
 
 
@@ -189,7 +192,7 @@ class FetchSession:
                 return target
             self.targets[topic, request.partition] = target
             self.size_bytes += target_bytes(topic)
-        target.request = request
+        target.request, target.behind = request, None
         self.news[target] = None
         return target
 
@@ -235,6 +238,8 @@ class FetchSession:
         `view` has all that a result depends on, besides the partition and its part of the request."""
         if view != self.view:
             self.view = view
+            for target in self.news:
+                target.behind = None
             self.news.update(dict.fromkeys(self.targets.values()))
         return self._news_in_order() if len(self.news) > 1 else list(self.news)
 

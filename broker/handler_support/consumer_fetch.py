@@ -1,6 +1,6 @@
 """A consumer's fetch: its permissions, limits and quotas, and the choice between the two ways to read.
 
-Each read tries fetching/tail.py first, also after a wait. If that declines, fetching/collector.py reads.
+A read tries fetching/tail.py first, also after a wait. If that declines, fetching/collector.py reads.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from typing import Any
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching import (
+    NEWEST_BYTES_MAX,
     RECORD_BATCH_MIN_VERSION,
     Collector,
     EncodedFetch,
@@ -50,7 +51,7 @@ FetchResult = FetchResponse | EncodedFetch | Deferred
 class ConsumerFetch:
     """A consumer's request, whose partitions are in `session`. It implements `Fetch`.
 
-    After a response from the end of the log, it stays as the `last_fetch` of its client, which may `repeat` it."""
+    After its response, a plain fetch stays as the `last_fetch` of its client, which may `repeat` it."""
 
     def __init__(
         self, services: Services, context: RequestContext, request: FetchRequest, session: FetchSession
@@ -77,6 +78,8 @@ class ConsumerFetch:
         )
         # What a repeated request has before and after its topics. Empty until the first one.
         self._before = self._after = b""
+        # Whether the last response was too long for `read_tail`. The next one probably is, too.
+        self._is_behind = False
 
     def serve(self) -> Steps[FetchResult]:
         answer: Any = self.answer(self._max_wait_ms > 0 and bool(self.session.targets))
@@ -97,29 +100,30 @@ class ConsumerFetch:
             data.startswith(self._before, position, end)
             and data.endswith(self._after, position, end)
             and services.config is self._config
+            and not (services.quotas.are_set or self._client.passed_over)
             and session.targets
             and session.move_offsets(self._layout, data[position + len(self._before) : end - len(self._after)])
-            and (newest := self._read_tail()) is not None
         ):
             return None
         if session.session_id:
             services.fetch_sessions.advance(session, services.clock.monotonic_ms())
-        if newest or self._max_wait_ms <= 0:
-            return self._respond(newest)
-        return FetchWait(self, self._max_wait_ms, services.waiting_fetches)
+        answer = self.answer(self._max_wait_ms > 0)
+        if isinstance(answer, EncodedFetch):
+            return answer
+        return FetchWait(self, self._max_wait_ms, services.waiting_fetches, answer)
 
     def answer(self, may_wait: bool) -> EncodedFetch | Steps[FetchResponse | None] | None:
         """Read, and build the response. None if the fetch must wait."""
         if (newest := self._read_tail()) is not None:
             return self._respond(newest) if newest or not may_wait else None
         self._collector = self._collector or self._new_collector()
-        return _collect(self._services, self._context, self._collector, may_wait)
+        return self._collect(self._collector, may_wait)
 
     def may_have_enough(self, target: FetchTarget, partition: Partition) -> bool:
         return self._collector is None or self._collector.may_have_enough(target, partition)
 
     def _read_tail(self) -> Newest | None:
-        if not self._is_plain or self._services.quotas.are_set or self._client.passed_over:
+        if self._is_behind or not self._is_plain or self._services.quotas.are_set or self._client.passed_over:
             return None
         return read_tail(self.session, self._consumer, self.version, self._is_committed, self._bytes_max)
 
@@ -142,23 +146,24 @@ class ConsumerFetch:
         remote_records = None if services.tiering is None else services.tiering.reader
         return Collector(self.session, limits, self._consumer, self._selector, remote_records)
 
-
-def _collect(
-    services: Services, context: RequestContext, collector: Collector, may_wait: bool
-) -> Steps[FetchResponse | None]:
-    found = yield from collector.read(context.session.passed_over, may_wait=may_wait)
-    if found is None:
-        return None
-    if services.quotas.are_set:
-        size_bytes = sum(len(data.records) for data in found.values() if data.records)
-        if throttle_ms := services.quotas.fetch_throttle_ms(context.session, size_bytes):
-            session_id = services.fetch_sessions.throttled(collector.session)
-            return FetchResponse(throttle_time_ms=throttle_ms, session_id=session_id)
-    context.session.passed_over = collector.passed_over
-    response = yield from collector.session.respond(found, collector.limits.is_committed)
-    if collector.has_errors and context.api_version >= CURRENT_LEADER_MIN_VERSION:
-        yield from _add_leader_hints(services, context, response)
-    return response
+    def _collect(self, collector: Collector, may_wait: bool) -> Steps[FetchResponse | None]:
+        services, context = self._services, self._context
+        found = yield from collector.read(context.session.passed_over, may_wait=may_wait)
+        self._is_behind = collector.size_bytes > NEWEST_BYTES_MAX
+        if found is None:
+            return None
+        if services.quotas.are_set:
+            size_bytes = sum(len(data.records) for data in found.values() if data.records)
+            if throttle_ms := services.quotas.fetch_throttle_ms(context.session, size_bytes):
+                session_id = services.fetch_sessions.throttled(collector.session)
+                return FetchResponse(throttle_time_ms=throttle_ms, session_id=session_id)
+        context.session.passed_over = collector.passed_over
+        response = yield from collector.session.respond(found, collector.limits.is_committed)
+        if collector.has_errors and context.api_version >= CURRENT_LEADER_MIN_VERSION:
+            yield from _add_leader_hints(services, context, response)
+        if self._is_plain:
+            self._client.last_fetch, self._collector = self, None
+        return response
 
 
 class _Consumer:

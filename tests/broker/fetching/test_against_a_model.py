@@ -8,6 +8,8 @@ import pytest
 from support.fetch_changes import KEYS, TOPICS, change_request, change_something, check
 from support.fetching import Client, scene
 
+from millstream.broker.fetching.collector import STORED_BYTES_MIN
+
 STEPS = 150
 
 
@@ -38,3 +40,20 @@ def test_responses_equal_those_of_the_model(seed: int) -> None:
 def test_responses_equal_those_of_the_model_with_more_seeds() -> None:
     for seed in range(5, 60):
         run(seed)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_other_partitions_have_current_offsets_and_errors_when_one_fills_each_response(seed: int) -> None:
+    rng, long = random.Random(seed), ("long", 0)
+    with scene(*TOPICS, long[0], partitions=3) as node:
+        for key in [long, *KEYS] * 2:
+            node.append(key, bytes(STORED_BYTES_MIN if key == long else 1))
+            node.commit(key)
+        client = Client(node, [long, *KEYS], version=10 + 3 * seed)
+        client.max_bytes = 1
+        for _ in range(STEPS):
+            change_something(node, rng)
+            client.offsets[long], client.offsets[rng.choice(KEYS)] = 0, rng.randrange(5)
+            client.send(max_wait_ms=0)
+            assert client.answers
+            check(client)

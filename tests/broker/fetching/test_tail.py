@@ -190,6 +190,20 @@ def test_requests_are_not_decoded_when_partitions_rotate_and_a_transaction_is_op
     assert client.repeats == 3
 
 
+def test_requests_are_not_decoded_while_a_consumer_catches_up_and_then_waits(client):
+    client.partition_max_bytes = 50_000
+    for _ in range(3):
+        write(client.node, size_bytes=40_000)
+
+    assert [offset for _ in range(3) for offset, _ in client.fetch()[KEY].records] == [3, 4, 5]
+    client.send()
+    assert not client.answers
+    write(client.node)
+
+    assert [offset for offset, _ in client.receive()[KEY].records] == [6]
+    assert client.repeats == 4
+
+
 def test_records_are_sent_again_when_the_offset_has_not_moved(client):
     client.offsets[KEY] -= 1
     assert [offset for offset, _ in client.fetch()[KEY].records] == [2]
