@@ -2,10 +2,10 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-from millstream.protocol.records.plain_batch cimport read_intact_header, read_plain_batch
+from millstream.protocol.records.plain_batch cimport Fields, read_header_fields, read_plain_batch
 
-cdef int64_t _UNKNOWN, COPIED_BYTES_MAX, LOG_OVERHEAD, PLAIN_BATCH_BYTES_MIN
-cdef object pack_unchecked
+cdef int64_t _UNKNOWN, CHECKED_FROM, COPIED_BYTES_MAX, LOG_OVERHEAD, PLAIN_BATCH_BYTES_MIN, RECORD_BATCH_HEADER_SIZE
+cdef object crc32c, pack_unchecked
 
 @cython.final
 cdef class PendingBatches:
@@ -27,5 +27,8 @@ cdef class PendingBatches:
     @cython.locals(size=int64_t, plain=tuple)
     cpdef append_plain(self, bytes data, int64_t start, int64_t end, int64_t leader_epoch, now_ms)
 
-    @cython.locals(position=int64_t, end=int64_t, header=tuple, length=int64_t, size=int64_t, epoch=int64_t)
+    @cython.locals(
+        position=int64_t, end=int64_t, copy=bytes, at=int64_t, header=Fields, base_offset=object, timestamp=object,
+        length=int64_t, size=int64_t, epoch=int64_t, magic=int64_t, crc=int64_t, checksum=int64_t, _=int64_t,
+    )
     cpdef int64_t append_run(self, records, int64_t start, int64_t latest_epoch) except -1

@@ -12,13 +12,16 @@ from millstream.broker.log.disk import Buffer
 from millstream.broker.log.log_config import LONG_MAX, LogConfig
 from millstream.broker.log.producer_snapshots import ProducerSnapshots
 from millstream.broker.log.segment import RELATIVE_OFFSET_MAX, IndexedBatch
+from millstream.checksum import crc32c
 from millstream.protocol.records import (
+    CHECKED_FROM,
     CONTROL_BIT,
     COPIED_BYTES_MAX,
     LOG_OVERHEAD,
     PLAIN_BATCH_BYTES_MIN,
+    RECORD_BATCH_HEADER_SIZE,
     pack_unchecked,
-    read_intact_header,
+    read_header_fields,
     read_plain_batch,
 )
 
@@ -145,12 +148,22 @@ class PendingBatches:
 
         Returns the position of that batch, or the end. The run stays one buffer. Hot path of followers."""
         position, end, states = start, len(records), self._producers.states
-        while position < end:
-            header = read_intact_header(records, position)
-            if header is None:
+        # Small batches are read from a copy, because slices of a memoryview are slow. `at` is the position in it.
+        copy, at = b"", 0
+        while end - position >= RECORD_BATCH_HEADER_SIZE:
+            if len(copy) - at < RECORD_BATCH_HEADER_SIZE:
+                copy, at = records[position : position + COPIED_BYTES_MAX].tobytes(), 0
+            header = read_header_fields(copy, at)
+            base_offset, length, epoch, magic, crc, attributes, delta, _, timestamp, producer_id, _, _, _ = header
+            last_offset, size = base_offset + delta, LOG_OVERHEAD + length
+            if magic != 2 or not RECORD_BATCH_HEADER_SIZE <= size <= end - position:
                 break
-            base_offset, length, epoch, _, _, attributes, last_offset_delta, _, timestamp, producer_id, _, _, _ = header
-            last_offset, size = base_offset + last_offset_delta, LOG_OVERHEAD + length
+            if at + size <= len(copy):
+                checksum = crc32c(copy[at + CHECKED_FROM : at + size])
+            else:
+                checksum = crc32c(records[position + CHECKED_FROM : position + size])
+            if checksum != crc:
+                break
             if base_offset < self.end_offset or epoch > latest_epoch or not self.fits(last_offset, size, timestamp):
                 break
             if producer_id >= 0:
@@ -158,7 +171,7 @@ class PendingBatches:
                     break
                 states.update(header, base_offset)
             self.add(last_offset, size, timestamp)
-            position += size
+            position, at = position + size, at + size
         if position > start:
             self.buffers.append(records[start:position])
         return position

@@ -69,7 +69,7 @@ from millstream.protocol.records.plain_batch import (
     PLAIN_BATCH_BYTES_MAX,
     PLAIN_BATCH_BYTES_MIN,
     HeaderFields,
-    read_intact_header,
+    read_header_fields,
     read_plain_batch,
 )
 from millstream.protocol.records.record import Header, Outline, Record
@@ -122,7 +122,7 @@ __all__ = [
     "read_batch_header",
     "read_control_type",
     "read_end_transaction_marker",
-    "read_intact_header",
+    "read_header_fields",
     "read_message_set",
     "read_outlines",
     "read_plain_batch",

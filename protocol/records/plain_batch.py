@@ -49,18 +49,11 @@ def read_plain_batch(data: bytes, start: int, end: int) -> PlainBatch | None:
     The batch must have PLAIN_BATCH_BYTES_MIN to PLAIN_BATCH_BYTES_MAX bytes.
     """
     # Hot path: once per batch of almost every produce request.
-    if _IS_COMPILED:  # `_unpack` creates an object for each field, but without a compiler it is far faster
-        base_offset, length, magic = _int64(data, start), _int32(data, start + 8), data[start + 16]
-        crc, attributes = _uint32(data, start + 17), 256 * data[start + 21] + data[start + 22]
-        last_offset_delta = _int32(data, start + 23)
-        base_timestamp, max_timestamp = _int64(data, start + 27), _int64(data, start + 35)
-        producer_id, producer_epoch = _int64(data, start + 43), _int32(data, start + 51) >> 16
-        sequence, count = _int32(data, start + 53), _int32(data, start + 57)
-    else:
-        (
-            base_offset, length, _, magic, crc, attributes, last_offset_delta, base_timestamp, max_timestamp,
-            producer_id, producer_epoch, sequence, count,
-        ) = _unpack(data, start)  # fmt: skip
+    header = read_header_fields(data, start)
+    (
+        base_offset, length, _, magic, crc, attributes, last_offset_delta, base_timestamp, max_timestamp,
+        producer_id, producer_epoch, sequence, count,
+    ) = header  # fmt: skip
     # Attributes above 4 mean an unknown codec, a transaction, a control batch or timestamps of the broker.
     if base_offset or magic != 2 or length != end - start - 12 or attributes > 4:
         return None
@@ -85,10 +78,20 @@ def read_plain_batch(data: bytes, start: int, end: int) -> PlainBatch | None:
     return checked, crc, max_timestamp, producer_id, producer_epoch, sequence, last_offset_delta
 
 
-def read_intact_header(batches: memoryview, start: int) -> HeaderFields | None:
-    """The header of the batch at `start`. None unless the batch is whole, in magic 2, and has the right checksum.
+def read_header_fields(data: bytes, at: int) -> HeaderFields:
+    """The unchecked header of the batch at `at`, which must be within `data`. Hot path."""
+    if not _IS_COMPILED:  # `_unpack` creates an object for each field, but without a compiler it is far faster
+        return _unpack(data, at)
+    return (
+        _int64(data, at), _int32(data, at + 8), _int32(data, at + 12), (data[at + 16] ^ 128) - 128,
+        _uint32(data, at + 17), 256 * data[at + 21] + data[at + 22], _int32(data, at + 23),
+        _int64(data, at + 27), _int64(data, at + 35),
+        _int64(data, at + 43), _int32(data, at + 51) >> 16, _int32(data, at + 53), _int32(data, at + 57),
+    )  # fmt: skip
 
-    Hot path: followers call it for each batch."""
+
+def read_intact_header(batches: memoryview, start: int) -> HeaderFields | None:
+    """The header of the batch at `start`. None unless the batch is whole, in magic 2, and has the right checksum."""
     bytes_left = len(batches) - start
     if bytes_left < _HEADER_BYTES:
         return None

@@ -98,49 +98,48 @@ def _walk(data: Buffer, at: int, end_of_batch: int, count: int, headers_max: int
             raise invalid_record("a key or value has a negative size")
         at += value >> 1
 
-        at = _walk_headers(data, at, end, headers_max) if data[at] else at + 1
+        # No function of its own: compiled, each call would copy the view, which takes as long as reading the record.
+        if number := data[at]:
+            if number < 128:
+                at += 1
+            else:
+                number, at = _read_zigzag(data, at, _VARINT_BITS)
+            headers = number >> 1
+            # A header takes at least two bytes.
+            if number & 1 or at + headers + headers > end:
+                raise invalid_record(f"{_signed(number)} headers do not fit their record")
+            if headers > headers_max:
+                raise BatchTooLarge(f"a record has {headers} headers, more than {headers_max}")
+            while headers:
+                headers -= 1
+                number = data[at]
+                if number & 129:
+                    number, at = _read_zigzag(data, at, _VARINT_BITS)
+                    if number & 1:
+                        raise invalid_record("a header has no key")
+                    at += number >> 1
+                else:
+                    at += 1 + (number >> 1)
+                number = data[at]
+                if number & 129:
+                    number, at = _read_zigzag(data, at, _VARINT_BITS)
+                    if number & 1 and number != _NULL:
+                        raise invalid_record("the value of a header has a negative size")
+                    at += number >> 1
+                else:
+                    at += 1 + (number >> 1)
+        else:
+            at += 1
+
         if at != end:
             raise invalid_record(f"a record of {_signed(size)} bytes has {_signed(size) + at - end} bytes of fields")
+        at = end  # lets the processor begin the next record before it has read the fields of this one
         if at > pause_at:
             pause_at = at + _UNINTERRUPTED_BYTES
             let_other_threads_run()
     if at != end_of_batch:
         raise invalid_record(f"{end_of_batch - at} bytes follow the {count} records of a batch")
     return low, high, null_keys
-
-
-def _walk_headers(data: Buffer, at: int, end: int, headers_max: int) -> int:
-    """Validate the header count at `at` and the headers. Returns the position after them, which may be beyond `end`."""
-    size = data[at]
-    if size < 128:
-        at += 1
-    else:
-        size, at = _read_zigzag(data, at, _VARINT_BITS)
-    count = size >> 1
-    # A header takes at least two bytes.
-    if size & 1 or at + count + count > end:
-        raise invalid_record(f"{_signed(size)} headers do not fit their record")
-    if count > headers_max:
-        raise BatchTooLarge(f"a record has {count} headers, more than {headers_max}")
-    while count:
-        count -= 1
-        size = data[at]
-        if size & 129:
-            size, at = _read_zigzag(data, at, _VARINT_BITS)
-            if size & 1:
-                raise invalid_record("a header has no key")
-            at += size >> 1
-        else:
-            at += 1 + (size >> 1)
-        size = data[at]
-        if size & 129:
-            size, at = _read_zigzag(data, at, _VARINT_BITS)
-            if size & 1 and size != _NULL:
-                raise invalid_record("the value of a header has a negative size")
-            at += size >> 1
-        else:
-            at += 1 + (size >> 1)
-    return at
 
 
 def _read_zigzag(data: Buffer, at: int, bits: int) -> tuple[int, int]:

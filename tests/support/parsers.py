@@ -35,6 +35,7 @@ class Parsers:
             "walk": outcome(self.walk.walk_records, batch, 61, len(batch), header.record_count, HEADERS_MAX),
             "walk of a view": outcome(self.walk.walk_records, memoryview(inside), 67, end, header.record_count, 2),
             "plain": len(batch) >= PLAIN_BATCH_BYTES_MIN and outcome(self.plain_batch.read_plain_batch, inside, 6, end),
+            "header": self.plain_batch.read_header_fields(inside, 6),
             "intact": self.plain_batch.read_intact_header(memoryview(inside)[:end], 6),
             "records": outcome(self.decoding.read_records, batch, 0, header, decompressed_bytes_max=UNPACKED_BYTES_MAX),
             "outlines": outcome(self.decoding.read_outlines, batch[61:], header),

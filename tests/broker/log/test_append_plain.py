@@ -15,7 +15,7 @@ from support.parsers import source_of
 
 from millstream.broker.log import NOT_PLAIN, AppendOrigin, LogConfig, appending
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.records import Compression, read_batch_header, stamp
+from millstream.protocol.records import COPIED_BYTES_MAX, Compression, read_batch_header, stamp
 
 EPOCH = 3
 SOURCE = source_of("millstream.broker.log.pending_batches")
@@ -111,6 +111,22 @@ def test_run_of_a_follower_leaves_the_same_state_as_single_batches(sent, offset,
 
         assert state(on_disk) == state(single)
         assert on_disk.log.leader_epochs.entries == single.log.leader_epochs.entries
+
+
+@pytest.mark.parametrize("kind", [appending.PendingBatches, SOURCE.PendingBatches], ids=["installed", "source"])
+def test_run_of_a_follower_ends_at_the_damaged_batch_wherever_its_copy_ends(kind, monkeypatch):
+    monkeypatch.setattr(appending, "PendingBatches", kind)
+    log = LogOnDisk().log
+    log.appender.append_as_follower(stamp(batch(b"first"), 0, EPOCH))
+    for size in range(COPIED_BYTES_MAX - 220, COPIED_BYTES_MAX - 60):
+        for intact_count in range(4):
+            offset, values = log.log_end_offset, (bytes(size), b"second", b"third")
+            batches = [stamp(batch(value), offset + number, EPOCH) for number, value in enumerate(values)]
+            intact = b"".join(batches[:intact_count])
+            run = intact + b"".join(each[:-1] + b"?" for each in batches[intact_count:])
+
+            assert log.appender.pending.append_run(memoryview(run), 0, EPOCH) == len(intact)
+            assert log.log_end_offset == offset + intact_count
 
 
 @pytest.mark.parametrize("end", ["fail", "close"])
