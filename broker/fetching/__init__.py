@@ -19,10 +19,11 @@ from millstream.broker.fetching.replica_sessions import ReplicaSessions
 from millstream.broker.fetching.replica_target import Follower
 from millstream.broker.fetching.session import EncodedFetch, FetchSession, FetchTarget, Newest
 from millstream.broker.fetching.sessions import FetchSessions
-from millstream.broker.fetching.tail import NEWEST_BYTES_MAX, read_tail
+from millstream.broker.fetching.tail import NEWEST_BYTES_MAX, NEWEST_PARTITIONS_MAX, read_tail
 
 __all__ = [
     "NEWEST_BYTES_MAX",
+    "NEWEST_PARTITIONS_MAX",
     "RECORD_BATCH_MIN_VERSION",
     "Collector",
     "ConnectionSession",

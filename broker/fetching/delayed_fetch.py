@@ -81,7 +81,7 @@ class FetchWait(Deferred):
         self._alarm.set(max_wait_ms / 1000, self._expire)
         session.news.on_added = self._on_news
         if first_read is not None:
-            self._read_in_slices(first_read)
+            self.resume(first_read)
         elif session.news:
             self._check_missed_news()
 
@@ -109,26 +109,20 @@ class FetchWait(Deferred):
             self._is_woken = True
             self.resume()
 
-    def resume(self) -> None:
+    def resume(self, read: Steps[Any] | None = None) -> None:
         if self.resolved:
             return
         try:
-            result = self._fetch.answer(self._may_wait)
+            result: Any = read or self._fetch.answer(self._may_wait)
             if type(result) is GeneratorType:
                 result = first_steps(result, self._fetch.version)
         except Exception as error:  # noqa: BLE001 - a bug must not keep the other woken fetches from their answers
             result = _failed(error)
         if type(result) is GeneratorType:
-            self._read_in_slices(result)
+            self._reading = self._fetches.slices.start(result)
+            self._reading.add_done_callback(self._has_read_in_slices)
         else:
             self._has_read(result)
-
-    def _read_in_slices(self, steps: Steps[Any]) -> None:
-        reading = self._reading = self._fetches.slices.start(steps)
-        if reading.done():
-            self._has_read_in_slices(reading)
-        else:
-            reading.add_done_callback(self._has_read_in_slices)
 
     def _has_read_in_slices(self, reading: asyncio.Future[object]) -> None:
         self._reading = None

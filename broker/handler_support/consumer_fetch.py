@@ -1,6 +1,7 @@
 """A consumer's fetch: its permissions, limits and quotas, and the choice between the two ways to read.
 
-A read tries fetching/tail.py first, also after a wait. If that declines, fetching/collector.py reads.
+Unless the consumer is far behind, each read tries fetching/tail.py first. If that declines, fetching/collector.py
+reads.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from typing import Any
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching import (
     NEWEST_BYTES_MAX,
+    NEWEST_PARTITIONS_MAX,
     RECORD_BATCH_MIN_VERSION,
     Collector,
     EncodedFetch,
@@ -51,7 +53,7 @@ FetchResult = FetchResponse | EncodedFetch | Deferred
 class ConsumerFetch:
     """A consumer's request, whose partitions are in `session`. It implements `Fetch`.
 
-    After its response, a plain fetch stays as the `last_fetch` of its client, which may `repeat` it."""
+    A plain fetch that reads few partitions stays as the `last_fetch` of its client, which may `repeat` it."""
 
     def __init__(
         self, services: Services, context: RequestContext, request: FetchRequest, session: FetchSession
@@ -105,19 +107,22 @@ class ConsumerFetch:
             and session.move_offsets(self._layout, data[position + len(self._before) : end - len(self._after)])
         ):
             return None
+        newest, may_wait = self._read_tail(), self._max_wait_ms > 0
+        if newest is None and not (len(session.targets) <= NEWEST_PARTITIONS_MAX and services.slices.has_time()):
+            return None
         if session.session_id:
             services.fetch_sessions.advance(session, services.clock.monotonic_ms())
-        answer = self.answer(self._max_wait_ms > 0)
-        if isinstance(answer, EncodedFetch):
-            return answer
-        return FetchWait(self, self._max_wait_ms, services.waiting_fetches, answer)
+        if newest is None:
+            return FetchWait(self, self._max_wait_ms, services.waiting_fetches, self._collect(may_wait))
+        if newest or not may_wait:
+            return self._respond(newest)
+        return FetchWait(self, self._max_wait_ms, services.waiting_fetches)
 
     def answer(self, may_wait: bool) -> EncodedFetch | Steps[FetchResponse | None] | None:
         """Read, and build the response. None if the fetch must wait."""
         if (newest := self._read_tail()) is not None:
             return self._respond(newest) if newest or not may_wait else None
-        self._collector = self._collector or self._new_collector()
-        return self._collect(self._collector, may_wait)
+        return self._collect(may_wait)
 
     def may_have_enough(self, target: FetchTarget, partition: Partition) -> bool:
         return self._collector is None or self._collector.may_have_enough(target, partition)
@@ -146,12 +151,16 @@ class ConsumerFetch:
         remote_records = None if services.tiering is None else services.tiering.reader
         return Collector(self.session, limits, self._consumer, self._selector, remote_records)
 
-    def _collect(self, collector: Collector, may_wait: bool) -> Steps[FetchResponse | None]:
+    def _collect(self, may_wait: bool) -> Steps[FetchResponse | None]:
         services, context = self._services, self._context
+        collector = self._collector = self._collector or self._new_collector()
+        if self._is_plain and len(self.session.targets) <= NEWEST_PARTITIONS_MAX:
+            self._client.last_fetch = self  # not after the read, which may outlast the connection
         found = yield from collector.read(context.session.passed_over, may_wait=may_wait)
         self._is_behind = collector.size_bytes > NEWEST_BYTES_MAX
         if found is None:
             return None
+        self._collector = None
         if services.quotas.are_set:
             size_bytes = sum(len(data.records) for data in found.values() if data.records)
             if throttle_ms := services.quotas.fetch_throttle_ms(context.session, size_bytes):
@@ -161,8 +170,6 @@ class ConsumerFetch:
         response = yield from collector.session.respond(found, collector.limits.is_committed)
         if collector.has_errors and context.api_version >= CURRENT_LEADER_MIN_VERSION:
             yield from _add_leader_hints(services, context, response)
-        if self._is_plain:
-            self._client.last_fetch, self._collector = self, None
         return response
 
 

@@ -13,7 +13,7 @@ from support.network.served import LIMITS
 from support.processes.metadata_node import LISTENER
 
 from millstream.broker.extensions.admin.meter import NodeMeter
-from millstream.broker.fetching import FetchSessions
+from millstream.broker.fetching import NEWEST_PARTITIONS_MAX, FetchSessions
 from millstream.broker.handlers import APIS
 from millstream.broker.network import Connection, Dispatcher, Listener
 from millstream.broker.security import QuotaEntity, QuotaKey
@@ -202,6 +202,20 @@ def test_requests_are_not_decoded_while_a_consumer_catches_up_and_then_waits(cli
 
     assert [offset for offset, _ in client.receive()[KEY].records] == [6]
     assert client.repeats == 4
+
+
+def test_consumer_of_many_partitions_is_left_to_the_handler_only_while_it_is_behind():
+    with scene(KEY[0], partitions=NEWEST_PARTITIONS_MAX + 1) as node:
+        client = Connected(node, list(node.models), version=16, uses_session=True)
+        client.send(max_wait_ms=0)
+        node.run_loop()
+        client.receive()
+        follow(client)
+        assert client.repeats == 1
+        write(node, size_bytes=40_000)
+
+        assert client.fetch()[KEY].records
+        assert client.repeats == 1
 
 
 def test_records_are_sent_again_when_the_offset_has_not_moved(client):
