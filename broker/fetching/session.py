@@ -85,7 +85,7 @@ class FetchTarget:
         # After `read_tail` has found records, until the partition changes: the fetch offset and the epochs of a request
         # that continues behind them, and the offsets that it would get.
         self.end: tuple[tuple[int, int, int], Offsets] | None = None
-        # The offsets of a partition whose records did not fit into a response. They hold as long as it would be quiet.
+        # The offsets, if no records fitted into a response. Valid until the partition, request or permissions change.
         self.behind: Offsets | None = None
         # The offsets that the client knows.
         self.sent_offsets: Offsets | None = None
