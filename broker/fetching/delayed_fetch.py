@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from types import GeneratorType
 from typing import Any, Protocol, TypeVar
 
@@ -27,21 +28,42 @@ logger = logging.getLogger(__name__)
 LEADERS_GATHERED_S = 0.005
 # A fetch that needs more steps continues in slices. A partition with news takes up to three.
 STEPS_AT_ONCE = 300
+# While this many produce requests wait for the disk, woken fetches are answered at most once in this time. A fetch
+# costs as much processor time as several produce requests, so producers would fall behind with one for each commit.
+BUSY_PRODUCE_REQUESTS_MIN = 12
+BUSY_SPACING_S = 0.005
 
 
 class WaitingFetches:
-    """Resumes the woken fetches of a node at the end of the event-loop iteration."""
+    """Resumes the woken fetches of a node at the end of the event-loop iteration, or later if producers keep it busy.
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, end_of_iteration: EndOfIteration, slices: Slices) -> None:
+    `commit_waiter_count` returns how many produce requests wait for the disk."""
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        end_of_iteration: EndOfIteration,
+        slices: Slices,
+        commit_waiter_count: Callable[[], int],
+    ) -> None:
         self.loop = loop
         self.slices = slices
         self._end_of_iteration = end_of_iteration
+        self._commit_waiter_count = commit_waiter_count
         self._woken: list[FetchWait] = []
+        self._spacing_ends_s = 0.0
 
     def wake(self, wait: FetchWait) -> None:
         if not self._woken:
-            self._end_of_iteration.add(self._resume)
+            if self._commit_waiter_count() < BUSY_PRODUCE_REQUESTS_MIN:
+                self._end_of_iteration.add(self._resume)
+            else:
+                self.loop.call_at(self._spacing_ends_s, self._resume_spaced)
         self._woken.append(wait)
+
+    def _resume_spaced(self) -> None:
+        self._spacing_ends_s = self.loop.time() + BUSY_SPACING_S
+        self._resume()
 
     def _resume(self) -> None:
         woken, self._woken = self._woken, []

@@ -69,7 +69,9 @@ def build_services(
             choose_id=choose_id,
             response_bytes=core.platform.memory.share_bytes,
         ),
-        waiting_fetches=WaitingFetches(core.loop, core.end_of_iteration, core.slices),
+        waiting_fetches=WaitingFetches(
+            core.loop, core.end_of_iteration, core.slices, lambda: partitions.table.commit_waiter_count
+        ),
         replica_sessions=ReplicaSessions(
             choose_id=choose_id,
             loop=core.loop,

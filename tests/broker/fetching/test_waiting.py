@@ -7,6 +7,7 @@ from support.fetching import Client, scene
 
 from millstream.broker.fetching import FetchSessions
 from millstream.broker.fetching.collector import COPIED_BYTES_MAX
+from millstream.broker.fetching.delayed_fetch import BUSY_PRODUCE_REQUESTS_MIN, BUSY_SPACING_S
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.records import ControlType
 
@@ -109,3 +110,41 @@ def test_fetch_waits_for_min_bytes_only_when_it_has_caught_up(client) -> None:
         assert client.fetch(min_bytes=100_000, max_wait_ms=LONG_MS)[KEY].records[0][0] == offset
     client.send(min_bytes=100_000, max_wait_ms=LONG_MS)
     assert not client.answers
+
+
+def write_beside_producers(client, count):
+    """The high watermark moves while `count` produce requests wait for the disk."""
+    client.node.append(KEY, b"record")
+    for _ in range(count):
+        client.node.partitions.when_durable(lambda: None)
+    client.node.commit(KEY)
+
+
+@pytest.fixture
+def waiting_again(client):
+    """A client that has just got a record from a busy node, and waits for the next."""
+    client.send(max_wait_ms=LONG_MS)
+    write_beside_producers(client, BUSY_PRODUCE_REQUESTS_MIN)
+    assert len(client.receive()[KEY].records) == 1
+    client.send(max_wait_ms=LONG_MS)
+    return client
+
+
+def test_fetch_gets_several_commits_together_while_many_producers_wait(waiting_again) -> None:
+    client = waiting_again
+    for _ in range(2):
+        write_beside_producers(client, BUSY_PRODUCE_REQUESTS_MIN)
+        assert not client.answers
+        client.node.metadata.loop.now_s += BUSY_SPACING_S / 2
+    client.node.run_loop()
+    assert len(client.receive()[KEY].records) == 2
+
+
+@pytest.mark.parametrize(
+    ("producers", "commit_s"), [(BUSY_PRODUCE_REQUESTS_MIN - 1, 0), (1000, BUSY_SPACING_S)], ids=["few", "slow"]
+)
+def test_fetch_is_answered_at_once_when_few_producers_wait_or_commits_are_slow(waiting_again, producers, commit_s):
+    client = waiting_again
+    client.node.metadata.loop.now_s += commit_s
+    write_beside_producers(client, producers)
+    assert len(client.receive()[KEY].records) == 1

@@ -56,7 +56,7 @@ class ManualResponses(Served):
         self.requests.append(f"fetch {context.correlation_id}")
         loop = asyncio.get_running_loop()
         fetch = SimpleNamespace(session=FetchSession(0, False, ""), version=4, answer=lambda may_wait: FetchResponse())
-        fetches = WaitingFetches(loop, EndOfIteration(loop), Slices(loop, now_ms=lambda: 0))
+        fetches = WaitingFetches(loop, EndOfIteration(loop), Slices(loop, now_ms=lambda: 0), lambda: 0)
         return FetchWait(fetch, 600_000, fetches)
 
     def handle_api_versions(self, services: object, context: RequestContext, request: Any) -> ApiVersionsResponse:

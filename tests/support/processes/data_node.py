@@ -69,7 +69,9 @@ class DataNode:
         self.services.logs = logs
         ids = itertools.count(1)
         self.services.fetch_sessions = FetchSessions(10, choose_id=lambda: next(ids))
-        self.services.waiting_fetches = WaitingFetches(metadata.loop, self.end_of_iteration, metadata.slices)
+        self.services.waiting_fetches = WaitingFetches(
+            metadata.loop, self.end_of_iteration, metadata.slices, lambda: self.partitions.commit_waiter_count
+        )
         if logs.has_partitions:
             everything = MetadataDelta.between(EMPTY_IMAGE, metadata.image)
             metadata.run(metadata.slices.run(self.partitions.on_metadata_update(everything, metadata.image)))
