@@ -87,7 +87,7 @@ class Fetch(Protocol):
 class FetchWait(Deferred):
     """A fetch that found less than `min_bytes`, or whose `first_read` is still to be done."""
 
-    __slots__ = ("_alarm", "_fetch", "_fetches", "_is_woken", "_may_wait", "_reading")
+    __slots__ = ("_alarm", "_fetch", "_fetches", "_is_first_read", "_is_woken", "_may_wait", "_reading")
 
     def __init__(
         self, fetch: Fetch, max_wait_ms: int, fetches: WaitingFetches, first_read: Steps[Any] | None = None
@@ -95,7 +95,7 @@ class FetchWait(Deferred):
         Deferred.__init__(self)
         self._fetch = fetch
         self._fetches = fetches
-        self._is_woken = first_read is not None
+        self._is_woken = self._is_first_read = first_read is not None
         self._may_wait = True
         self._reading: asyncio.Future[object] | None = None
         session = fetch.session
@@ -156,7 +156,7 @@ class FetchWait(Deferred):
         if response is not None:
             self._end(response)
         elif self._may_wait:
-            self._is_woken = False
+            self._is_woken = self._is_first_read = False
             self._check_missed_news()
         else:
             self.resume()
@@ -165,8 +165,12 @@ class FetchWait(Deferred):
         self._expire()
 
     def abandon(self) -> None:
-        """End the wait without a response, because the client has disconnected."""
-        if not self.resolved:
+        """End the wait without a response, because the client has disconnected.
+
+        A first read is no wait. It gets its response, as in the handler, because the client may still read."""
+        if self._is_first_read:
+            self._may_wait = False
+        elif not self.resolved:
             if self._reading is not None:
                 self._reading.cancel()
             self._end(None)

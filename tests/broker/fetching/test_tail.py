@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import random
+import threading
 from dataclasses import replace
 
 import pytest
 from support.fetch_changes import KEYS, TOPICS, change_request, change_something, check
 from support.fetching import Client, scene
+from support.log.cold_files import WatchedFiles, evict
 from support.network.served import LIMITS
 from support.processes.metadata_node import LISTENER
 
@@ -82,6 +84,8 @@ class Connected(Client, asyncio.Transport):
 
     def close(self):
         self.is_closed = True
+
+    abort = close
 
 
 def write(node, key=KEY, size_bytes=200):
@@ -264,6 +268,34 @@ def test_nothing_waits_when_the_client_has_disconnected(client):
     client.node.run_loop()
     assert client.node.partitions.find(*KEY).readers.waiting_count == 0
     assert client.node.services.fetch_sessions.connection_bytes == 0
+
+
+@pytest.mark.parametrize("still_reads", [True, False])
+def test_repeated_fetch_is_served_when_the_client_closes_while_the_disk_is_read(tmp_path, monkeypatch, still_reads):
+    async def fetch_and_close():
+        await client.call(encode(client.request(), client.version))
+        client.served.eof_received() if still_reads else client.served.connection_lost(None)
+
+    monkeypatch.chdir(tmp_path)
+    with scene(KEY[0], partitions=1, filesystem=WatchedFiles()) as node:
+        client, partition = Connected(node, [KEY], version=16), node.partitions.find(*KEY)
+        client.partition_max_bytes = 1
+        for _ in range(20):
+            write(node, size_bytes=50_000)
+        partition.log.roll()
+        client.offsets[KEY] = 20
+        follow(client, rounds=1)
+        client.offsets[KEY] = 9
+        evict(partition.log.directory)
+
+        node.metadata.run(fetch_and_close())
+        while client.served.unanswered_requests:
+            node.run_loop()
+        client.served.connection_lost(None)
+
+        assert client.repeats == 1 and node.disk.misses - {threading.current_thread()}
+        assert partition.readers.waiting_count == node.services.fetch_sessions.connection_bytes == 0
+        assert [offset for offset, _ in client.receive()[KEY].records] == [9] if still_reads else not client.answers
 
 
 def test_consumer_is_throttled_when_it_gets_a_quota_at_the_end_of_the_log(client):
