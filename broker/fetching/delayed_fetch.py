@@ -57,6 +57,8 @@ class WaitingFetches:
         if not self._woken:
             if self._commit_waiter_count() < BUSY_PRODUCE_REQUESTS_MIN:
                 self._end_of_iteration.add(self._resume)
+            elif self.loop.time() >= self._spacing_ends_s:
+                self._end_of_iteration.add(self._resume_spaced)
             else:
                 self.loop.call_at(self._spacing_ends_s, self._resume_spaced)
         self._woken.append(wait)

@@ -140,6 +140,22 @@ def test_fetch_gets_several_commits_together_while_many_producers_wait(waiting_a
     assert len(client.receive()[KEY].records) == 2
 
 
+def test_other_fetches_are_answered_when_the_first_is_abandoned_while_many_producers_wait(waiting_again) -> None:
+    first, node, responses = waiting_again, waiting_again.node, []
+    write_beside_producers(first, BUSY_PRODUCE_REQUESTS_MIN)
+    other = Client(node, KEYS[:1], version=16)
+    other.send(max_wait_ms=LONG_MS)
+    write(other, KEYS[0], 10)
+
+    first.pending.deliver_to(responses.append)
+    first.pending.abandon()
+    node.metadata.loop.now_s += BUSY_SPACING_S
+    node.run_loop()
+
+    assert responses == [None]
+    assert other.receive()[KEYS[0]].records
+
+
 @pytest.mark.parametrize(
     ("producers", "commit_s"), [(BUSY_PRODUCE_REQUESTS_MIN - 1, 0), (1000, BUSY_SPACING_S)], ids=["few", "slow"]
 )
