@@ -49,6 +49,10 @@ JOURNAL_BYTES_PACED_MAX = 2 * JOURNAL_BYTES_PER_CHECKPOINT
 # Backups postpone checkpoints, unless the journal has grown by this size.
 JOURNAL_BYTES_DURING_BACKUP_MAX = 16 * 1024 * 1024 * 1024
 CHECKPOINT_CHECK_S = 1.0
+# Each piece of a spare segment delays the commits beside it, so only one is written in this time. The pauses end when
+# the journal has grown by this size meanwhile: it then needs the spare soon, and the next checkpoint waits for it.
+SPARE_PIECE_PERIOD_MS = 20
+SPARE_PACED_BYTES_MAX = 16 * 1024 * 1024
 # Delay before a failed checkpoint is repeated: short enough to recover soon, long enough to spare a failing disk.
 CHECKPOINT_RETRY_MS = 5_000
 # How often the node tries to open offline partitions.
@@ -144,10 +148,18 @@ class Housekeeping:
             if is_allowed or self._grown_bytes > JOURNAL_BYTES_DURING_BACKUP_MAX:
                 await self._checkpoint_if_due()
         try:
-            while self._journal.wants_spare:
-                await in_worker(self._journal.prepare)
+            await self._prepare_spare()
         except StorageError as error:
             logger.warning("cannot prepare a journal segment, so commits take longer until a restart: %s", error)
+
+    async def _prepare_spare(self) -> None:
+        loop = asyncio.get_running_loop()
+        paced_bytes_max = self._journal.size_bytes + SPARE_PACED_BYTES_MAX
+        while self._journal.wants_spare:
+            next_piece_s = loop.time() + SPARE_PIECE_PERIOD_MS / 1000
+            await in_worker(self._journal.prepare)
+            if self._journal.size_bytes < paced_bytes_max:
+                await asyncio.sleep(next_piece_s - loop.time())
 
     @property
     def _grown_bytes(self) -> int:
