@@ -28,10 +28,11 @@ logger = logging.getLogger(__name__)
 LEADERS_GATHERED_S = 0.005
 # A fetch that needs more steps continues in slices. A partition with news takes up to three.
 STEPS_AT_ONCE = 300
-# While this many produce requests wait for the disk, woken fetches are answered at most once in this time. A fetch
-# costs as much processor time as several produce requests, so producers would fall behind with one for each commit.
+# While this many produce requests wait for the disk, each woken fetch that is answered delays the next ones, up to a
+# limit. A fetch costs as much processor time as several produce requests, so the producers would otherwise fall behind.
 BUSY_PRODUCE_REQUESTS_MIN = 12
-BUSY_SPACING_S = 0.005
+SPACING_S_PER_FETCH = 0.001
+SPACING_S_MAX = 0.01
 
 
 class WaitingFetches:
@@ -64,7 +65,7 @@ class WaitingFetches:
         self._woken.append(wait)
 
     def _resume_spaced(self) -> None:
-        self._spacing_ends_s = self.loop.time() + BUSY_SPACING_S
+        self._spacing_ends_s = self.loop.time() + min(len(self._woken) * SPACING_S_PER_FETCH, SPACING_S_MAX)
         self._resume()
 
     def _resume(self) -> None:

@@ -7,7 +7,7 @@ from support.fetching import Client, scene
 
 from millstream.broker.fetching import FetchSessions
 from millstream.broker.fetching.collector import COPIED_BYTES_MAX
-from millstream.broker.fetching.delayed_fetch import BUSY_PRODUCE_REQUESTS_MIN, BUSY_SPACING_S
+from millstream.broker.fetching.delayed_fetch import BUSY_PRODUCE_REQUESTS_MIN, SPACING_S_MAX, SPACING_S_PER_FETCH
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.records import ControlType
 
@@ -130,14 +130,25 @@ def waiting_again(client):
     return client
 
 
-def test_fetch_gets_several_commits_together_while_many_producers_wait(waiting_again) -> None:
-    client = waiting_again
+@pytest.mark.parametrize(
+    ("count", "spacing_s"), [(1, SPACING_S_PER_FETCH), (4, 4 * SPACING_S_PER_FETCH), (30, SPACING_S_MAX)]
+)
+def test_fetches_get_several_commits_together_while_many_producers_wait(client, count, spacing_s) -> None:
+    clients = [client, *(Client(client.node, KEYS, version=16) for _ in range(count - 1))]
+    for each in clients:
+        each.send(max_wait_ms=LONG_MS)
+    write_beside_producers(client, BUSY_PRODUCE_REQUESTS_MIN)
+    for each in clients:
+        each.receive()
+        each.send(max_wait_ms=LONG_MS)
+
     for _ in range(2):
         write_beside_producers(client, BUSY_PRODUCE_REQUESTS_MIN)
-        assert not client.answers
-        client.node.metadata.loop.now_s += BUSY_SPACING_S / 2
+        assert not any(each.answers for each in clients)
+        client.node.metadata.loop.now_s += spacing_s / 2
     client.node.run_loop()
-    assert len(client.receive()[KEY].records) == 2
+
+    assert [len(each.receive()[KEY].records) for each in clients] == [2] * count
 
 
 def test_other_fetches_are_answered_when_the_first_is_abandoned_while_many_producers_wait(waiting_again) -> None:
@@ -149,7 +160,7 @@ def test_other_fetches_are_answered_when_the_first_is_abandoned_while_many_produ
 
     first.pending.deliver_to(responses.append)
     first.pending.abandon()
-    node.metadata.loop.now_s += BUSY_SPACING_S
+    node.metadata.loop.now_s += SPACING_S_PER_FETCH
     node.run_loop()
 
     assert responses == [None]
@@ -157,7 +168,7 @@ def test_other_fetches_are_answered_when_the_first_is_abandoned_while_many_produ
 
 
 @pytest.mark.parametrize(
-    ("producers", "commit_s"), [(BUSY_PRODUCE_REQUESTS_MIN - 1, 0), (1000, BUSY_SPACING_S)], ids=["few", "slow"]
+    ("producers", "commit_s"), [(BUSY_PRODUCE_REQUESTS_MIN - 1, 0), (1000, SPACING_S_PER_FETCH)], ids=["few", "slow"]
 )
 def test_fetch_is_answered_at_once_when_few_producers_wait_or_commits_are_slow(waiting_again, producers, commit_s):
     client = waiting_again
