@@ -62,7 +62,7 @@ def _produce(turn: Turn, meter: Meter, fields: dict[str, Any]) -> Figures:
 
 
 def produce_to_replicas(turn: Turn, **fields: Any) -> Figures:
-    """`produce` to one partition with three replicas, which must be equal afterwards."""
+    """`produce` to a topic with three replicas, which must be equal afterwards."""
     assert isinstance(turn.server, ClusterServers), "replicas need a cluster"
     configs = {"min.insync.replicas": "2", **turn.topic_configs}
     figures = produce(turn, replication_factor=NODES, topic_configs=configs, **fields)

@@ -123,7 +123,7 @@ SINGLE_RECORD_SCENARIOS = (
     ),
     Scenario(
         "slow-syncs", f"three nodes, fsyncs of {SYNC_DELAY_MS} ms, acks=all, idempotent, 500 records/s",
-        partial(_headline, concurrency=64, idempotent=True, acks=ACKS_ALL, rate_limit=500.0),
+        partial(_headline, partitions=3, concurrency=64, idempotent=True, acks=ACKS_ALL, rate_limit=500.0),
         "p50_us", _OURS, cluster=SlowSyncCluster, needs_compiler=True,
     ),
     Scenario(
