@@ -62,7 +62,7 @@ def _produce(turn: Turn, meter: Meter, fields: dict[str, Any]) -> Figures:
 
 
 def produce_to_replicas(turn: Turn, **fields: Any) -> Figures:
-    """`produce` to a topic with three replicas, which must be equal afterwards."""
+    """Run `produce` with replication factor 3, then check that all replicas store the same bytes."""
     assert isinstance(turn.server, ClusterServers), "replicas need a cluster"
     configs = {"min.insync.replicas": "2", **turn.topic_configs}
     figures = produce(turn, replication_factor=NODES, topic_configs=configs, **fields)
@@ -71,7 +71,7 @@ def produce_to_replicas(turn: Turn, **fields: Any) -> Figures:
 
 
 def replicate(turn: Turn) -> Figures:
-    """Idempotent producers and consumers at the same time. The slower of the two counts."""
+    """Run idempotent producers and consumers at the same time, and report the lower of their rates."""
     path = turn.directory / "large-events.jsonl"
     path.write_bytes(b"\n".join(itertools.islice(_large_events(), 1000)))
     topic = {"partitions": 16, "replication_factor": 3, "topic_configs": {"min.insync.replicas": "2"}}
@@ -154,7 +154,7 @@ def stay_idle(turn: Turn) -> Figures:
 
 
 class Meter(SilentObserver):
-    """The whole seconds of a load, and the CPU time of the broker at the end of each."""
+    """Collects the results of each second of a load, and the CPU time that the broker has used by then."""
 
     def __init__(self, server: UnderTest) -> None:
         self.seconds: list[Second] = []
