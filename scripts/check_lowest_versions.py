@@ -63,7 +63,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as directory:
         python = create_environment(Path(directory), list(pins.values()))
         tests = sys.argv[1:] or dict.fromkeys(test for name in pins for test in TESTS[name])
-        command = [python, "-m", "pytest", "-q", "-m", "not exhaustive", *tests]
+        command = [python, "-m", "pytest", "-q", "-m", "not exhaustive", f"--basetemp={directory}/tmp", *tests]
         return subprocess.run(command, cwd=ROOT, check=False).returncode
 
 

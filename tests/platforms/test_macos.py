@@ -145,4 +145,5 @@ def test_fixtures_of_pytest_start_a_node(tmp_path: Path) -> None:
         "    assert [record.value for record in millstream.records(kafka_topic)] == [b'one']\n"
     )
 
-    assert "1 passed" in run("pytest", "-q", "-p", "no:cacheprovider", directory=tmp_path)
+    # Without --basetemp, pytest ends by deleting the files of earlier runs, which can take minutes.
+    assert "1 passed" in run("pytest", "-q", "-p", "no:cacheprovider", "--basetemp=temporary", directory=tmp_path)

@@ -160,8 +160,9 @@ ALL = ["protocol", "broker/log", "broker/network", "broker/handlers/produce"]
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("paths", [QUICK, pytest.param(ALL, marks=pytest.mark.exhaustive)], ids=["parsers", "all"])
-def test_tests_of_compiled_packages_pass_with_the_sources(paths):
-    command = [sys.executable, "-m", "pytest", "-q", "-m", "not slow", *[f"tests/{path}" for path in paths]]
+def test_tests_of_compiled_packages_pass_with_the_sources(paths, tmp_path):
+    command = [sys.executable, "-m", "pytest", "-q", "-m", "not slow", f"--basetemp={tmp_path}"]
+    command += [f"tests/{path}" for path in paths]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
 
     run = subprocess.run(
