@@ -164,6 +164,19 @@ def test_no_spare_is_prepared_when_the_disk_is_almost_full(disk: SimulatedFilesy
     assert disk.list("journal") == ["00000000000000000001.wal"]
 
 
+def test_no_further_spare_is_prepared_when_the_disk_has_become_almost_full(disk: SimulatedFilesystem) -> None:
+    journal = written_journal(disk)
+    prepare_completely(journal)
+    fill(journal, 1)
+    journal.enqueue_reference(7, [b"about records"], lambda: None, 5)
+    journal.commit()
+    fill(journal, 40)
+    disk.capacity_bytes = 5 * LIMITS.segment_bytes
+
+    assert prepare_completely(journal) == 1
+    assert "zeros.spare" not in disk.list("journal")
+
+
 def test_no_spare_is_wanted_when_spares_are_disabled(disk: SimulatedFilesystem) -> None:
     without = JournalLimits(
         commit_bytes_max=4096, commit_entries_max=8, segment_bytes=LIMITS.segment_bytes, spare_segments_max=0
