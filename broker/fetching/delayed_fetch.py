@@ -28,8 +28,8 @@ logger = logging.getLogger(__name__)
 LEADERS_GATHERED_S = 0.005
 # A fetch that needs more steps continues in slices. A partition with news takes up to three.
 STEPS_AT_ONCE = 300
-# While this many produce requests wait for the disk, each woken fetch that is answered delays the next ones, up to a
-# limit. A fetch costs as much processor time as several produce requests, so the producers would otherwise fall behind.
+# While this many produce requests wait for the disk, each woken fetch delays the next ones, up to a limit.
+# A fetch costs as much processor time as several produce requests, so the producers would otherwise fall behind.
 BUSY_PRODUCE_REQUESTS_MIN = 12
 SPACING_S_PER_FETCH = 0.001
 SPACING_S_MAX = 0.01

@@ -50,9 +50,11 @@ JOURNAL_BYTES_PACED_MAX = 2 * JOURNAL_BYTES_PER_CHECKPOINT
 JOURNAL_BYTES_DURING_BACKUP_MAX = 16 * 1024 * 1024 * 1024
 CHECKPOINT_CHECK_S = 1.0
 # Each piece of a spare segment delays the commits beside it, so only one is written in this time. The pauses end when
-# the journal has grown by this size meanwhile: it then needs the spare soon, and the next checkpoint waits for it.
+# the journal has grown by this size or this part of a segment meanwhile: it then needs the spare soon, and the next
+# checkpoint waits for it.
 SPARE_PIECE_PERIOD_MS = 20
 SPARE_PACED_BYTES_MAX = 16 * 1024 * 1024
+SPARE_PACED_SEGMENT_DIVISOR = 4
 # Delay before a failed checkpoint is repeated: short enough to recover soon, long enough to spare a failing disk.
 CHECKPOINT_RETRY_MS = 5_000
 # How often the node tries to open offline partitions.
@@ -153,9 +155,11 @@ class Housekeeping:
             logger.warning("cannot prepare a journal segment, so commits take longer until a restart: %s", error)
 
     async def _prepare_spare(self) -> None:
+        """Returns early on a full disk, which needs a checkpoint and has no room for zeros."""
         loop = asyncio.get_running_loop()
-        paced_bytes_max = self._journal.size_bytes + SPARE_PACED_BYTES_MAX
-        while self._journal.wants_spare:
+        part_bytes = self._journal.limits.segment_bytes // SPARE_PACED_SEGMENT_DIVISOR
+        paced_bytes_max = self._journal.size_bytes + min(SPARE_PACED_BYTES_MAX, part_bytes)
+        while self._journal.wants_spare and not self._logs.disk.reserve.is_in_use:
             next_piece_s = loop.time() + SPARE_PIECE_PERIOD_MS / 1000
             await in_worker(self._journal.prepare)
             if self._journal.size_bytes < paced_bytes_max:
