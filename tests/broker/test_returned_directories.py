@@ -28,6 +28,7 @@ def values(broker: BrokerProcess) -> list[bytes | None]:
         return [record.value for record in records_of(client.fetch("orders", 0).records or b"")]
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("end", [BrokerProcess.stop, BrokerProcess.kill], ids=["stopped", "killed"])
 def test_directory_that_was_put_back_keeps_its_records(start_broker: StartBroker, end: Callable[..., object]) -> None:
     """The journal still has the entry that began the other directory. Its replay must not empty this one."""

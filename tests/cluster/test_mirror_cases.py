@@ -29,7 +29,7 @@ from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
-pytestmark = pytest.mark.mostly_exhaustive
+pytestmark = pytest.mark.exhaustive
 
 PARTITION = ("orders", 0)
 
@@ -137,7 +137,6 @@ def test_compaction_leaves_the_same_holes(source: millstream.Cluster, mirrored: 
     assert report.offset() >= 100
 
 
-@pytest.mark.essential
 def test_promotion_waits_until_everything_is_copied(mirrored: Mirrored) -> None:
     produce(mirrored.source, 10)
     mirrored.copy("orders")

@@ -27,7 +27,7 @@ import millstream
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.tools.cli.app import run
 
-pytestmark = pytest.mark.mostly_exhaustive
+pytestmark = pytest.mark.exhaustive
 
 MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"
 PLAIN = f'org.apache.kafka.common.security.plain.PlainLoginModule required username="{ALICE}" password="{PASSWORD}";'
@@ -42,7 +42,6 @@ def client_config(path: Path, source: SecureBroker, password: str) -> str:
     return str(path)
 
 
-@pytest.mark.essential
 def test_mirror_logs_in_and_nothing_shows_its_password(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     with SecureBroker(tmp_path / "source") as source, millstream.Cluster() as target:
         plain, secure = source.addresses["PLAINTEXT"], source.addresses["SASL_SSL"]

@@ -6,11 +6,13 @@ import re
 import subprocess
 import sys
 
+import pytest
 from style.source_files import ROOT
 
 import millstream
 
 
+@pytest.mark.exhaustive
 def test_consumer_with_kafka_python_gets_its_partitions_when_the_assignment_is_late() -> None:
     guide = (ROOT / "docs" / "guides" / "clients.md").read_text(encoding="utf-8")
     [program] = re.findall(r"```python\n(from kafka .*?)```", guide, re.DOTALL)

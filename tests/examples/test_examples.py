@@ -72,6 +72,7 @@ def test_redrive_gives_failed_jobs_back(broker: BrokerProcess) -> None:
     assert {line for line in lines if line.endswith(": sent")} == {f"mail {number}: sent" for number in range(3)}
 
 
+@pytest.mark.exhaustive
 def test_compacted_topic_prints_the_newest_value_of_each_key(broker: BrokerProcess) -> None:
     assert run("compacted_topic.py", broker.bootstrap) == "{'apple': '5', 'plum': '2'}\n"
 

@@ -128,7 +128,7 @@ def test_other_threads_run_while_a_long_batch_is_read(parser):
 
 
 @needs_build
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     "change", ["nothing", "records/walk.py", "produce_bytes.pxd", "a missing build", "a build for another system"]
 )

@@ -34,6 +34,7 @@ def test_messages_are_encoded_and_decoded_like_kio_does(cls: type[Message]) -> N
             assert decode(cls, version, written) == message, version
 
 
+@pytest.mark.exhaustive
 def test_comparison_covers_almost_all_messages() -> None:
     known = [(cls, version) for cls in all_messages() for version in versions_of(cls) if kio_codec.entity(cls, version)]
     assert len({cls for cls, _ in known}) > 180

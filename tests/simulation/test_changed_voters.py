@@ -192,6 +192,7 @@ def test_controller_does_not_take_back_a_vote_that_it_lost_before_it_reported_it
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", [1, 12])
 def test_controller_that_was_removed_at_the_start_gets_its_vote_with_a_new_disk(seed: int) -> None:
     cluster = SimulatedCluster(World(seed))

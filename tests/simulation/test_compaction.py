@@ -77,6 +77,7 @@ def test_tombstones_stay_until_all_replicas_have_them(is_missing: bool) -> None:
     world.close()
 
 
+@pytest.mark.exhaustive
 def test_closed_segment_is_compacted_in_the_next_round_of_the_cleaner():
     """By default a round begins every 15 seconds, but a checkpoint only every minute."""
     cluster = cluster_with_topic(SETTINGS | ROLLED)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 
 from millstream.protocol.errors import ErrorCode
 from simulation.blocking import SYNCS
@@ -44,7 +45,7 @@ def fill_disk(cluster, leader, follower):
     follower.machine.disk.fail("write", errno.ENOSPC, path_part=f"{TOPIC}-0", times=-1)
 
 
-@pytest.mark.parametrize("fault", [cut_link, fill_disk])
+@pytest.mark.parametrize("fault", mostly_exhaustive([cut_link, fill_disk]))
 def test_follower_without_progress_leaves_the_isr_once_and_returns(start, fault):
     cluster, leader, follower = start()
     epoch = assigned(leader).partition_epoch
@@ -70,6 +71,7 @@ def test_first_record_does_not_wait_for_a_follower_that_has_long_been_silent(sta
     assert produce(cluster, leader, topic=TOPIC, timeout_ms=600) is ErrorCode.NONE
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("minimum", "expected"), [(1, ErrorCode.NONE), (2, ErrorCode.REQUEST_TIMED_OUT)])
 def test_last_follower_leaves_early_only_if_producers_gain_by_it(start, minimum, expected):
     cluster, leader, follower = start(replicas=2, min_insync_replicas=minimum)

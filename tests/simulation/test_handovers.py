@@ -81,6 +81,7 @@ def test_successor_has_all_records_of_acks_1_when_the_leader_is_alive(cluster, r
     assert not any(each.node._state.status.is_provisional for each in cluster.running)
 
 
+@pytest.mark.exhaustive
 def test_leader_hands_over_although_a_third_broker_cannot_reach_it(cluster):
     world, leader = cluster.world, leader_of(cluster)
     successor, third = others(cluster, leader)
@@ -94,6 +95,7 @@ def test_leader_hands_over_although_a_third_broker_cannot_reach_it(cluster):
     assert len(successor.records(TOPIC, 0)) == RECORDS
 
 
+@pytest.mark.exhaustive
 def test_followers_stay_in_sync_however_long_a_response_takes(cluster):
     leader = leader_of(cluster)
     before = leader.image

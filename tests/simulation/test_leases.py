@@ -77,6 +77,7 @@ def test_transaction_commits_without_a_controller():
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("is_controller", [False, True])
 def test_leader_that_is_cut_off_keeps_only_partitions_with_one_replica(cluster, is_controller):
     leader = controller_of(cluster) if is_controller else others(cluster, controller_of(cluster))[0]

@@ -67,6 +67,7 @@ def copy_from_two_leaders(
     world.poll_until(is_in_sync, within_s=60, what="the new replica is in sync")
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("copies_again", [True, False])
 def test_new_replica_has_no_deleted_record_because_it_copies_again_when_its_leader_changes(
     copies_again: bool, monkeypatch: pytest.MonkeyPatch

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 
+import pytest
 from support.log import batch
 from support.processes.raw_client import produce_request
 
@@ -37,6 +38,7 @@ async def produce_steadily(leader) -> set[int]:
     return codes
 
 
+@pytest.mark.exhaustive
 def test_nodes_keep_their_connections_when_their_logins_expire() -> None:
     cluster = cluster_with_topic(SETTINGS)
     world, leader = cluster.world, leader_of(cluster)

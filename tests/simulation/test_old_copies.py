@@ -119,6 +119,7 @@ def test_newest_metadata_wins_when_most_controllers_run_on_old_copies() -> None:
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 def test_node_stops_when_the_other_controllers_have_lost_metadata() -> None:
     """They began without it. Otherwise it would follow them with other metadata than theirs."""
     cluster = cluster_with_topic()

@@ -18,7 +18,7 @@ from simulation.stored_files import contents, cut_end, put, take
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, leader_of
 from simulation.test_old_copies import produce, send_records
 
-pytestmark = pytest.mark.mostly_exhaustive
+pytestmark = pytest.mark.exhaustive
 
 PARTITION = f"data/{TOPIC}-0"
 SEGMENT = f"{PARTITION}/00000000000000000000.log"
@@ -112,7 +112,6 @@ def assert_has_all_records(cluster: SimulatedCluster, written: int) -> None:
     cluster.world.close()
 
 
-@pytest.mark.essential
 def test_replica_that_lost_its_end_does_not_lead_while_a_complete_one_exists() -> None:
     # The files are not synced while the test runs.
     cluster, written = written_cluster({"flush": "os", "log.flush.offset.checkpoint.interval.ms": "600000"})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.metadata_log.fetching_broker import QUEUED_MAX
 from millstream.protocol.errors import ErrorCode
@@ -84,7 +85,9 @@ def test_killed_broker_is_replaced_within_half_a_second(start):
     assert all(each.quorum.watch.lost == {leader.node_id} for each in cluster.running_nodes)
 
 
-@pytest.mark.parametrize("event", ["reset", "pause", "restart of the controller", "forgotten connections"])
+@pytest.mark.parametrize(
+    "event", mostly_exhaustive(["reset", "pause", "restart of the controller", "forgotten connections"])
+)
 def test_nothing_moves_when_a_firewall_refuses_the_controller(start, event):
     cluster = start()
     world, leader, controller = cluster.world, leader_of(cluster), active(cluster)
@@ -108,6 +111,7 @@ def test_nothing_moves_when_a_firewall_refuses_the_controller(start, event):
     assert produce(cluster, leader) is ErrorCode.NONE
 
 
+@pytest.mark.exhaustive
 def test_replaced_leader_stops_when_only_its_heartbeats_get_through(start):
     cluster = start()
     world, leader, controller = cluster.world, leader_of(cluster), active(cluster)
@@ -130,6 +134,7 @@ def test_replaced_leader_stops_when_only_its_heartbeats_get_through(start):
     world.poll_until(cluster.is_quiet, within_s=60, what="the broker is back")
 
 
+@pytest.mark.exhaustive
 def test_idle_broker_never_doubts_its_metadata(start):
     cluster = start()
     before = [each.node._core.status.doubts for each in cluster.running]
@@ -152,6 +157,7 @@ def test_broker_that_knows_one_controller_follows_the_next(start):
     world.run_until(lambda: "later" in broker.image.topics_by_name, within_s=1)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("node_id", [1, 4])
 def test_second_process_does_not_take_the_messages_of_a_running_node(start, node_id):
     cluster = start()
@@ -177,6 +183,7 @@ def test_broker_at_a_new_address_joins_a_restarted_controller_at_once(start):
     cluster.world.run_until(lambda: moved.has_joined, within_s=1.5)
 
 
+@pytest.mark.exhaustive
 def test_messages_for_a_paused_broker_are_limited(start):
     cluster = start()
     controller, broker = active(cluster), cluster.brokers[1]

@@ -152,7 +152,6 @@ FAULTS = {
 }
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("fault", mostly_exhaustive(FAULTS))
 @pytest.mark.parametrize("role", mostly_exhaustive(["controller", "follower"]))
 def test_node_stays_out_until_its_disk_has_recovered(scene, role, fault):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 from simulation.clients import ClientContext, IdempotentProducer
 from simulation.cluster import CLIENT_PORT, SimulatedCluster
 from simulation.history import History
@@ -76,6 +78,7 @@ def test_third_node_becomes_the_controller_when_the_link_to_the_active_one_is_cu
     world.close()
 
 
+@pytest.mark.exhaustive
 def test_truncations_of_one_response_share_a_log_line(caplog) -> None:
     cluster = cluster_with_topic()
     world, leader, topics = cluster.world, cluster.brokers[1], (TOPIC, "other")

@@ -10,6 +10,7 @@ from millstream.broker.client.topics import delete_topic
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.exhaustive
 def test_topic_that_is_deleted_meanwhile_is_not_created_again(broker):
     client = Client(Bootstrap(parse_addresses(broker.bootstrap), timeout_s=30))
     producer = Producer(client, "deleted-meanwhile")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.fetch_changes import KEYS, TOPICS, change_request, change_something, check
 from support.fetching import Client, scene
 
@@ -31,7 +32,7 @@ def run(seed: int) -> None:
                 check(client)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(5)))
 def test_responses_equal_those_of_the_model(seed: int) -> None:
     run(seed)
 

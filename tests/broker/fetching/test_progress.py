@@ -10,6 +10,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.fetching import Client, scene
 from support.log import batch, keyed_batch, records_of
 from support.log.batches import NOW_MS
@@ -181,7 +182,7 @@ def read_random_logs(seed):
                         del client.offsets[key]
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(4)))
 def test_every_fetch_returns_the_next_records(seed):
     read_random_logs(seed)
 

@@ -30,6 +30,7 @@ def place(client: RawClient, version: int, *wanted: tuple[str, str, int]) -> lis
     ]
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("version", [0, 1, 2])
 def test_replica_may_stay_in_its_directory_but_not_move_to_another(
     broker: BrokerProcess, topic: str, version: int

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from simulation import SimulatedFilesystem
+from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.log.batch_files import proven_size
 from millstream.broker.log.disk import Disk
@@ -35,7 +36,7 @@ def check(data, *, size_bytes=None, end_offset=115, epochs=EPOCHS, is_closed=Tru
 
 
 @pytest.mark.parametrize("is_closed", [True, False])
-@pytest.mark.parametrize("index", range(len(BATCHES)))
+@pytest.mark.parametrize("index", mostly_exhaustive(range(len(BATCHES))))
 def test_every_flipped_bit_is_found_in_its_batch_and_in_no_other(index, is_closed):
     start = sum(map(len, BATCHES[:index]))
     for position in range(start, start + len(BATCHES[index])):

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.log import batch
 from support.log.batches import NOW_MS, keyed_batch
 from support.log.logs import LogOnDisk
@@ -67,7 +68,7 @@ def both_ways(on_disk: LogOnDisk, offset: int, max_bytes: int, max_offset: int) 
 
 
 @pytest.mark.parametrize("sealed", [False, True])
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(6), by_default=2))
 def test_stored_slice_equals_a_read(seed: int, sealed: bool) -> None:
     """Covers random offsets, limits and visible end offsets, with the index in memory and in its file."""
     chance = random.Random(seed)

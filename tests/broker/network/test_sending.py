@@ -60,13 +60,18 @@ def logs(tmp_path: Path) -> LogManager:
     return LogManager(OsFilesystem(), str(tmp_path), config_of=lambda topic: config, open_files_max=2)
 
 
+@pytest.fixture(scope="module")
+def random_values() -> list[bytes]:
+    chance = random.Random(1)
+    return [chance.randbytes(50_000) for _ in range(240)]
+
+
 @pytest.fixture
-def log(logs: LogManager) -> PartitionLog:
+def log(logs: LogManager, random_values: list[bytes]) -> PartitionLog:
     """Twelve megabytes of batches."""
     made = logs.get_or_create("t", b"t" * 16, 0)
-    chance = random.Random(1)
-    for _ in range(240):
-        made.appender.append_as_leader(batch(chance.randbytes(50_000)), leader_epoch=0, now_ms=NOW_MS)
+    for value in random_values:
+        made.appender.append_as_leader(batch(value), leader_epoch=0, now_ms=NOW_MS)
         made.write_out()
     return made
 

@@ -133,6 +133,7 @@ def test_certificates_in_use_are_those_before_a_refused_renewal(tmp_path: Path) 
     asyncio.run(scenario())
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("name", "hosts", "setting"),
     [

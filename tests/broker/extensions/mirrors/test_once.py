@@ -12,7 +12,7 @@ from support.processes.confluent import create_topic, deliver, producer, read_pa
 import millstream
 from millstream.broker.tools.cli.app import run
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]
 HOUR_MS = 3_600_000
 FIRST_MS = 1_700_000_000_000
 
@@ -32,7 +32,6 @@ def test_newest_records_fill_a_node_that_then_is_independent(start_broker: Start
         assert [record.value for record in cluster.records("orders")] == expected
 
 
-@pytest.mark.essential
 def test_copy_begins_with_the_first_record_at_a_time(
     start_broker: StartBroker, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -20,7 +20,7 @@ from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.mirrors import describe_mirrors
 from millstream.broker.tools.cli.app import run
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]
 TIMEOUT_S = 60.0
 SCHEMA = {"schema": '{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}'}
 
@@ -37,7 +37,6 @@ def ask(node: BrokerProcess, path: str, body: object = None, *, method: str | No
         return json.load(response)
 
 
-@pytest.mark.essential
 def test_registry_of_the_copy_has_the_same_ids(start_broker: StartBroker) -> None:
     source, target = start_broker(with_registry(), name="source"), start_broker(name="target")
     ask(source, "/subjects/other-value/versions", {"schema": '"string"'})

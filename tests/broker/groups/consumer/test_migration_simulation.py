@@ -189,6 +189,7 @@ def never_become_a_classic_group_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(conversion, "_can_downgrade", lambda group, settings: False)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("mutate", "broken_rule"),
     [

@@ -34,6 +34,7 @@ def numbers(broker: BrokerProcess, tmp_path: Path) -> str:
     return topic
 
 
+@pytest.mark.exhaustive
 def test_consume_commits_and_succeeds_when_follow_is_interrupted(
     broker: BrokerProcess, numbers: str, tmp_path: Path
 ) -> None:

@@ -18,7 +18,7 @@ import millstream
 from millstream.broker.extensions.backup.cloning import clone_backup
 from millstream.broker.tools.cli.app import run
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]
 TIMEOUT_S = 60.0
 # Older than the retention of the topic.
 OLD_MS = 1_600_000_000_000
@@ -46,7 +46,6 @@ def fingerprint(directory: Path) -> dict[str, tuple[int, str]]:
     return {str(path): (path.stat().st_mtime_ns, sha256(path.read_bytes()).hexdigest()) for path in files}
 
 
-@pytest.mark.essential
 def test_every_cluster_begins_with_the_records_and_offsets_of_the_backup(backup: Path) -> None:
     for _ in range(2):
         with millstream.Cluster(restore=backup) as cluster:
