@@ -49,10 +49,10 @@ JOURNAL_BYTES_PACED_MAX = 2 * JOURNAL_BYTES_PER_CHECKPOINT
 # Backups postpone checkpoints, unless the journal has grown by this size.
 JOURNAL_BYTES_DURING_BACKUP_MAX = 16 * 1024 * 1024 * 1024
 CHECKPOINT_CHECK_S = 1.0
-# Each piece of a spare segment delays the commits beside it, so only one is written in this time. The pauses end when
-# the journal has grown by this size or this part of a segment meanwhile: it then needs the spare soon, and the next
-# checkpoint waits for it.
+# Each piece of a spare segment delays the commits beside it, so only one is written in this time.
 SPARE_PIECE_PERIOD_MS = 20
+# The pauses end when the journal has grown by this size, or by this fraction of a segment if that is less. It then
+# needs the spare soon, and the next checkpoint waits for it.
 SPARE_PACED_BYTES_MAX = 16 * 1024 * 1024
 SPARE_PACED_SEGMENT_DIVISOR = 4
 # Delay before a failed checkpoint is repeated: short enough to recover soon, long enough to spare a failing disk.

@@ -83,7 +83,7 @@ def test_copy_of_another_cluster_can_be_taken_over_under_faults(first_seed: int)
         run_cluster_seed(seed, start_clients=start_mirror_clients, faults_max=FAULTS_MAX)
 
 
-@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 12, 2)))
+@pytest.mark.parametrize("first_seed", range(0, 12, 2))
 def test_separate_controllers_and_simultaneous_starts_keep_all_invariants(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 2):
         run_layout_seed(seed, faults_max=FAULTS_MAX)

@@ -152,8 +152,8 @@ FAULTS = {
 }
 
 
-@pytest.mark.parametrize("fault", mostly_exhaustive(FAULTS))
-@pytest.mark.parametrize("role", mostly_exhaustive(["controller", "follower"]))
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("role", ["controller", "follower"])
 def test_node_stays_out_until_its_disk_has_recovered(scene, role, fault):
     sick = getattr(scene, role)
     scene.keep_producing()

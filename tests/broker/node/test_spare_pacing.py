@@ -9,7 +9,7 @@ import pytest
 from support.groups.loop import VirtualTimeLoop
 from support.processes.data_node import data_node
 
-from millstream.broker.node.housekeeping import SPARE_PIECE_PERIOD_MS
+from millstream.broker.node.housekeeping import SPARE_PACED_BYTES_MAX, SPARE_PIECE_PERIOD_MS
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.wal import Journal, JournalLimits
 from millstream.wal.directory import PIECE_BYTES
@@ -35,6 +35,18 @@ def test_pauses_between_pieces_end_only_when_the_journal_has_grown_much(grown_by
 
         assert node.disk.size(SPARE) == LIMITS.segment_bytes
         assert loop.now_ms == pauses * SPARE_PIECE_PERIOD_MS
+
+
+def test_pauses_end_after_a_fixed_growth_when_segments_are_large():
+    with data_node() as node, closing(VirtualTimeLoop()) as loop:
+        journal = Journal.open(node.disk, "data/other-journal", JournalLimits.named("high"))
+        grow(journal, PIECE_BYTES)
+        loop.call_later(0.001, grow, journal, SPARE_PACED_BYTES_MAX)
+
+        loop.run(node.housekeeping(journal)._maintain_journal())
+
+        assert node.disk.size(SPARE) == 64 * 1024 * 1024
+        assert loop.now_ms == SPARE_PIECE_PERIOD_MS
 
 
 def test_no_piece_is_written_while_the_disk_is_full(tmp_path):
