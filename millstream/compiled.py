@@ -25,7 +25,7 @@ MODULES = (
     "millstream.broker.network.connection",
     "millstream.broker.handlers.produce.fast_path",
     "millstream.broker.handlers.produce.pending",
-    "millstream.broker.log.pending_batches",
+    "millstream.broker.log.replica.pending_batches",
     "millstream.protocol.produce_bytes",
     "millstream.protocol.records.decoding",
     "millstream.protocol.records.plain_batch",

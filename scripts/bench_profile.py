@@ -54,7 +54,7 @@ STAGES = (
     ("wal/", "durability: enqueue entries, resume waiters"),
     ("broker/durability", "durability: enqueue entries, resume waiters"),
     ("protocol/records", "batch: checksum and structure"),
-    ("broker/log/validation", "batch: checksum and structure"),
+    ("broker/log/segments/validation", "batch: checksum and structure"),
     ("broker/log", "log: append, index, read"),
     ("broker/partition", "partition: offsets, waiters"),
     ("broker/fetching", "fetch: sessions, collect records"),

@@ -3,21 +3,22 @@
 Public interface: `PartitionLog` is the log of one replica, `LogManager` has all logs of a node, and `journal_entries`
 defines what the logs write to the node's journal.
 
-| module | contents |
+Imports point down this table.
+
+| package or module | contents |
 |---|---|
-| `appending.py`, `pending_batches.py` | assign offsets, and keep batches until they are written |
-| `producer_state.py`, `first_batches.py`, `idle_producers.py` | duplicates, unknown producers and silent ones |
-| `newest_writes.py`, `stored_slices.py`, `cold_reads.py` | reads from memory, from the page cache and from the disk |
-| `segment_summary.py`, `checkpoint_files.py` | the stored state that decides, with checksums |
-| `segment_check.py`, `header_check.py` | find damaged batches |
-| `segment_repair.py`, `header_repair.py` | repair them |
-| `own_files.py`, `rescue.py` | which files are ours, and copies of those that another program has removed |
+| `dump.py` | readable contents of a log's files |
+| `cleaning/` | retention, compaction, and the repair of damaged segments |
+| `log_manager.py` | all logs of a node |
+| `recovery/` | opens logs at a start, and applies the journal |
+| `checkpoint/` | records how far each log is on the disk |
+| `replica/` | `PartitionLog`: appends and truncations |
+| `producers/` | duplicates, unknown producers and silent ones |
+| `segments/` | segments and indexes; validation, reads and checks of batches |
+| `files/`, `log_config.py` | file access, which files are ours, and the formats of entries; the settings of a log |
 """
 
-from millstream.broker.log import journal_entries
-from millstream.broker.log.appending import AppendResult
-from millstream.broker.log.batch_files import verified_batches
-from millstream.broker.log.checkpoint_files import (
+from millstream.broker.log.checkpoint.checkpoint_files import (
     ALL_TABLES,
     BOOT_ID,
     CREATION_ID_END,
@@ -27,21 +28,20 @@ from millstream.broker.log.checkpoint_files import (
     find_partitions,
     read_recovery_points,
 )
-from millstream.broker.log.checkpoint_format import FORMAT_VERSION as CHECKPOINT_VERSION
-from millstream.broker.log.checkpoint_format import read_by_topic_id, write_by_topic_id, write_checkpoint
-from millstream.broker.log.checkpointing import Checkpoint
-from millstream.broker.log.cold_reads import ColdRead, awaited, until_cached
-from millstream.broker.log.compaction_swap import swapping_all
-from millstream.broker.log.compaction_trigger import Cleanable
-from millstream.broker.log.disk import Disk, NotCached
+from millstream.broker.log.checkpoint.checkpointing import Checkpoint
+from millstream.broker.log.checkpoint.log_checkpoint import check_in_place
+from millstream.broker.log.cleaning.compaction_trigger import Cleanable
+from millstream.broker.log.cleaning.log_cleaner import LogCleaner
+from millstream.broker.log.cleaning.rescue import rescue_segments
+from millstream.broker.log.cleaning.retention import apply_retention, dated_segment, read_retention_timestamps
+from millstream.broker.log.cleaning.segment_repair import DamageFilling, NewSegment, looks_compacted
 from millstream.broker.log.dump import dump_file, dump_journal_entry, is_log_file
-from millstream.broker.log.indexes import OFFSET_ENTRY, TIME_ENTRY, AbortedTransaction, decode_aborted, encode_aborted
-from millstream.broker.log.leader_epochs import LeaderEpochs
-from millstream.broker.log.log_checkpoint import check_in_place
-from millstream.broker.log.log_cleaner import LogCleaner
-from millstream.broker.log.log_config import LogConfig
-from millstream.broker.log.log_manager import LogManager
-from millstream.broker.log.own_files import (
+from millstream.broker.log.files import journal_entries
+from millstream.broker.log.files.checkpoint_format import FORMAT_VERSION as CHECKPOINT_VERSION
+from millstream.broker.log.files.checkpoint_format import read_by_topic_id, write_by_topic_id, write_checkpoint
+from millstream.broker.log.files.cold_reads import ColdRead, awaited, until_cached
+from millstream.broker.log.files.disk import Disk, NotCached
+from millstream.broker.log.files.own_files import (
     METADATA_FILE,
     classify_names,
     is_deleted_partition,
@@ -51,23 +51,33 @@ from millstream.broker.log.own_files import (
     parse_directory_name,
     partition_files,
 )
-from millstream.broker.log.partition_directory import decode_metadata, remove_paths
-from millstream.broker.log.partition_log import PartitionLog
-from millstream.broker.log.pending_batches import NOT_PLAIN
-from millstream.broker.log.producer_entry import ActiveProducer
-from millstream.broker.log.producer_snapshots import replay_batches
-from millstream.broker.log.producer_state import LateTransaction, ProducerStates
-from millstream.broker.log.reading import ReadResult, TimestampOffset, whole_batches
-from millstream.broker.log.rescue import rescue_segments
-from millstream.broker.log.retention import apply_retention, dated_segment, read_retention_timestamps
-from millstream.broker.log.segment import Damage, Segment, offsets_text
-from millstream.broker.log.segment_check import STEP_BYTES, check_segment, is_damaged_at
-from millstream.broker.log.segment_repair import DamageFilling, NewSegment, looks_compacted
-from millstream.broker.log.segment_source import OpenSegment, SegmentSource, closed_segments
-from millstream.broker.log.stored_slices import NEVER_STORED, StoredSlice
-from millstream.broker.log.synced_entries import SegmentSync
-from millstream.broker.log.truncation import EarlierRecords, FullTruncation, Truncation
-from millstream.broker.log.validation import (
+from millstream.broker.log.files.partition_directory import decode_metadata, remove_paths
+from millstream.broker.log.log_config import LogConfig
+from millstream.broker.log.log_manager import LogManager
+from millstream.broker.log.producers.producer_entry import ActiveProducer
+from millstream.broker.log.producers.producer_snapshots import replay_batches
+from millstream.broker.log.producers.producer_state import LateTransaction, ProducerStates
+from millstream.broker.log.replica.appending import AppendResult
+from millstream.broker.log.replica.partition_log import PartitionLog
+from millstream.broker.log.replica.pending_batches import NOT_PLAIN
+from millstream.broker.log.replica.segment_source import OpenSegment, SegmentSource, closed_segments
+from millstream.broker.log.replica.truncation import EarlierRecords, FullTruncation, Truncation
+from millstream.broker.log.segments.batch_files import verified_batches
+from millstream.broker.log.segments.compaction_swap import swapping_all
+from millstream.broker.log.segments.indexes import (
+    OFFSET_ENTRY,
+    TIME_ENTRY,
+    AbortedTransaction,
+    decode_aborted,
+    encode_aborted,
+)
+from millstream.broker.log.segments.leader_epochs import LeaderEpochs
+from millstream.broker.log.segments.reading import ReadResult, TimestampOffset, whole_batches
+from millstream.broker.log.segments.segment import Damage, Segment, offsets_text
+from millstream.broker.log.segments.segment_check import STEP_BYTES, check_segment, is_damaged_at
+from millstream.broker.log.segments.stored_slices import NEVER_STORED, StoredSlice
+from millstream.broker.log.segments.synced_entries import SegmentSync
+from millstream.broker.log.segments.validation import (
     AppendOrigin,
     InvalidRecords,
     Validated,

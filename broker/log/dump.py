@@ -10,17 +10,17 @@ from collections.abc import Callable, Iterator
 from struct import Struct
 from typing import Any
 
-from millstream.broker.log.checkpoint_files import ALL_TABLES
-from millstream.broker.log.checkpoint_format import decode_checkpoint, decode_tables
-from millstream.broker.log.indexes import OFFSET_ENTRY, TIME_ENTRY, TRANSACTION_ENTRY, AbortedTransaction
-from millstream.broker.log.journal_entries import KINDS, decode
-from millstream.broker.log.leader_epochs import FILE_NAME as LEADER_EPOCHS_FILE
-from millstream.broker.log.leader_epochs import LeaderEpochs
-from millstream.broker.log.own_files import METADATA_FILE
-from millstream.broker.log.partition_directory import decode_metadata
-from millstream.broker.log.producer_snapshot_format import read_snapshot
-from millstream.broker.log.segment_summary import SUMMARY_SUFFIX, decode_summary
-from millstream.broker.log.validation import DECOMPRESSED_BYTES_MAX
+from millstream.broker.log.checkpoint.checkpoint_files import ALL_TABLES
+from millstream.broker.log.files.checkpoint_format import decode_checkpoint, decode_tables
+from millstream.broker.log.files.journal_entries import KINDS, decode
+from millstream.broker.log.files.own_files import METADATA_FILE
+from millstream.broker.log.files.partition_directory import decode_metadata
+from millstream.broker.log.producers.producer_snapshot_format import read_snapshot
+from millstream.broker.log.segments.indexes import OFFSET_ENTRY, TIME_ENTRY, TRANSACTION_ENTRY, AbortedTransaction
+from millstream.broker.log.segments.leader_epochs import FILE_NAME as LEADER_EPOCHS_FILE
+from millstream.broker.log.segments.leader_epochs import LeaderEpochs
+from millstream.broker.log.segments.segment_summary import SUMMARY_SUFFIX, decode_summary
+from millstream.broker.log.segments.validation import DECOMPRESSED_BYTES_MAX
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import (
     BatchHeader,

@@ -21,32 +21,32 @@ import logging
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 
 from millstream.broker.event_loop.slices import Steps, finish
-from millstream.broker.log.checkpoint_files import BOOT_ID, MAY_LACK_RECORDS, CheckpointFiles
-from millstream.broker.log.checkpointing import Checkpoint, Checkpoints
-from millstream.broker.log.disk import OPEN_FILES_DEFAULT, Disk
-from millstream.broker.log.idle_producers import PRODUCERS_MAX, ProducerLimit
-from millstream.broker.log.journal_entries import TRUNCATE, encode_truncate
-from millstream.broker.log.log_config import LogConfig
-from millstream.broker.log.newest_writes import WriteMemory
-from millstream.broker.log.opening import LogOpening
-from millstream.broker.log.own_files import (
+from millstream.broker.log.checkpoint.checkpoint_files import BOOT_ID, MAY_LACK_RECORDS, CheckpointFiles
+from millstream.broker.log.checkpoint.checkpointing import Checkpoint, Checkpoints
+from millstream.broker.log.files.disk import OPEN_FILES_DEFAULT, Disk
+from millstream.broker.log.files.journal_entries import TRUNCATE, encode_truncate
+from millstream.broker.log.files.own_files import (
     METADATA_FILE,
     classify_names,
     name_unused,
     remove_partition,
 )
-from millstream.broker.log.partition_directory import (
+from millstream.broker.log.files.partition_directory import (
     UNKNOWN_CREATION,
     LogIdentity,
     PartitionDirectories,
     directory_name,
     encode_metadata,
 )
-from millstream.broker.log.partition_log import PartitionLog
-from millstream.broker.log.recovery import create_log, has_records
-from millstream.broker.log.replay import LogReplay
-from millstream.broker.log.synced_entries import SyncedLogs
-from millstream.broker.log.unsynced_tail import LaterSegments
+from millstream.broker.log.log_config import LogConfig
+from millstream.broker.log.producers.idle_producers import PRODUCERS_MAX, ProducerLimit
+from millstream.broker.log.recovery.opening import LogOpening
+from millstream.broker.log.recovery.recovery import create_log, has_records
+from millstream.broker.log.recovery.replay import LogReplay
+from millstream.broker.log.recovery.unsynced_tail import LaterSegments
+from millstream.broker.log.replica.partition_log import PartitionLog
+from millstream.broker.log.segments.newest_writes import WriteMemory
+from millstream.broker.log.segments.synced_entries import SyncedLogs
 from millstream.protocol import TopicIdPartition, TopicPartition
 from millstream.wal import Entry, Filesystem, Journal, StorageError, SyncFailed
 

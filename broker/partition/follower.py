@@ -7,7 +7,7 @@ from collections.abc import Callable
 from millstream.broker.log import FullTruncation, Truncation
 
 # A truncation of a log's tail or of the whole log. Both have the steps `prepare`, `make` and `sync`, see
-# broker/log/truncation.py.
+# broker/log/replica/truncation.py.
 TruncationSteps = Truncation | FullTruncation
 
 # The `unclean_leader_epoch` that accepts any truncation, for a metadata.version that does not record unclean elections.

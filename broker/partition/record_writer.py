@@ -18,8 +18,8 @@ from millstream.wal import StorageError
 logger = logging.getLogger(__name__)
 
 # If a partition appends at least this much in one event-loop iteration, the records are synced in the segment, and the
-# journal only refers to them (`log/synced_entries.py`). Smaller appends are copied into the journal, which is faster
-# than syncing a further file.
+# journal only refers to them (`log/segments/synced_entries.py`). Smaller appends are copied into the journal, which is
+# faster than syncing a further file.
 SEGMENT_ONLY_BYTES_MIN = 256 * 1000
 
 

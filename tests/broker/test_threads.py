@@ -32,10 +32,10 @@ from millstream.broker.extensions.mirrors.source_reader import (
     SourceReader,
 )
 from millstream.broker.log import LogConfig, OpenSegment, closed_segments
-from millstream.broker.log.checkpoint_files import CheckpointFiles
-from millstream.broker.log.disk import Disk, LogDisk, LogFilesystem
-from millstream.broker.log.partition_directory import DelayedDeletions, LogIdentity, NewFiles
-from millstream.broker.log.producer_snapshots import LargeSnapshot
+from millstream.broker.log.checkpoint.checkpoint_files import CheckpointFiles
+from millstream.broker.log.files.disk import Disk, LogDisk, LogFilesystem
+from millstream.broker.log.files.partition_directory import DelayedDeletions, LogIdentity, NewFiles
+from millstream.broker.log.producers.producer_snapshots import LargeSnapshot
 from millstream.broker.platform.platform import WorkerThread
 from millstream.broker.security.tls import following_context
 from millstream.protocol import decode, encode, encoding

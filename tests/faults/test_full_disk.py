@@ -25,7 +25,7 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import consumer, create_topic, take
 from support.waiting import wait_until
 
-from millstream.broker.log.opening import FREE_BYTES_MIN
+from millstream.broker.log.recovery.opening import FREE_BYTES_MIN
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.topics import (

@@ -18,13 +18,14 @@ from millstream.broker.durability import Committer
 from millstream.broker.fetching import replica_target
 from millstream.broker.groups.consumer.group import ConsumerGroup
 from millstream.broker.groups.offset_store import OffsetStore
-from millstream.broker.log import PartitionLog, producer_state
-from millstream.broker.log.compaction_rules import CleanedTransactions
-from millstream.broker.log.log_segments import LogSegments
-from millstream.broker.log.partition_directory import CatchUpSource
-from millstream.broker.log.producer_entry import NO_OFFSET, ProducedBatch, ProducerEntry
-from millstream.broker.log.producer_snapshot_format import EncodedProducers
-from millstream.broker.log.producer_state import ProducerStates
+from millstream.broker.log import PartitionLog
+from millstream.broker.log.cleaning.compaction_rules import CleanedTransactions
+from millstream.broker.log.files.partition_directory import CatchUpSource
+from millstream.broker.log.producers import producer_state
+from millstream.broker.log.producers.producer_entry import NO_OFFSET, ProducedBatch, ProducerEntry
+from millstream.broker.log.producers.producer_snapshot_format import EncodedProducers
+from millstream.broker.log.producers.producer_state import ProducerStates
+from millstream.broker.log.segments.log_segments import LogSegments
 from millstream.broker.metadata_log import ready_loop
 from millstream.broker.metadata_log.log_storage import LogStorage
 from millstream.broker.network import Listener

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from random import Random
 
-from millstream.broker.log.own_files import parse_directory_name
+from millstream.broker.log.files.own_files import parse_directory_name
 from millstream.broker.metadata import NO_LEADER
 from simulation.cluster import SimulatedCluster
 from simulation.invariants_of_files import Losses, Replica

@@ -8,7 +8,7 @@ from itertools import count
 
 import pytest
 
-from millstream.broker.log.checkpointing import Checkpoint
+from millstream.broker.log.checkpoint.checkpointing import Checkpoint
 from simulation.blocking import SYNCS
 from simulation.clients import admin_create_topic
 from simulation.cluster import SimulatedCluster

@@ -7,7 +7,7 @@ from __future__ import annotations
 import pytest
 from support.exhaustive import mostly_exhaustive
 
-from millstream.broker.log.synced_entries import SegmentSync
+from millstream.broker.log.segments.synced_entries import SegmentSync
 from millstream.broker.partition import record_writer
 from simulation.scenario import run_cluster_seed
 from simulation.transactional_workload import start_transactional_clients

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.log import appending
+from millstream.broker.log.replica import appending
 from millstream.broker.network import connection, frame_reader, produce_bursts, request_budget
 from millstream.broker.partition import group_commit
 from simulation.scenario import run_cluster_seed

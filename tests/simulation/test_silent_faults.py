@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from millstream.broker.log.checkpoint_files import CheckpointFiles
+from millstream.broker.log.checkpoint.checkpoint_files import CheckpointFiles
 from simulation.blocking import SYNCS, WRITES
 from simulation.world import World
 

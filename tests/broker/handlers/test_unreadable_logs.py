@@ -9,7 +9,7 @@ from support.processes.data_node import DataNode, data_node
 from support.processes.raw_client import produce_request
 
 from millstream.broker.handlers import fetch, list_offsets, offset_for_leader_epoch, produce
-from millstream.broker.log.leader_epochs import StoredEpochs
+from millstream.broker.log.segments.leader_epochs import StoredEpochs
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic

@@ -13,12 +13,13 @@ from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 from support.parsers import source_of
 
-from millstream.broker.log import NOT_PLAIN, AppendOrigin, LogConfig, appending
+from millstream.broker.log import NOT_PLAIN, AppendOrigin, LogConfig
+from millstream.broker.log.replica import appending
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import COPIED_BYTES_MAX, Compression, read_batch_header, stamp
 
 EPOCH = 3
-SOURCE = source_of("millstream.broker.log.pending_batches")
+SOURCE = source_of("millstream.broker.log.replica.pending_batches")
 
 BATCHES = st.one_of(
     st.builds(batch, st.binary(max_size=200)),

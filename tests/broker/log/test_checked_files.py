@@ -22,8 +22,8 @@ from millstream.broker.log import (
     apply_retention,
     decode_metadata,
 )
-from millstream.broker.log.checkpoint_files import EMPTY_PRODUCER_STATES, CheckpointFiles
-from millstream.broker.log.partition_directory import LogIdentity, decode_creation_id, encode_metadata
+from millstream.broker.log.checkpoint.checkpoint_files import EMPTY_PRODUCER_STATES, CheckpointFiles
+from millstream.broker.log.files.partition_directory import LogIdentity, decode_creation_id, encode_metadata
 from millstream.broker.partition import HIGH_WATERMARKS, HighWatermarkCheckpoint
 from millstream.protocol.records import ControlType, end_transaction_marker
 from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError

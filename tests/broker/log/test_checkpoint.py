@@ -14,8 +14,8 @@ from support.log.logs import LogOnDisk
 
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import PartitionLog
-from millstream.broker.log.checkpointing import LOGS_FOR_THREADS
-from millstream.broker.log.log_checkpoint import LogCheckpoint
+from millstream.broker.log.checkpoint.checkpointing import LOGS_FOR_THREADS
+from millstream.broker.log.checkpoint.log_checkpoint import LogCheckpoint
 from millstream.wal import StorageError
 
 TOPIC_ID = b"m" * 16

@@ -10,8 +10,8 @@ from support.log.batches import NOW_MS, keyed_batch
 from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
 
 from millstream.broker.log import FullTruncation, LogConfig, PartitionLog, Truncation, apply_retention
-from millstream.broker.log.disk import Disk
-from millstream.broker.log.partition_directory import DelayedDeletions
+from millstream.broker.log.files.disk import Disk
+from millstream.broker.log.files.partition_directory import DelayedDeletions
 from millstream.wal import StorageError
 
 NEW_ID = b"n" * 16

@@ -13,8 +13,8 @@ from support.log.logs import LogOnDisk
 
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import AppendOrigin, LogConfig, PartitionLog
-from millstream.broker.log.compaction_rules import BYTES_PER_ENTRY
-from millstream.broker.log.log_cleaner import RETRY_MS
+from millstream.broker.log.cleaning.compaction_rules import BYTES_PER_ENTRY
+from millstream.broker.log.cleaning.log_cleaner import RETRY_MS
 from millstream.protocol.records import ControlType, end_transaction_marker, iterate_batches
 
 DELETE_RETENTION_MS = 1000

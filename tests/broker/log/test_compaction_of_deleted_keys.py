@@ -12,7 +12,7 @@ from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import AppendOrigin, LogConfig
-from millstream.broker.log.compaction_rules import BYTES_PER_ENTRY
+from millstream.broker.log.cleaning.compaction_rules import BYTES_PER_ENTRY
 from millstream.broker.log.log_config import LONG_MAX
 from millstream.protocol.records import ControlType, end_transaction_marker, iterate_batches
 from millstream.wal import StorageError

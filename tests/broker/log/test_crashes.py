@@ -9,7 +9,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 from support.log import run_log_seed, run_synced_seed
 
-from millstream.broker.log.synced_entries import SegmentSync, SyncedLogs
+from millstream.broker.log.segments.synced_entries import SegmentSync, SyncedLogs
 from millstream.wal import Journal
 
 pytestmark = pytest.mark.slow

@@ -10,11 +10,13 @@ from support.exhaustive import mostly_exhaustive
 from support.log.derived_scenario import run_derived_seed
 from support.log.side_files import run_side_files_seed
 
-from millstream.broker.log import LeaderEpochs, Segment, producer_snapshots, recovery
-from millstream.broker.log.checkpoint_files import CheckpointFiles
-from millstream.broker.log.leader_epochs import StoredEpochs
-from millstream.broker.log.log_segments import LogSegments
-from millstream.broker.log.producer_snapshots import ProducerSnapshots
+from millstream.broker.log import LeaderEpochs, Segment
+from millstream.broker.log.checkpoint.checkpoint_files import CheckpointFiles
+from millstream.broker.log.producers import producer_snapshots
+from millstream.broker.log.producers.producer_snapshots import ProducerSnapshots
+from millstream.broker.log.recovery import recovery
+from millstream.broker.log.segments.leader_epochs import StoredEpochs
+from millstream.broker.log.segments.log_segments import LogSegments
 
 pytestmark = pytest.mark.slow
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from millstream.broker.log.disk import Disk
+from millstream.broker.log.files.disk import Disk
 from millstream.wal import OsFilesystem, StorageError
 from millstream.wal.filesystem import OsFile
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.log.first_batches import FirstBatches
+from millstream.broker.log.producers.first_batches import FirstBatches
 from millstream.protocol import KafkaError
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, Record, build_batch, read_batch_header
 

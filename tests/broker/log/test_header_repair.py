@@ -13,7 +13,7 @@ from support.log.batches import NOW_MS
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import journal_entries
-from millstream.broker.log.segment_check import ExpectedSegment, SegmentCheck, report_damage
+from millstream.broker.log.segments.segment_check import ExpectedSegment, SegmentCheck, report_damage
 from millstream.broker.node.storage import open_storage
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import MAGIC_POSITION, RECORD_BATCH_HEADER_SIZE, iterate_batches

@@ -10,7 +10,7 @@ from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import LogConfig
-from millstream.broker.log.indexes import NO_TIMESTAMP
+from millstream.broker.log.segments.indexes import NO_TIMESTAMP
 
 CONFIG = LogConfig(index_interval_bytes=150)
 BOTH = [".index", ".timeindex"]

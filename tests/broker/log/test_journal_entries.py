@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from millstream.broker.log import journal_entries
-from millstream.broker.log.journal_entries import (
+from millstream.broker.log.files.journal_entries import (
     APPEND,
     CONTINUED,
     KINDS,

@@ -14,7 +14,7 @@ from support.log.batches import NOW_MS, records_of
 from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
 
 from millstream.broker.log import LogConfig, LogManager, PartitionLog, apply_retention, journal_entries
-from millstream.broker.log.opening import FREE_BYTES_MIN
+from millstream.broker.log.recovery.opening import FREE_BYTES_MIN
 from millstream.wal import CorruptionError, Entry
 
 KEY = (TOPIC, 0)

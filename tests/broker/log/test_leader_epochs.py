@@ -6,7 +6,7 @@ import pytest
 from support.log import batch
 from support.log.logs import LogOnDisk
 
-from millstream.broker.log.leader_epochs import LeaderEpochs
+from millstream.broker.log.segments.leader_epochs import LeaderEpochs
 from millstream.wal import CorruptionError
 
 

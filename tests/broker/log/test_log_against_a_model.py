@@ -9,7 +9,7 @@ from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import LogConfig
-from millstream.broker.log.retention import apply_retention
+from millstream.broker.log.cleaning.retention import apply_retention
 
 CONFIG = LogConfig(segment_bytes=900, index_interval_bytes=150)
 

@@ -15,8 +15,8 @@ from support.log.batches import NOW_MS
 from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
 
 from millstream.broker.log import LogConfig, LogManager, journal_entries, remove_paths
-from millstream.broker.log.own_files import parse_directory_name
-from millstream.broker.log.partition_directory import decode_metadata, encode_metadata, renamed
+from millstream.broker.log.files.own_files import parse_directory_name
+from millstream.broker.log.files.partition_directory import decode_metadata, encode_metadata, renamed
 from millstream.protocol.records import iterate_batches, read_records
 from millstream.wal import CorruptionError, Entry, OsFilesystem, StorageError
 

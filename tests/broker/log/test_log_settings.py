@@ -11,8 +11,8 @@ from support.log.logs import LogOnDisk
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.internal_topics import internal_topic
+from millstream.broker.log.cleaning.retention import apply_retention
 from millstream.broker.log.log_config import LogConfigs
-from millstream.broker.log.retention import apply_retention
 from millstream.broker.metadata import EMPTY_IMAGE
 
 HOUR_MS = 3_600_000

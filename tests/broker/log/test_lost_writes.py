@@ -18,9 +18,9 @@ from support.log.logs import DIRECTORY, LogOnDisk
 from support.log.lost_writes import run_lost_writes_seed
 
 from millstream.broker.log import LogConfig
-from millstream.broker.log.checkpointing import Checkpoint
-from millstream.broker.log.disk import Disk, LogDisk
-from millstream.broker.log.written_file import WrittenFile
+from millstream.broker.log.checkpoint.checkpointing import Checkpoint
+from millstream.broker.log.files.disk import Disk, LogDisk
+from millstream.broker.log.files.written_file import WrittenFile
 from millstream.protocol import KafkaError
 from millstream.wal import OsFilesystem, StorageError, SyncFailed, linux
 

@@ -10,10 +10,10 @@ from support.log.batches import NOW_MS
 from support.log.logs import DIRECTORY, TOPIC, LogOnDisk
 
 from millstream.broker.log import Disk, LogConfig, Truncation
-from millstream.broker.log.idle_producers import ProducerLimit
-from millstream.broker.log.log_checkpoint import prepare_checkpoint
-from millstream.broker.log.producer_entry import ProducerEntry
-from millstream.broker.log.producer_state import ACTIVE_MAX, ENCODED_AT_ONCE, ProducerStates
+from millstream.broker.log.checkpoint.log_checkpoint import prepare_checkpoint
+from millstream.broker.log.producers.idle_producers import ProducerLimit
+from millstream.broker.log.producers.producer_entry import ProducerEntry
+from millstream.broker.log.producers.producer_state import ACTIVE_MAX, ENCODED_AT_ONCE, ProducerStates
 from millstream.protocol.errors import KafkaError
 
 MANY = ACTIVE_MAX + 1000
@@ -163,9 +163,9 @@ def test_small_limits_give_the_same_answers_as_none(monkeypatch):
     usual = LogOnDisk()
     work = [(rng.randrange(40), rng.random()) for _ in range(3000)]
     answers = [answer(usual, *item) for item in work]
-    monkeypatch.setattr("millstream.broker.log.producer_state.ACTIVE_MAX", 8)
-    monkeypatch.setattr("millstream.broker.log.producer_state.ENCODED_AT_ONCE", 4)
-    monkeypatch.setattr("millstream.broker.log.producer_snapshots.ENCODED_AT_ONCE", 4)
+    monkeypatch.setattr("millstream.broker.log.producers.producer_state.ACTIVE_MAX", 8)
+    monkeypatch.setattr("millstream.broker.log.producers.producer_state.ENCODED_AT_ONCE", 4)
+    monkeypatch.setattr("millstream.broker.log.producers.producer_snapshots.ENCODED_AT_ONCE", 4)
     limited = LogOnDisk()
     for number, item in enumerate(work):
         assert answer(limited, *item) == answers[number]

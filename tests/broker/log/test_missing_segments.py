@@ -17,8 +17,8 @@ from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import LogConfig, LogManager, journal_entries
-from millstream.broker.log.partition_directory import encode_metadata
-from millstream.broker.log.retention import apply_retention
+from millstream.broker.log.cleaning.retention import apply_retention
+from millstream.broker.log.files.partition_directory import encode_metadata
 from millstream.broker.node.storage import Storage, open_storage
 from millstream.wal import Entry
 

@@ -13,7 +13,7 @@ from support.log.batches import NOW_MS
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import LogConfig, PartitionLog
-from millstream.broker.log.journal_entries import REMOVED, RESTARTED, encode_removed, encode_restarted
+from millstream.broker.log.files.journal_entries import REMOVED, RESTARTED, encode_removed, encode_restarted
 from millstream.broker.node.storage import Storage, open_storage
 from millstream.protocol.records import iterate_batches
 from millstream.wal import OsFilesystem

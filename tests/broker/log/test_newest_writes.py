@@ -9,7 +9,7 @@ from support.log.batches import NOW_MS, batch, keyed_batch
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import LogConfig
-from millstream.broker.log.newest_writes import BEHIND_BYTES_MAX, OVERHEAD_BYTES, WriteMemory
+from millstream.broker.log.segments.newest_writes import BEHIND_BYTES_MAX, OVERHEAD_BYTES, WriteMemory
 
 NO_LIMIT = 1 << 30
 

@@ -9,7 +9,7 @@ import pytest
 from simulation import SimulatedFilesystem
 
 from millstream.broker.log import Disk
-from millstream.broker.log.indexes import OffsetIndex
+from millstream.broker.log.segments.indexes import OffsetIndex
 
 BASE_OFFSET = 1000
 

@@ -9,8 +9,8 @@ from crc32c import crc32c
 from hypothesis import given
 from hypothesis import strategies as st
 
-from millstream.broker.log.producer_entry import SEQUENCE_MAX, ProducedBatch, ProducerEntry
-from millstream.broker.log.producer_state import ProducerStates
+from millstream.broker.log.producers.producer_entry import SEQUENCE_MAX, ProducedBatch, ProducerEntry
+from millstream.broker.log.producers.producer_state import ProducerStates
 from millstream.wal import CorruptionError
 
 INT16 = st.integers(-(2**15), 2**15 - 1)

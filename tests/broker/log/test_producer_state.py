@@ -9,7 +9,7 @@ from support.log.logs import LogOnDisk
 
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import NOT_PLAIN, AppendOrigin, LogConfig
-from millstream.broker.log.producer_state import RESTORED_KEPT_MS
+from millstream.broker.log.producers.producer_state import RESTORED_KEPT_MS
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import ControlType, end_transaction_marker
 

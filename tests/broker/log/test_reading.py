@@ -8,7 +8,7 @@ from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import LogConfig
-from millstream.broker.log.log_segments import POSITIONS_KEPT
+from millstream.broker.log.segments.log_segments import POSITIONS_KEPT
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import iterate_batches
 

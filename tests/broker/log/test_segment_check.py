@@ -6,10 +6,10 @@ import pytest
 from simulation import SimulatedFilesystem
 from support.exhaustive import mostly_exhaustive
 
-from millstream.broker.log.batch_files import proven_size
-from millstream.broker.log.disk import Disk
-from millstream.broker.log.indexes import OffsetIndex
-from millstream.broker.log.segment_check import STEP_BYTES, ExpectedSegment, SegmentCheck
+from millstream.broker.log.files.disk import Disk
+from millstream.broker.log.segments.batch_files import proven_size
+from millstream.broker.log.segments.indexes import OffsetIndex
+from millstream.broker.log.segments.segment_check import STEP_BYTES, ExpectedSegment, SegmentCheck
 from millstream.checksum import crc32c
 from millstream.protocol.records import Record, build_batch
 

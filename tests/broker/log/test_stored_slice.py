@@ -14,8 +14,8 @@ from support.log.batches import NOW_MS, keyed_batch
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import LogConfig, LogManager, ReadResult, StoredSlice
-from millstream.broker.log.indexes import OFFSET_ENTRY
-from millstream.broker.log.retention import apply_retention
+from millstream.broker.log.cleaning.retention import apply_retention
+from millstream.broker.log.segments.indexes import OFFSET_ENTRY
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, iterate_batches
 from millstream.wal import CorruptionError, OsFilesystem, StorageError

@@ -11,9 +11,9 @@ from support.log import batch, records_of
 from support.log.batches import NOW_MS
 
 from millstream.broker.log import EarlierRecords, LogConfig, LogManager, PartitionLog, journal_entries, remove_paths
-from millstream.broker.log.leader_epochs import LeaderEpochs
-from millstream.broker.log.producer_state import ProducerStates
-from millstream.broker.log.retention import apply_retention
+from millstream.broker.log.cleaning.retention import apply_retention
+from millstream.broker.log.producers.producer_state import ProducerStates
+from millstream.broker.log.segments.leader_epochs import LeaderEpochs
 from millstream.wal import Journal, StorageError, SyncFailed
 
 DIRECTORY = "data/logs"

@@ -8,7 +8,7 @@ from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import AppendOrigin
-from millstream.broker.log.producer_state import Verification
+from millstream.broker.log.producers.producer_state import Verification
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import ControlType, end_transaction_marker
 

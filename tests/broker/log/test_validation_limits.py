@@ -10,7 +10,7 @@ from support.exhaustive import mostly_exhaustive
 from support.log.batches import NOW_MS, batch
 
 from millstream.broker.log import AppendOrigin, LogConfig, limits_of, validate
-from millstream.broker.log.validation import InvalidRecords
+from millstream.broker.log.segments.validation import InvalidRecords
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.records import BatchTooLarge, Buffer, Compression, Record, build_batch, write_message_set
 

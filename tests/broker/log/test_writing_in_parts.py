@@ -11,7 +11,7 @@ from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import LogConfig
-from millstream.broker.log.appending import PART_BYTES
+from millstream.broker.log.replica.appending import PART_BYTES
 from millstream.wal import StorageError
 
 VALUES = [random.Random(size).randbytes(size) for size in (10, 2 * PART_BYTES, 100, PART_BYTES, 1)]

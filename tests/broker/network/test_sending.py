@@ -22,7 +22,7 @@ from support.log.batches import NOW_MS
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.log import LogConfig, LogManager, PartitionLog
-from millstream.broker.log.retention import apply_retention
+from millstream.broker.log.cleaning.retention import apply_retention
 from millstream.broker.network import Api, Dispatcher, Listener, ListenerLimits, TlsRules, sending
 from millstream.broker.network.connection import UNREAD_BYTES_MAX, Connection
 from millstream.broker.network.sending import (

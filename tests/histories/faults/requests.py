@@ -50,7 +50,7 @@ class Requests(Feature):
         # During the delay, the producer sends its next batches, which then overtake the refused one.
         refusals = [Disturbance(0.2, error, reaches_broker=False) for error in REFUSALS.get(key, ())]
         # The retry of a first batch must reach the broker. If a proxy keeps it away, too, the next batch looks
-        # like the oldest one of a producer whose state has expired; see broker/log/first_batches.py.
+        # like the oldest one of a producer whose state has expired; see broker/log/producers/first_batches.py.
         choices += refusals * (5 if is_first_batch else 0 if is_retry else 1)
         if key == ApiKey.PRODUCE:
             choices.append(Disturbance(0.2, ErrorCode.REQUEST_TIMED_OUT))

@@ -7,7 +7,7 @@ import itertools
 from simulation import SimulatedFilesystem
 
 from millstream.broker.log import AppendOrigin, AppendResult, LogCleaner, LogConfig, LogManager, PartitionLog
-from millstream.broker.log.compaction_rules import MEMORY_BYTES_DEFAULT
+from millstream.broker.log.cleaning.compaction_rules import MEMORY_BYTES_DEFAULT
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Buffer, is_legacy, iterate_batches
 from millstream.wal import Entry, StorageError
 from support.log.batches import NOW_MS

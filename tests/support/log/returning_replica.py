@@ -12,7 +12,7 @@ from collections.abc import Callable
 from simulation import SimulatedCrash, SimulatedFilesystem
 
 from millstream.broker.log import LogManager, PartitionLog, journal_entries, remove_paths
-from millstream.broker.log.retention import apply_retention
+from millstream.broker.log.cleaning.retention import apply_retention
 from millstream.broker.metadata import PartitionImage, TopicImage
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.replica_logs import ReplicaLogs

@@ -17,7 +17,7 @@ from simulation import SimulatedCrash, SimulatedFilesystem
 from simulation.invariants_of_derived_state import check_derived_state
 
 from millstream.broker.log import Checkpoint, LogConfig, LogManager, PartitionLog, journal_entries, remove_paths
-from millstream.broker.log.retention import apply_retention
+from millstream.broker.log.cleaning.retention import apply_retention
 from millstream.wal import Journal, JournalLimits, StorageError
 from support.log.batches import NOW_MS, batch
 from support.log.model import Operation, PartitionModel, Row

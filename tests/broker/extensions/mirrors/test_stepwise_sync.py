@@ -8,8 +8,8 @@ import pytest
 
 from millstream.broker.extensions.mirrors.stepwise_sync import IS_SUPPORTED, STEP_BYTES, sync_in_steps
 from millstream.broker.log import Disk, SegmentSync
-from millstream.broker.log.checkpoint_files import CheckpointFiles
-from millstream.broker.log.disk import LogDisk
+from millstream.broker.log.checkpoint.checkpoint_files import CheckpointFiles
+from millstream.broker.log.files.disk import LogDisk
 from millstream.broker.partition import UnsyncedRange
 from millstream.wal import OsFilesystem, SyncFailed
 

@@ -21,7 +21,7 @@ from millstream.broker.controller.remote_logs import shortened
 from millstream.broker.extensions.tiering.object_store import INDEXES
 from millstream.broker.extensions.tiering.remote_reader import RemoteRead
 from millstream.broker.log import AppendOrigin, LogConfig
-from millstream.broker.log.retention import apply_retention
+from millstream.broker.log.cleaning.retention import apply_retention
 from millstream.broker.metadata import EMPTY_REMOTE_LOG
 from millstream.broker.partition import IsolationLevel
 from millstream.protocol.errors import ErrorCode, KafkaError

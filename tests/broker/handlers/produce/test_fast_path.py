@@ -27,7 +27,8 @@ from support.processes.partition_host import SessionOfFollower
 from millstream.broker.extensions.admin.meter import NodeMeter
 from millstream.broker.handlers import APIS
 from millstream.broker.handlers.produce.fast_path import FastProduce
-from millstream.broker.log import LogConfig, appending
+from millstream.broker.log import LogConfig
+from millstream.broker.log.replica import appending
 from millstream.broker.network import Dispatcher, Listener, ListenerLimits, dispatch
 from millstream.broker.network.connection import Connection
 from millstream.broker.partition import Partition
@@ -251,7 +252,9 @@ def compiled_and_source() -> Iterator[tuple[Broker, Broker]]:
     with running_broker() as compiled, pytest.MonkeyPatch.context() as patch:
         for name in ("millstream.protocol.produce_bytes", "millstream.broker.handlers.produce.pending"):
             patch.setitem(sys.modules, name, source_of(name))
-        patch.setattr(appending, "PendingBatches", source_of("millstream.broker.log.pending_batches").PendingBatches)
+        patch.setattr(
+            appending, "PendingBatches", source_of("millstream.broker.log.replica.pending_batches").PendingBatches
+        )
         patch.setattr(dispatch, "FastRoutes", source_of("millstream.broker.network.fast_routes").FastRoutes)
         patch.setitem(globals(), "Connection", source_of("millstream.broker.network.connection").Connection)
         api = replace(APIS[ApiKey.PRODUCE], begin_fast=source_of("millstream.broker.handlers.produce.fast_path").begin)

@@ -1,0 +1,1 @@
+"""Checkpoints, which record how far each log is on the disk."""

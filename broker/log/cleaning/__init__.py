@@ -1,0 +1,1 @@
+"""Removes and replaces segments: retention, compaction and repair."""

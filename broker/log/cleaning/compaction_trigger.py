@@ -1,0 +1,82 @@
+"""When a log is due for compaction, and up to which offset it can be compacted.
+
+It is due when its share of uncompacted bytes reaches `min.cleanable.dirty.ratio`, when a record has waited for
+`max.compaction.lag.ms`, or when its last compaction stopped early.
+
+Compaction stops before the first segment that is active, not completely below the high watermark, not yet checkpointed,
+younger than `min.compaction.lag.ms`, or part of a transaction that is open or whose marker is not below the high
+watermark.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+
+from millstream.broker.log.replica.partition_log import PartitionLog
+from millstream.broker.log.segments.segment import (
+    Segment,
+)
+from millstream.wal import StorageError
+
+
+@dataclass(frozen=True, slots=True)
+class Cleanable:
+    """How much of a log could be compacted now. End offsets are exclusive."""
+
+    log: PartitionLog
+    first_dirty_offset: int
+    end_offset: int
+    clean_bytes: int
+    dirty_bytes: int
+    is_overdue: bool  # a record is uncompacted for longer than max.compaction.lag.ms
+    is_unfinished: bool = False  # the last compaction stopped early, because its memory was used up
+
+    @property
+    def dirty_ratio(self) -> float:
+        return self.dirty_bytes / max(1, self.clean_bytes + self.dirty_bytes)
+
+    @property
+    def is_due(self) -> bool:
+        ratio_reached = self.dirty_ratio >= self.log.config.min_cleanable_dirty_ratio
+        return self.dirty_bytes > 0 and (ratio_reached or self.is_overdue or self.is_unfinished)
+
+
+def cleanable(
+    log: PartitionLog, first_dirty_offset: int, now_ms: int, high_watermark: int, synced_end_offset: int
+) -> Cleanable:
+    """Returns how much of `log` could be compacted now.
+
+    `first_dirty_offset` is the end of the last compaction. Segments after `synced_end_offset` cannot be cleaned."""
+    first_dirty_offset = max(first_dirty_offset, log.segments[0].base_offset)
+    limit = min(high_watermark, synced_end_offset, log.active.base_offset)
+    unstable = log.producer_states.first_unstable_offset(high_watermark)
+    if unstable is not None:
+        limit = min(limit, unstable)
+    if high_watermark < log.producer_snapshots.loaded_at:
+        limit = 0  # any transaction may have its marker above the high watermark
+    clean_bytes = dirty_bytes = 0
+    end_offset = log.segments[0].base_offset
+    overdue = False
+    config = log.config
+    for index, segment in enumerate(log.segments[:-1]):
+        segment_end = log.segment_end_offset(index)
+        young = config.min_compaction_lag_ms > 0 and segment.age_timestamp > now_ms - config.min_compaction_lag_ms
+        if segment_end > limit or (young and segment_end > first_dirty_offset):
+            break
+        end_offset = segment_end
+        if segment_end <= first_dirty_offset:
+            clean_bytes += segment.size_bytes
+            continue
+        overdue_ms = now_ms - config.max_compaction_lag_ms
+        if not overdue and overdue_ms > 0:
+            overdue = segment.age_timestamp < overdue_ms or (not dirty_bytes and _begins_before(segment, overdue_ms))
+        dirty_bytes += segment.size_bytes
+    return Cleanable(log, min(first_dirty_offset, end_offset), end_offset, clean_bytes, dirty_bytes, overdue)
+
+
+def _begins_before(segment: Segment, timestamp: int) -> bool:
+    with suppress(StorageError):  # the compaction reads this segment too, and reports the error
+        for _, header in segment.scan():
+            return 0 <= header.max_timestamp < timestamp
+    return False

@@ -1,0 +1,124 @@
+"""Retention: which old segments can be deleted, by Kafka's rules.
+
+A segment is deleted if it is too old, if the log is too large, or if it ends before the log start offset. Deletion
+starts with the oldest segment and stops at the high watermark. The age of a segment is that of its newest record, or
+of its file if no record has a timestamp. It counts only after batches with a verified checksum have confirmed it.
+
+Unlike in Kafka, only the leader decides that records are too old. A follower deletes an old segment when the leader's
+log start offset has passed it. Otherwise a follower with a wrong clock could later lead without the records.
+
+With tiered storage (KIP-405), `local.retention.*` replaces `retention.*`, and only segments that the remote log has are
+deleted. Expired remote segments are deleted by `extensions/tiering`.
+
+The files stay until a checkpoint has made the new log start offset durable. Otherwise a crash could restore some of
+them and leave a gap. The node runs a checkpoint for these logs directly after the retention check. The files are then
+renamed to `.deleted`, and a worker thread removes them after `file.delete.delay.ms`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+
+from millstream.broker.log.log_config import LogConfig
+from millstream.broker.log.replica.partition_log import PartitionLog
+from millstream.broker.log.segments.segment import Segment
+from millstream.broker.platform.clock import Dated, as_written
+
+
+def apply_retention(
+    log: PartitionLog,
+    now_ms: int,
+    high_watermark: int,
+    remote_end_offset: int | None = None,
+    *,
+    is_leader: bool = True,
+    dated: Dated = as_written,
+) -> int:
+    """Delete segments below the high watermark by time, size and log start offset. Returns their number.
+
+    `remote_end_offset` is the end of the records in remote segments, or None if tiered storage is off."""
+    if remote_end_offset is not None and _has_expired_locally(log.active, log.config, now_ms):
+        # Close the expired active segment, so that it can be uploaded and then deleted.
+        log.roll()
+    if now_ms > log.appender.pending.roll_timestamp and log.active.size_bytes and log.active.max_timestamp < 0:
+        # Apply `segment.ms` by the clock, because appends of records without timestamps never trigger it.
+        log.roll()
+    old_end_offset = high_watermark if is_leader else log.log_start_offset
+    expired, _ = _expired(log, now_ms, high_watermark, remote_end_offset, old_end_offset, dated)
+    if expired:
+        log.delete_oldest_segments(expired)
+    return expired
+
+
+def read_retention_timestamps(
+    log: PartitionLog, now_ms: int, high_watermark: int, remote_end_offset: int | None, dated: Dated
+) -> Segment | None:
+    """Read the timestamps that `apply_retention` needs. The segments keep them in memory.
+
+    Returns the first segment that looks too old, but stays until `check_segment` has confirmed its age.
+    Unlike `apply_retention`, this can be abandoned at any read, so it may run in `log.without_blocking`."""
+    if log.failure:
+        return None
+    if remote_end_offset is not None:
+        _has_expired_locally(log.active, log.config, now_ms)
+    return _expired(log, now_ms, high_watermark, remote_end_offset, high_watermark, dated)[1]
+
+
+def dated_segment(timestamp: int, later_timestamps: Iterable[int], dated: Dated) -> int:
+    """The time from which the age of a segment counts. `later_timestamps` are those of the segments after it.
+
+    A device may start with the same wrong time every day, and `dated` then takes an old segment for a new one. So a
+    segment is never younger than the next one with a right time."""
+    corrected = dated(timestamp)
+    if corrected == timestamp:
+        return timestamp
+    return min(corrected, next((each for each in later_timestamps if dated(each) == each > timestamp), corrected))
+
+
+def _has_expired_locally(active: Segment, config: LogConfig, now_ms: int) -> bool:
+    """Whether the active segment has expired, so that it may be deleted as soon as the remote log has it."""
+    return active.size_bytes > 0 and 0 <= config.effective_local_retention_ms < now_ms - active.age_timestamp
+
+
+def _expired(
+    log: PartitionLog,
+    now_ms: int,
+    high_watermark: int,
+    remote_end_offset: int | None,
+    old_end_offset: int,
+    dated: Dated,
+) -> tuple[int, Segment | None]:
+    """Returns how many of the oldest segments can be deleted, and the next one if only its age is not confirmed.
+
+    This may include the active one. Only records before `old_end_offset` are deleted for their age."""
+    segments, config = log.segments, log.config
+    has_pending = log.log_end_offset > log.written_end_offset
+    retention_ms, retention_bytes = config.retention_ms, config.retention_bytes
+    has_limits = config.delete
+    if remote_end_offset is not None:
+        retention_ms, retention_bytes = config.effective_local_retention_ms, config.effective_local_retention_bytes
+        # As in Kafka, local retention applies even if cleanup.policy is empty and remote segments never expire.
+        has_limits = True
+    excess_bytes = 0
+    if has_limits and retention_bytes >= 0:
+        excess_bytes = sum([segment.size_bytes for segment in segments]) - retention_bytes
+    expired = 0
+    for index, segment in enumerate(segments):
+        is_active = index == len(segments) - 1
+        end_offset = log.written_end_offset if is_active else segments[index + 1].base_offset
+        # Pending batches will be written to the active segment, so it must not be deleted before.
+        if end_offset > high_watermark or (is_active and (has_pending or not segment.size_bytes)):
+            break
+        is_kept = remote_end_offset is not None and end_offset > remote_end_offset
+        may_age = not is_kept and has_limits and retention_ms >= 0 and end_offset <= old_end_offset
+        later = (each.age_timestamp for each in islice(segments, index + 1, None))
+        too_old = may_age and retention_ms < now_ms - dated_segment(segment.age_timestamp, later, dated)
+        too_much = not is_kept and excess_bytes >= segment.size_bytes > 0
+        before_start = end_offset <= log.log_start_offset and not is_active
+        is_proven = segment.is_age_confirmed or end_offset <= max(log.log_start_offset, remote_end_offset or 0)
+        if not ((too_old and is_proven) or too_much or before_start):
+            return expired, segment if too_old else None
+        excess_bytes -= segment.size_bytes
+        expired += 1
+    return expired, None

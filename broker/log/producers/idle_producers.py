@@ -1,0 +1,187 @@
+"""Compact storage for the state of a partition's idle producers: those that have not written lately.
+
+A partition keeps the state of a producer for `producer.id.expiration.ms`, by default a day, so that it recognises a
+late retry. Most of these producers never write again. Their state is kept in the encoding of a producer snapshot, about
+150 bytes each, in immutable blocks. So even for a million producers, taking a snapshot only collects the blocks, and
+another thread writes them.
+
+All partitions of a node share one `ProducerLimit`.
+"""
+
+from __future__ import annotations
+
+import itertools
+import logging
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+from weakref import WeakValueDictionary
+
+from millstream.broker.event_loop.slices import Steps
+from millstream.broker.log.producers.producer_entry import ProducerEntry
+from millstream.broker.log.producers.producer_snapshot_format import EncodedProducers
+
+logger = logging.getLogger(__name__)
+
+# The most idle producers that a node keeps, over all partitions. It bounds the memory if a client uses a new producer
+# id for each record. Kafka has no such limit: it only expires producers by time.
+PRODUCERS_MAX = 1_000_000
+INDEXES = 64
+BLOCKS_PER_STEP = 100
+
+
+class Expiration(NamedTuple):
+    """The limits for producer expiry: a producer has expired if neither its last timestamp nor its last offset is
+    newer.
+
+    The timestamp alone is not enough, because an active client may send old timestamps, as when it copies records."""
+
+    timestamp: int
+    offset: int
+
+    def covers(self, last_timestamp: int, last_offset: int) -> bool:
+        return last_timestamp <= self.timestamp and last_offset < self.offset
+
+
+class _Block:
+    __slots__ = ("newest", "oldest", "producers")
+
+    def __init__(self, producers: EncodedProducers) -> None:
+        self.producers = producers
+        last_offsets, last_timestamps = producers.last_writes()
+        # The lowest and the highest (last timestamp, last offset) of the producers in this block.
+        self.oldest = min(last_timestamps), min(last_offsets)
+        self.newest = max(last_timestamps), max(last_offsets)
+
+
+class IdleProducers:
+    """The idle producers of one partition.
+
+    When a producer writes again, `take` removes it and returns its state. When a block of producers is dropped,
+    `on_forgotten` is called with their largest producer id."""
+
+    __slots__ = ("__weakref__", "_block_of", "_blocks", "_count", "_limit", "_on_forgotten")
+
+    def __init__(self, on_forgotten: Callable[[int], None]) -> None:
+        self._on_forgotten = on_forgotten
+        # An ordered set of blocks, in the order in which their producers became idle.
+        self._blocks: dict[_Block, None] = {}
+        # Maps each producer id to its block. It is split into `INDEXES` dictionaries, because resizing a single large
+        # one would block the event loop.
+        self._block_of: defaultdict[int, dict[int, _Block]] = defaultdict(dict)
+        self._count = 0
+        self._limit: ProducerLimit | None = None
+
+    def __len__(self) -> int:
+        return self._count
+
+    @property
+    def blocks(self) -> list[EncodedProducers]:
+        """All idle producers. Other threads may read them."""
+        return [block.producers for block in self._blocks]
+
+    def share(self, limit: ProducerLimit) -> None:
+        """Count these producers towards the limit of the node, which may remove the oldest ones."""
+        self._limit = limit
+        if self._count:
+            limit.count(self)
+
+    def add(self, producers: EncodedProducers) -> None:
+        """Add producers that have just become idle, as one block. None of them may be stored here already."""
+        block = _Block(producers)
+        self._blocks[block] = None
+        for producer_id in producers.ids():
+            self._block_of[producer_id % INDEXES][producer_id] = block
+        self._count += len(producers)
+        if self._limit is not None:
+            self._limit.count(self)
+
+    def take(self, producer_id: int) -> ProducerEntry | None:
+        """Remove a producer. Returns None if it is unknown."""
+        index = self._block_of.get(producer_id % INDEXES)
+        block = None if index is None else index.pop(producer_id, None)
+        if block is None:
+            return None
+        self._count -= 1
+        entry, block.producers = block.producers.split(block.producers.ids().index(producer_id))
+        if not block.producers:
+            del self._blocks[block]
+        return entry
+
+    def expire(self, expiration: Expiration) -> Steps[int]:
+        """Remove expired producers. Returns their number."""
+        removed = 0
+        for count, block in enumerate(list(self._blocks), start=1):
+            if block in self._blocks:
+                if expiration.covers(*block.newest):
+                    self._remove(block)
+                    removed += len(block.producers)
+                elif expiration.covers(*block.oldest):
+                    removed += self._expire_some(block, expiration)
+            if count % BLOCKS_PER_STEP == 0:
+                yield
+        return removed
+
+    def _expire_some(self, block: _Block, expiration: Expiration) -> int:
+        expired = [
+            stored.producer_id
+            for stored in block.producers.stored()
+            if expiration.covers(stored.last_timestamp, stored.last_offset)
+        ]
+        for producer_id in expired:
+            self.take(producer_id)
+            self._on_forgotten(producer_id)
+        return len(expired)
+
+    def forget_oldest(self) -> int:
+        """Remove the block that became idle first. Returns the number of its producers."""
+        block = next(iter(self._blocks))
+        self._remove(block)
+        return len(block.producers)
+
+    def _remove(self, block: _Block) -> None:
+        del self._blocks[block]
+        for producer_id in block.producers.ids():
+            del self._block_of[producer_id % INDEXES][producer_id]
+        self._count -= len(block.producers)
+        self._on_forgotten(max(block.producers.ids()))
+
+
+class ProducerLimit:
+    """Limits the idle producers of all partitions of a node. `forgotten` counts those dropped over the limit.
+
+    The partition with the most idle producers forgets those that became idle first. They are the least likely to send a
+    batch again, and other partitions do not notice."""
+
+    def __init__(self, producers_max: int = PRODUCERS_MAX) -> None:
+        self.forgotten = 0
+        self._reported = 0
+        self._producers_max = producers_max
+        self._numbers = itertools.count()
+        # The idle producers of each partition. The references are weak, because a log loads its producers again after a
+        # truncation. They are ordered, so that tests are deterministic.
+        self._members: WeakValueDictionary[int, IdleProducers] = WeakValueDictionary()
+
+    def count(self, changed: IdleProducers) -> None:
+        """Drop idle producers until the node is within its limit. Call it after producers were added to `changed`."""
+        members: Sequence[IdleProducers] = list(self._members.values())
+        if changed not in members:
+            self._members[next(self._numbers)] = changed
+            members = [*members, changed]
+        excess = sum(map(len, members)) - self._producers_max
+        while excess > 0:
+            removed = max(members, key=len).forget_oldest()
+            self.forgotten += removed
+            excess -= removed
+
+    def report(self) -> None:
+        """Log how many producers were forgotten since the last call."""
+        count, self._reported = self.forgotten - self._reported, self.forgotten
+        if count:
+            logger.warning(
+                "forgot %d idle producers before producer.id.expiration.ms, because this node keeps at most %d: if one "
+                "of them sends a batch again now, the batch is stored twice. Let clients use one producer for many "
+                "records, or lower producer.id.expiration.ms",
+                count,
+                self._producers_max,
+            )

@@ -1,0 +1,1 @@
+"""Opens the logs at a start, and applies the journal to them."""

@@ -1,0 +1,1 @@
+"""The log of one replica, with its appends and truncations."""

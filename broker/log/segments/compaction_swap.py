@@ -1,0 +1,183 @@
+"""Atomic replacement of segments by their compacted or repaired successor.
+
+A crash at any step leaves either the old segments or the new one. The files of the new segment have the base offset of
+the first segment that they replace. They are renamed twice:
+
+    .cleaned   written and durable. After a crash they are removed, and the old segments stay.
+    .swap      step 1 renames to this, the `.log` file last, and syncs the directory. After a crash the swap continues.
+    (none)     step 2 removes the old segments and renames the `.log` file. Step 3 renames its indexes.
+
+While `<base>.log.cleaned` exists, all files of that base offset are discarded. Once `<base>.log.swap` exists, all of
+them are used, whether they are named `.cleaned` or `.swap`: a crash may have kept any subset of the renames of step 1.
+If neither exists, remaining `.swap` files belong to a `.log` file that is already in place, and `.cleaned` files are
+leftovers.
+
+Several swaps that are only right together begin with the empty file `replace-all`. While it exists, no `.cleaned` file
+is discarded: after a crash, all of them are swapped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from millstream.broker.log.files.disk import Disk, parent_of
+from millstream.broker.log.files.own_files import partition_files
+from millstream.broker.log.segments.batch_files import scan_headers
+from millstream.broker.log.segments.indexes import AbortedTransaction, encode_aborted
+from millstream.broker.log.segments.segment import (
+    INDEX_SUFFIX,
+    LOG_SUFFIX,
+    MARKER_SUFFIX,
+    SEGMENT_SUFFIXES,
+    TIME_INDEX_SUFFIX,
+    TRANSACTION_INDEX_SUFFIX,
+    Segment,
+    build_indexes,
+)
+from millstream.wal import CorruptionError
+
+CLEANED_SUFFIX = ".cleaned"
+SWAP_SUFFIX = ".swap"
+DAMAGED_SUFFIX = ".damaged"
+REPLACE_ALL_FILE = "replace-all"
+
+
+def complete_cleaned(
+    disk: Disk, old: Sequence[Segment], aborted: Sequence[AbortedTransaction], index_interval_bytes: int
+) -> None:
+    """Sync the `.log.cleaned` file that will replace `old`, and write its indexes. The caller syncs their names."""
+    first = old[0]
+    path = first.log_path + CLEANED_SUFFIX
+    # Records without timestamps expire by the file's modification time; see Segment.age_timestamp.
+    disk.set_modified_ms(path, disk.modified_ms(old[-1].log_path))
+    disk.sync(path)
+    # The name of the `.log` file must be durable before those of its indexes: indexes without it count as leftovers.
+    disk.sync_directory(parent_of(path))
+    headers = scan_headers(disk, path, 0, disk.size(path))
+    offsets, times = build_indexes(headers, first.base_offset, index_interval_bytes)
+    contents = {INDEX_SUFFIX: offsets, TIME_INDEX_SUFFIX: times}
+    if aborted or disk.exists(first.stem + TRANSACTION_INDEX_SUFFIX):
+        contents[TRANSACTION_INDEX_SUFFIX] = encode_aborted(aborted)
+    for suffix, content in contents.items():
+        disk.write_new(first.stem + suffix + CLEANED_SUFFIX, [content])
+        disk.sync(first.stem + suffix + CLEANED_SUFFIX)
+
+
+def remove_cleaned(disk: Disk, segment: Segment) -> None:
+    """Remove the `.cleaned` files that have the base offset of `segment`."""
+    for suffix in SEGMENT_SUFFIXES:
+        disk.remove(segment.stem + suffix + CLEANED_SUFFIX)
+
+
+@contextmanager
+def swapping_all(disk: Disk, directory: str) -> Iterator[None]:
+    """Make the swaps in the `with` block atomic as a whole. If it fails, the next start completes all of them.
+
+    The block must swap all `.cleaned` files, which must be durable."""
+    disk.write_new(f"{directory}/{REPLACE_ALL_FILE}", [])
+    disk.sync_directory(directory)
+    yield
+    _end_swapping_all(disk, directory)
+
+
+def _end_swapping_all(disk: Disk, directory: str) -> None:
+    disk.remove(f"{directory}/{REPLACE_ALL_FILE}")
+    # Make the removal durable. Otherwise a crash could restore the file, and recovery would swap in the incomplete
+    # `.cleaned` files of a later compaction.
+    disk.sync_directory(directory)
+
+
+def finish_or_undo_swaps(disk: Disk, directory: str, names: list[str]) -> list[str]:
+    """Complete or undo interrupted swaps. Returns the names of the files that are then in the directory."""
+    if REPLACE_ALL_FILE in names:
+        # The `replace-all` file says that all `.cleaned` files must be swapped in. Make it durable before acting on it:
+        # the last run may have been killed before its own sync.
+        disk.sync_directory(directory)
+        for name in names:
+            if name.endswith(LOG_SUFFIX + CLEANED_SUFFIX):
+                begin_swap(disk, directory, int(name[:20]))
+        _end_swapping_all(disk, directory)
+        names = partition_files(disk, directory)
+    pending = [name for name in names if name.endswith((CLEANED_SUFFIX, SWAP_SUFFIX))]
+    if not pending:
+        return names
+    for stem in sorted({name[:20] for name in pending}):
+        mine = [name for name in pending if name.startswith(stem)]
+        undo = stem + LOG_SUFFIX + CLEANED_SUFFIX in mine
+        covers = stem + LOG_SUFFIX + SWAP_SUFFIX in mine
+        if covers and not undo:
+            _check_end(disk, directory, stem, names)
+        for name in mine:
+            if undo or (name.endswith(CLEANED_SUFFIX) and not covers):
+                disk.remove(f"{directory}/{name}")
+            elif name.endswith(CLEANED_SUFFIX):
+                disk.rename(f"{directory}/{name}", f"{directory}/{name.removesuffix(CLEANED_SUFFIX)}{SWAP_SUFFIX}")
+        if covers and not undo and stem + MARKER_SUFFIX in names and stem + LOG_SUFFIX in names:
+            keep_damaged(disk, directory, int(stem))
+        if not undo:
+            finish_swap(disk, directory, int(stem))
+    disk.sync_directory(directory)
+    return partition_files(disk, directory)
+
+
+def _check_end(disk: Disk, directory: str, stem: str, names: list[str]) -> None:
+    """Raise CorruptionError if the `.swap` file would replace further segments, but does not end where one begins.
+
+    Its end offset decides which segments are removed, and no checksum covers the base offset of a batch."""
+    path, base_offset = f"{directory}/{stem}{LOG_SUFFIX}{SWAP_SUFFIX}", int(stem)
+    end_offset = _end_offset(disk, path, base_offset)
+    bases = {int(name[:20]) for name in names if name.endswith((LOG_SUFFIX, LOG_SUFFIX + SWAP_SUFFIX))}
+    if end_offset not in bases and any(base_offset < base < end_offset for base in bases):
+        raise CorruptionError(
+            f"{path} is damaged: it ends at offset {end_offset}, where no segment begins. To continue with the "
+            f"segments that it would replace, stop this node and move the *{SWAP_SUFFIX} files to another directory"
+        )
+
+
+def _end_offset(disk: Disk, path: str, base_offset: int) -> int:
+    end_offset = base_offset
+    for _, header in scan_headers(disk, path, 0, disk.size(path)):
+        end_offset = header.next_offset
+    return end_offset
+
+
+def begin_swap(disk: Disk, directory: str, base_offset: int) -> None:
+    """Step 1: rename from `.cleaned` to `.swap`."""
+    stem = f"{directory}/{base_offset:020d}"
+    for suffix in SEGMENT_SUFFIXES:
+        disk.rename_if_exists(stem + suffix + CLEANED_SUFFIX, stem + suffix + SWAP_SUFFIX)
+    disk.sync_directory(directory)
+
+
+def keep_damaged(disk: Disk, directory: str, base_offset: int) -> str:
+    """Keep the damaged `.log` file of a repair under an unused name, and return the new path.
+
+    Call it between `begin_swap` and `finish_swap`, which would overwrite the file."""
+    path = f"{directory}/{base_offset:020d}{LOG_SUFFIX}"
+    kept_path, number = path + DAMAGED_SUFFIX, 1
+    while disk.exists(kept_path):
+        number += 1
+        kept_path = f"{path}.{number}{DAMAGED_SUFFIX}"
+    disk.rename(path, kept_path)
+    disk.sync_directory(directory)
+    return kept_path
+
+
+def finish_swap(disk: Disk, directory: str, base_offset: int) -> None:
+    """Remove the old segments, and give the `.swap` files their final names (steps 2 and 3 of a swap).
+
+    Can be repeated after a crash."""
+    stem = f"{directory}/{base_offset:020d}"
+    swap_log = stem + LOG_SUFFIX + SWAP_SUFFIX
+    if disk.exists(swap_log):
+        end_offset = _end_offset(disk, swap_log, base_offset)
+        for name in partition_files(disk, directory):
+            if name.endswith(SEGMENT_SUFFIXES) and base_offset < int(name[:20]) < end_offset:
+                disk.remove(f"{directory}/{name}")
+        disk.rename(swap_log, stem + LOG_SUFFIX)
+        # Make this rename durable before the indexes are renamed. Otherwise a crash could leave a new index beside the
+        # old `.log` file.
+        disk.sync_directory(directory)
+    for suffix in SEGMENT_SUFFIXES:
+        disk.rename_if_exists(stem + suffix + SWAP_SUFFIX, stem + suffix)
