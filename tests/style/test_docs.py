@@ -30,13 +30,7 @@ def test_every_setting_is_documented() -> None:
 def test_index_links_to_every_page_of_the_manual() -> None:
     index = (ROOT / "docs" / "README.md").read_text(encoding="utf-8")
     pages = {f"{page.parent.name}/{page.name}" for page in ROOT.glob("docs/*/*.md") if page.parent.name != "decisions"}
-    only_for_old_links = {
-        "operations/deployment.md",
-        "operations/log-messages.md",
-        "operations/maintenance.md",
-        "reference/exit-codes.md",
-    }
-    assert not [page for page in pages - only_for_old_links if f"({page})" not in index]
+    assert not [page for page in pages if f"({page})" not in index]
 
 
 def test_every_missing_feature_named_by_a_handler_is_documented() -> None:

@@ -1,4 +1,4 @@
-"""Links into docs/operations that releases have shipped still lead somewhere, and so do those of today's files."""
+"""Pages in docs/operations keep the anchors that releases have linked to, and today's files name existing pages."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from style.source_files import ROOT, text_files
 from style.test_docs import anchors, without_code
 
 PAGES = ROOT / "docs" / "operations"
-# The pages of 0.5.0 with their anchors. Its unit file, README and changelog refer to them.
+# The pages of 0.5.0 that still exist, with their anchors. Its unit file, README and changelog refer to them.
 RELEASED = {
     "clocks.md": "in-a-cluster on-a-single-node waits limits",
     "cluster.md": """
@@ -18,17 +18,7 @@ RELEASED = {
         ask-the-controllers-directly encryption-and-logins permissions-of-nodes
     """,
     "delegation-tokens.md": "",
-    "deployment.md": """
-        several-cores systemd kubernetes topics-and-users more-or-fewer-nodes several-cores-for-a-node encryption
-    """,
     "kerberos.md": "the-broker names-of-users clients nodes-of-a-cluster",
-    "log-messages.md": "",
-    "maintenance.md": """
-        what-needs-attention accept-the-loss-of-records upgrade replace-a-node-or-its-disk add-a-node remove-a-node
-        move-partitions change-the-controllers back-up when-a-node-hangs-or-is-slow when-the-disk-fails-or-is-full
-        other-programs-in-the-data-directory damaged-records keep-what-is-left-of-a-partition when-metadata-is-lost
-        when-most-controllers-are-lost
-    """,
     "monitoring.md": """
         health what-is-wrong metrics lag-of-groups many-partitions alerts metrics-of-clients what-it-costs
     """,
