@@ -46,6 +46,7 @@ SLOW_FOLDERS = {
     "distribution",
     "examples",
     "faults",
+    "growth",
     "platforms",
     "simulation",
     "toolchains",

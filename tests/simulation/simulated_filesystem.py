@@ -72,7 +72,9 @@ class SimulatedFile:
 
     def pread(self, length: int, position: int) -> bytes:
         self._filesystem.step("read", self._path)
-        return bytes(self._content.visible[position : position + length])
+        data = bytes(self._content.visible[position : position + length])
+        self._filesystem.read_bytes += len(data)
+        return data
 
     def pwrite(self, data: Buffer, position: int) -> None:
         self._was_written = True
@@ -123,6 +125,7 @@ class SimulatedFilesystem:
         self.now_ms = now_ms
         self.names = names or SimulatedNames()
         self.operations = 0
+        self.written_bytes = self.read_bytes = self.listed_names = 0
         self.trace: list[tuple[str, str]] = []
         self.crash_at: int | None = None
         self.capacity_bytes: int | None = None
@@ -193,7 +196,9 @@ class SimulatedFilesystem:
 
     def list(self, directory: str) -> list[str]:
         self._require_running()
-        return sorted(self.names.directory(directory).visible)
+        names = sorted(self.names.directory(directory).visible)
+        self.listed_names += len(names)
+        return names
 
     def size(self, path: str) -> int:
         self._require_running()
@@ -292,6 +297,7 @@ class SimulatedFilesystem:
             content.write(data[: self.rng.randrange(len(data) + 1)], position)
             raise
         self.on_write(path, len(data))
+        self.written_bytes += len(data)
         growth = max(position + len(data) - len(content.visible), 0)
         available = growth if self.capacity_bytes is None else min(growth, self.free_bytes(path))
         if available < growth:

@@ -1,0 +1,20 @@
+"""The table of growth. One operation on one thing must not cost more because there are more others, and work on all
+things may grow only in proportion. `rows.py` says how to add a row."""
+
+from __future__ import annotations
+
+import pytest
+
+from growth import rows_of_logs
+
+TABLE = [
+    *rows_of_logs.ROWS,
+]
+
+
+@pytest.mark.parametrize(
+    "row", [pytest.param(row, id=str(row), marks=() if row.essential else pytest.mark.exhaustive) for row in TABLE]
+)
+def test_cost_grows_no_faster_than_allowed(row):
+    excesses = row.excesses()
+    assert not excesses, "\n".join(excesses)
