@@ -53,10 +53,10 @@ SLOW_FOLDERS = {
     "workloads",
 }
 FIXTURES_WITH_PROCESSES = {"broker", "start_broker"}
-# `scripts/test` omits these folders without `--all`.
-EXHAUSTIVE_FOLDERS = {"toolchains", "workloads"}
+# Marks that say what a test needs. `scripts/test` cannot count on any of that, so these tests are also exhaustive.
+NEEDS = {"toolchain", "timing", "own_network"}
 # The folders whose tests all have the other mark of such an expression. They are not imported: that takes seconds.
-OMITTED_FOLDERS = {"not slow": SLOW_FOLDERS, "not exhaustive": EXHAUSTIVE_FOLDERS}
+OMITTED_FOLDERS = {"not slow": SLOW_FOLDERS, "not exhaustive": {"toolchains"}}
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -113,11 +113,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         folder = item.path.relative_to(here).parts[0]
         marks = {mark.name for mark in item.iter_markers()}
-        if (
-            folder in EXHAUSTIVE_FOLDERS
-            or marks & {"exhaustive", "toolchain", "timing", "own_network"}
-            or ("mostly_exhaustive" in marks and "essential" not in marks)
-        ):
+        assert folder != "toolchains" or "toolchain" in marks, f"{item.nodeid} needs the mark `toolchain`"
+        if "exhaustive" in marks or marks & NEEDS:
             item.add_marker(pytest.mark.exhaustive)
             item.add_marker(pytest.mark.slow)
         elif folder in SLOW_FOLDERS or FIXTURES_WITH_PROCESSES.intersection(getattr(item, "fixturenames", ())):

@@ -14,8 +14,6 @@ from support.processes.group_members import Members
 
 from millstream.broker.tools.cli.app import run
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 PROTOCOL = {"group_protocol": "consumer"}
 CLASSIC = {"group_protocol": "classic"}
 COOPERATIVE = {**CLASSIC, "partition_assignment_strategy": "cooperative-sticky"}
@@ -29,7 +27,6 @@ def members(broker: BrokerProcess, topic: str) -> Iterator[Members]:
         yield group
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("assignor", mostly_exhaustive(["uniform", "range"]))
 def test_partitions_are_distributed_evenly_when_members_join_and_leave(members: Members, assignor: str) -> None:
     members.join("a", group_remote_assignor=assignor)
@@ -44,6 +41,7 @@ def test_partitions_are_distributed_evenly_when_members_join_and_leave(members: 
     members.until(lambda: members.cover(6) and members.shares() == [3, 3])
 
 
+@pytest.mark.exhaustive
 def test_static_member_gets_its_partitions_back_when_it_returns(members: Members) -> None:
     members.join("a", group_instance_id="instance-a")
     members.join("b", group_instance_id="instance-b")
@@ -57,7 +55,6 @@ def test_static_member_gets_its_partitions_back_when_it_returns(members: Members
     assert members.generation() == epoch
 
 
-@pytest.mark.essential
 def test_group_follows_a_regular_expression_and_new_partitions(members: Members, broker: BrokerProcess) -> None:
     topic, members.topic = members.topic, f"^{members.topic}.*"
     members.join("a")
@@ -69,6 +66,7 @@ def test_group_follows_a_regular_expression_and_new_partitions(members: Members,
     members.until(lambda: members.cover(8))
 
 
+@pytest.mark.exhaustive
 def test_describe_groups_returns_the_members(members: Members, broker: BrokerProcess) -> None:
     members.join("a")
     members.join("b")
@@ -85,6 +83,7 @@ def test_describe_groups_returns_the_members(members: Members, broker: BrokerPro
     assert described == {name: members.partitions(name) for name in ("a", "b")}
 
 
+@pytest.mark.exhaustive
 def test_command_line_shows_the_protocol_of_each_member_of_a_mixed_group(
     members: Members, broker: BrokerProcess, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -98,6 +97,7 @@ def test_command_line_shows_the_protocol_of_each_member_of_a_mixed_group(
     assert {(row[-3], row[-1]) for row in rows[2:]} == {("new", "consumer"), ("old", "classic")}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("first", "second"), mostly_exhaustive([(CLASSIC, PROTOCOL), (PROTOCOL, CLASSIC), (COOPERATIVE, PROTOCOL)])
 )
@@ -129,6 +129,7 @@ def test_application_changes_its_protocol_one_consumer_at_a_time(
         members.wait_until_committed([sent // 6] * 6)
 
 
+@pytest.mark.exhaustive
 def test_group_continues_without_a_rebalance_when_its_coordinator_is_killed(
     start_broker: StartBroker, topic: str
 ) -> None:

@@ -21,8 +21,6 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
 from support.processes.group_members import Members
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 StartBroker = Callable[..., BrokerProcess]
 GROUP_MEMBER_PROCESS = Path(__file__).parent.parent / "support" / "processes" / "group_member_process.py"
 # Short sessions, so that the coordinator notices a dead member soon.
@@ -54,6 +52,7 @@ def member_process(bootstrap: str, group: str, **settings: object) -> Iterator[l
             process.kill()
 
 
+@pytest.mark.exhaustive
 def test_partitions_are_reassigned_when_their_member_is_killed(limited_broker: BrokerProcess, topic: str) -> None:
     create_topic(limited_broker.bootstrap, topic, 6)
     with Members(limited_broker.bootstrap, topic, topic, **SHORT) as members:
@@ -65,6 +64,7 @@ def test_partitions_are_reassigned_when_their_member_is_killed(limited_broker: B
         members.until(lambda: members.cover(6))
 
 
+@pytest.mark.exhaustive
 def test_static_member_keeps_its_partitions_until_its_session_times_out(
     limited_broker: BrokerProcess, topic: str
 ) -> None:
@@ -87,6 +87,7 @@ def test_static_member_keeps_its_partitions_until_its_session_times_out(
         members.until(lambda: members.cover(6))
 
 
+@pytest.mark.exhaustive
 def test_member_loses_its_partitions_until_it_polls_again(limited_broker: BrokerProcess, topic: str) -> None:
     create_topic(limited_broker.bootstrap, topic, 6)
     with Members(limited_broker.bootstrap, topic, topic, max_poll_interval_ms=2000, **SHORT) as members:
@@ -102,6 +103,7 @@ def test_member_loses_its_partitions_until_it_polls_again(limited_broker: Broker
         assert KafkaError._MAX_POLL_EXCEEDED in {error.code() for error in slow.errors}
 
 
+@pytest.mark.exhaustive
 def test_rebalance_completes_without_a_member_that_exceeds_the_rebalance_timeout(
     limited_broker: BrokerProcess, topic: str
 ) -> None:
@@ -117,6 +119,7 @@ def test_rebalance_completes_without_a_member_that_exceeds_the_rebalance_timeout
         members.until(lambda: members.partitions("new") == set(range(6)))
 
 
+@pytest.mark.exhaustive
 def test_members_are_assigned_together_when_they_join_within_the_initial_delay(
     start_broker: StartBroker, topic: str
 ) -> None:
@@ -134,7 +137,6 @@ def test_members_are_assigned_together_when_they_join_within_the_initial_delay(
         assert members.shares() == [2, 2, 2]
 
 
-@pytest.mark.essential
 def test_join_fails_when_the_group_is_full(limited_broker: BrokerProcess, topic: str) -> None:
     create_topic(limited_broker.bootstrap, topic, 6)
     with Members(limited_broker.bootstrap, topic, topic) as members:
@@ -149,7 +151,6 @@ def test_join_fails_when_the_group_is_full(limited_broker: BrokerProcess, topic:
         assert third.partitions == set()
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("session_timeout_ms", [400, 70_000])
 def test_join_fails_when_the_session_timeout_is_out_of_bounds(
     limited_broker: BrokerProcess, topic: str, session_timeout_ms: int
@@ -163,6 +164,7 @@ def test_join_fails_when_the_session_timeout_is_out_of_bounds(
         assert member.errors[0].code() == KafkaError.INVALID_SESSION_TIMEOUT
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("how", "assignor"), mostly_exhaustive([("kill -9", "cooperative-sticky"), ("clean", "roundrobin")])
 )
@@ -195,6 +197,7 @@ def test_group_continues_without_a_rebalance_when_its_coordinator_restarts(
         assert values == list(range(partition, 240, 6))
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("how", ["kill -9", "clean"])
 def test_kafka_python_continues_when_the_coordinator_restarts(start_broker: StartBroker, topic: str, how: str) -> None:
     running = start_broker()
@@ -227,6 +230,7 @@ def test_kafka_python_continues_when_the_coordinator_restarts(start_broker: Star
     reader.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("how", ["kill -9", "clean"])
 def test_aiokafka_continues_when_the_coordinator_restarts(start_broker: StartBroker, topic: str, how: str) -> None:
     running = start_broker()

@@ -13,8 +13,6 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer
 from support.processes.group_members import Members
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 
 @pytest.fixture
 def members(broker: BrokerProcess, topic: str) -> Iterator[Members]:
@@ -24,7 +22,6 @@ def members(broker: BrokerProcess, topic: str) -> Iterator[Members]:
         yield group
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("assignor", mostly_exhaustive(["range", "roundrobin", "cooperative-sticky"]))
 def test_partitions_are_distributed_evenly_when_members_join_and_leave(members: Members, assignor: str) -> None:
     strategy: dict[str, Any] = {"partition_assignment_strategy": assignor}
@@ -40,7 +37,6 @@ def test_partitions_are_distributed_evenly_when_members_join_and_leave(members: 
     members.until(lambda: members.cover(6) and members.shares() == [3, 3])
 
 
-@pytest.mark.essential
 def test_cooperative_rebalance_revokes_only_the_partitions_that_move(members: Members, broker: BrokerProcess) -> None:
     """KIP-429: three of the six partitions move to the new member."""
     strategy: dict[str, Any] = {"partition_assignment_strategy": "cooperative-sticky"}
@@ -55,6 +51,7 @@ def test_cooperative_rebalance_revokes_only_the_partitions_that_move(members: Me
     members.until(lambda: len(members.records()) == 6)
 
 
+@pytest.mark.exhaustive
 def test_group_uses_an_assignor_that_all_members_support(members: Members, broker: BrokerProcess) -> None:
     members.join("a", partition_assignment_strategy="range,roundrobin")
     members.join("b", partition_assignment_strategy="roundrobin")
@@ -67,7 +64,6 @@ def test_group_uses_an_assignor_that_all_members_support(members: Members, broke
     assert group.partition_assignor == "roundrobin"
 
 
-@pytest.mark.essential
 def test_join_fails_when_there_is_no_common_assignor(members: Members) -> None:
     members.join("a", partition_assignment_strategy="range")
     members.until(lambda: members.cover(6))
@@ -79,6 +75,7 @@ def test_join_fails_when_there_is_no_common_assignor(members: Members) -> None:
     assert members.partitions("a") == set(range(6))
 
 
+@pytest.mark.exhaustive
 def test_some_members_have_no_partitions_when_there_are_more_members_than_partitions(members: Members) -> None:
     for n in range(8):
         members.join(f"m{n}", partition_assignment_strategy="roundrobin")
@@ -86,7 +83,6 @@ def test_some_members_have_no_partitions_when_there_are_more_members_than_partit
     members.until(lambda: members.cover(6) and members.shares() == [0, 0, 1, 1, 1, 1, 1, 1])
 
 
-@pytest.mark.essential
 def test_static_member_gets_its_partitions_back_without_a_rebalance_when_it_returns(members: Members) -> None:
     """KIP-345: it has the same group.instance.id and a new member id."""
     members.join("a", group_instance_id="instance-a")
@@ -101,6 +97,7 @@ def test_static_member_gets_its_partitions_back_without_a_rebalance_when_it_retu
     assert members.generation() == generation
 
 
+@pytest.mark.exhaustive
 def test_static_member_is_fenced_when_another_joins_with_its_instance_id(members: Members) -> None:
     first = members.join("a", group_instance_id="the-same")
     members.until(lambda: members.cover(6))
@@ -113,6 +110,7 @@ def test_static_member_is_fenced_when_another_joins_with_its_instance_id(members
     assert first.errors[0].code() in fenced
 
 
+@pytest.mark.exhaustive
 def test_new_partitions_are_assigned_when_a_topic_grows(members: Members, broker: BrokerProcess) -> None:
     members.join("a", topic_metadata_refresh_interval_ms=200)
     members.join("b", topic_metadata_refresh_interval_ms=200)
@@ -124,7 +122,6 @@ def test_new_partitions_are_assigned_when_a_topic_grows(members: Members, broker
     members.until(lambda: members.cover(10) and members.shares() == [5, 5])
 
 
-@pytest.mark.essential
 def test_describe_groups_returns_the_members(members: Members, broker: BrokerProcess) -> None:
     members.join("a")
     members.join("b", group_instance_id="instance-b")

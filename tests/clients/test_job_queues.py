@@ -23,8 +23,6 @@ from millstream.broker.tools.cli.options import connected
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.share_groups import ShareGroupDescribeRequest, ShareGroupDescribeResponse
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "queues.md"
 DEADLINE_S = 60
 HOUR_MS = 3_600_000
@@ -66,7 +64,6 @@ class AllDone(Exception):
     pass
 
 
-@pytest.mark.essential
 def test_worker_of_the_guide_holds_one_job_at_a_time_and_retries(cluster: millstream.Cluster, tmp_path: Path) -> None:
     setup, program = re.findall(r"```(?:python|yaml)?\n(.*?)```", GUIDE.read_text(), re.DOTALL)[:2]
     (tmp_path / "queue.yaml").write_text(setup)
@@ -100,6 +97,7 @@ def test_worker_of_the_guide_holds_one_job_at_a_time_and_retries(cluster: millst
     assert [letter.value for letter in letters] == [b"broken"]
 
 
+@pytest.mark.exhaustive
 def test_new_worker_gets_few_jobs_and_more_when_it_is_fast(cluster: millstream.Cluster) -> None:
     configure_group(cluster.bootstrap, "starting", share_auto_offset_reset="earliest")
     cluster.create_topic("starting")
@@ -108,7 +106,6 @@ def test_new_worker_gets_few_jobs_and_more_when_it_is_fast(cluster: millstream.C
     assert list(map(len, work(cluster, "starting", 150))) == [10, 20, 40, 80]
 
 
-@pytest.mark.essential
 def test_limit_of_a_member_applies_to_all_its_partitions_together(cluster: millstream.Cluster) -> None:
     cluster.create_topic("limited", partitions=3)
     configure_group(cluster.bootstrap, "limited", share_auto_offset_reset="earliest", share_member_max_record_locks="4")
@@ -121,6 +118,7 @@ def test_limit_of_a_member_applies_to_all_its_partitions_together(cluster: mills
     assert sorted(value for poll in polls for value in poll) == sorted(job["value"] for job in jobs)
 
 
+@pytest.mark.exhaustive
 def test_running_workers_all_get_jobs_of_one_partition_when_the_group_gets_a_limit(cluster):
     cluster.create_topic("skewed", partitions=3)
     configure_group(cluster.bootstrap, "skewed", share_auto_offset_reset="earliest")
@@ -149,6 +147,7 @@ def test_running_workers_all_get_jobs_of_one_partition_when_the_group_gets_a_lim
             worker.close()
 
 
+@pytest.mark.exhaustive
 def test_fetch_of_a_member_at_its_limit_does_not_delay_its_acknowledgement(cluster: millstream.Cluster) -> None:
     cluster.produce("ahead", [b"a", b"b"])
     configure_group(cluster.bootstrap, "ahead", share_member_max_record_locks="1")
@@ -161,7 +160,6 @@ def test_fetch_of_a_member_at_its_limit_does_not_delay_its_acknowledgement(clust
         assert member.acknowledge(0, 0, ACCEPT) is ErrorCode.NONE
 
 
-@pytest.mark.essential
 def test_jobs_in_an_added_partition_are_delivered(cluster: millstream.Cluster) -> None:
     cluster.create_topic("growing", partitions=1)
     assert run(["groups", "reset-offsets", "growing", "--share", "-t", "growing", "--to-latest", "--execute"]) == 0
@@ -171,7 +169,6 @@ def test_jobs_in_an_added_partition_are_delivered(cluster: millstream.Cluster) -
     assert sorted(value for poll in work(cluster, "growing", 2) for value in poll) == [b"0", b"1"]
 
 
-@pytest.mark.essential
 def test_jobs_of_a_new_group_are_counted_before_one_is_finished(cluster: millstream.Cluster) -> None:
     cluster.produce("untouched", [b"a", b"b", b"c"])
     configure_group(cluster.bootstrap, "untouched", share_auto_offset_reset="earliest", share_delivery_pause="true")
@@ -186,6 +183,7 @@ def test_jobs_of_a_new_group_are_counted_before_one_is_finished(cluster: millstr
     assert lags == [3]
 
 
+@pytest.mark.exhaustive
 def test_group_may_lock_jobs_for_an_hour_and_try_them_25_times(capsys: pytest.CaptureFixture[str]) -> None:
     alter = ["configs", "alter", "group", "patient", "--set"]
 
@@ -194,6 +192,7 @@ def test_group_may_lock_jobs_for_an_hour_and_try_them_25_times(capsys: pytest.Ca
     assert "group.share.max.delivery.count.limit" in capsys.readouterr().err
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("kind", ["large", "clock-ahead", "delayed", "delayed-by-group"])
 def test_failed_job_comes_again_at_once_after_a_redrive(cluster: millstream.Cluster, kind: str) -> None:
     now_ms = time.time_ns() // 1_000_000

@@ -27,8 +27,6 @@ from millstream.protocol.messages.quotas import (
 )
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 RECORDS, RECORD_BYTES = 400, 3000
 # Ten seconds' worth of a quota may be used at once. With ten records for each second, a client exceeds it on any
 # computer before it has all records. The tests then remove the quota, so they wait for less than a second.
@@ -78,7 +76,6 @@ class Throttled:
         self.times_s.append(event.throttle_time)
 
 
-@pytest.mark.essential
 def test_throttled_producer_loses_nothing_and_keeps_the_order(broker: BrokerProcess) -> None:
     throttled, values = Throttled(), deque(VALUES)
     client = producer(broker.bootstrap, client_id="slow", throttle_cb=throttled, max_in_flight=5, **SMALL_BATCHES)
@@ -91,6 +88,7 @@ def test_throttled_producer_loses_nothing_and_keeps_the_order(broker: BrokerProc
     assert [record.value() for record in read_partition(broker.bootstrap, "produced")] == VALUES
 
 
+@pytest.mark.exhaustive
 def test_throttled_consumer_reads_everything(broker: BrokerProcess) -> None:
     deliver(producer(broker.bootstrap, **SMALL_BATCHES), "consumed", [{"value": value} for value in VALUES])
     throttled = Throttled()
@@ -105,6 +103,7 @@ def test_throttled_consumer_reads_everything(broker: BrokerProcess) -> None:
     assert [record.value() for record in records] == VALUES
 
 
+@pytest.mark.exhaustive
 def test_throttled_fetch_is_empty_and_its_session_continues(broker: BrokerProcess) -> None:
     topic = "session"
     create_topic(broker.bootstrap, topic)
@@ -130,7 +129,6 @@ def test_throttled_fetch_is_empty_and_its_session_continues(broker: BrokerProces
         assert len(response.responses[0].partitions[0].records or b"") == len(data)
 
 
-@pytest.mark.essential
 def test_quotas_are_described(broker: BrokerProcess) -> None:
     with quota(broker, {"ip": "127.0.0.9"}, connection_creation_rate=5.0), RawClient(broker.bootstrap) as client:
         request = DescribeClientQuotasRequest(components=[ComponentData(entity_type="ip", match_type=2, match=None)])
@@ -150,7 +148,6 @@ def create(broker: BrokerProcess, name: str, *, version: int, partitions: int) -
     return response.topics[0].error_code, response.throttle_time_ms
 
 
-@pytest.mark.essential
 def test_topics_above_the_quota_are_refused_or_throttled_afterwards(broker: BrokerProcess) -> None:
     with quota(broker, {"client_id": "raw"}, controller_mutation_rate=1.0):
         # The quota allows 11 partitions at once. The first request exceeds that by 49, and is accepted all the same.
@@ -164,6 +161,7 @@ def test_topics_above_the_quota_are_refused_or_throttled_afterwards(broker: Brok
         assert throttle_ms > 0
 
 
+@pytest.mark.exhaustive
 def test_new_connections_above_the_quota_of_their_address_are_closed(broker: BrokerProcess) -> None:
     with quota(broker, {"ip": "127.0.0.9"}, connection_creation_rate=1.0):
         # Ten seconds' worth of connections may come at once.

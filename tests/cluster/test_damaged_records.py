@@ -14,8 +14,6 @@ from support.processes.share_consumers import configure_group
 
 from millstream.broker.tools.cli.app import run
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 TIMEOUT_S = 60.0
 VALUES = [b"payment %04d" % number + bytes(1000) for number in range(1500)]
 
@@ -60,7 +58,6 @@ def read_to_the_end(cluster):
     return values
 
 
-@pytest.mark.essential
 def test_command_repairs_what_a_replica_has_and_reports_the_rest_until_it_is_given_up(cluster, tmp_path, capfd):
     assert "No damage was found" in command(cluster, capfd, "partitions", "check")[2]
     for index, directory in enumerate(sorted({path.parent for path in tmp_path.rglob("payments-0")})):
@@ -102,6 +99,7 @@ def test_command_repairs_what_a_replica_has_and_reports_the_rest_until_it_is_giv
     assert "Could not check node 3" in errors
 
 
+@pytest.mark.exhaustive
 def test_share_group_gets_all_records_from_a_damaged_leader_without_a_command(cluster, tmp_path):
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     leader = admin.list_topics("payments", TIMEOUT_S).topics["payments"].partitions[0].leader

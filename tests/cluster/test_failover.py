@@ -11,8 +11,6 @@ from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import leaders, wait_until_all_in_sync
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcess]:
@@ -22,7 +20,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcess
         yield running
 
 
-@pytest.mark.essential
 def test_no_acknowledged_record_is_lost_when_nodes_are_killed_one_after_the_other(cluster: ClusterProcess) -> None:
     with loaded(cluster.bootstrap) as load:
         for node in cluster.nodes.values():
@@ -33,6 +30,7 @@ def test_no_acknowledged_record_is_lost_when_nodes_are_killed_one_after_the_othe
             wait_until_all_in_sync(cluster, load.topic)
 
 
+@pytest.mark.exhaustive
 def test_no_acknowledged_record_is_lost_when_a_leader_is_paused_for_longer_than_its_session(
     cluster: ClusterProcess,
 ) -> None:
@@ -45,6 +43,7 @@ def test_no_acknowledged_record_is_lost_when_a_leader_is_paused_for_longer_than_
         wait_until_all_in_sync(cluster, load.topic)
 
 
+@pytest.mark.exhaustive
 def test_paused_controller_is_replaced_and_can_return(cluster: ClusterProcess, topic: str) -> None:
     create_topic(cluster.bootstrap, topic, 1)
     cluster.wait_until_applied()
@@ -72,6 +71,7 @@ def others_leaders(cluster: ClusterProcess, topic: str, paused: int) -> set[int]
     return {partition.leader for partition in partitions.values()}
 
 
+@pytest.mark.exhaustive
 def test_no_acknowledged_record_is_lost_during_a_rolling_restart(cluster: ClusterProcess) -> None:
     with loaded(cluster.bootstrap) as load:
         for node in cluster.nodes.values():

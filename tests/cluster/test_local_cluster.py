@@ -22,8 +22,6 @@ from millstream.broker.client.errors import Unreachable
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 PATIENCE_S = 60.0
 POLL_S = 0.1
 
@@ -83,6 +81,7 @@ def running(tmp_path: Path) -> Iterator[Running]:
         cluster.end()
 
 
+@pytest.mark.exhaustive
 def test_single_nodes_are_killed_and_started_and_all_stop_together(running: Running) -> None:
     assert running.ready["bootstrap"] == ",".join(f"127.0.0.1:{running.port + i}" for i in range(3))
     running.wait_until_node_knows(1, 1, 2, 3)
@@ -103,6 +102,7 @@ def test_single_nodes_are_killed_and_started_and_all_stop_together(running: Runn
     assert "no cluster is running" in running.command("kill", "1").stderr
 
 
+@pytest.mark.exhaustive
 def test_node_without_a_majority_names_the_nodes_that_are_missing(running: Running) -> None:
     for node in "123":
         running.command("kill", node)
@@ -120,7 +120,6 @@ def test_node_without_a_majority_names_the_nodes_that_are_missing(running: Runni
         time.sleep(POLL_S)  # polls another process until the test's timeout
 
 
-@pytest.mark.essential
 def test_internal_topics_are_summarised_in_one_line(running: Running) -> None:
     for arguments in ("topics create orders", "groups reset-offsets billing -t orders --to-earliest --execute"):
         assert run([*arguments.split(), "-b", running.ready["bootstrap"]]) == 0
@@ -132,6 +131,7 @@ def test_internal_topics_are_summarised_in_one_line(running: Running) -> None:
     assert "orders-0: leader" in screen.read_text()
 
 
+@pytest.mark.exhaustive
 def test_nodes_exit_when_the_process_that_started_them_is_killed(running: Running) -> None:
     nodes = _children(running.process.pid)
     assert len(nodes) == 3

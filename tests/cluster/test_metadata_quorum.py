@@ -21,8 +21,6 @@ from millstream.protocol.messages.metadata import (
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 # Much longer than needed, for busy machines. The test only fails if something never happens.
 PATIENCE_S = 60.0
 
@@ -69,7 +67,6 @@ def wait_until_led_without(connection: Connection, topic: str, gone: int) -> Met
         pause()
 
 
-@pytest.mark.essential
 def test_topic_is_visible_at_once_on_the_node_that_created_it(cluster: ClusterProcess) -> None:
     for node_id in cluster.nodes:
         connection = connect(cluster, node_id)
@@ -80,7 +77,6 @@ def test_topic_is_visible_at_once_on_the_node_that_created_it(cluster: ClusterPr
         assert create(connection, f"topic-{node_id}") is ErrorCode.TOPIC_ALREADY_EXISTS
 
 
-@pytest.mark.essential
 def test_nodes_share_a_cluster_id_and_assign_distinct_producer_ids(cluster: ClusterProcess) -> None:
     connections = [connect(cluster, node_id) for node_id in cluster.nodes]
     answers = [connection.send(DescribeClusterRequest(), DescribeClusterResponse) for connection in connections]
@@ -94,6 +90,7 @@ def test_nodes_share_a_cluster_id_and_assign_distinct_producer_ids(cluster: Clus
     assert len(set(producer_ids)) == 15
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("is_controller", [True, False], ids=["controller", "another broker"])
 def test_other_nodes_lead_when_a_node_is_killed_and_it_can_return(
     cluster: ClusterProcess, topic: str, is_controller: bool
@@ -112,7 +109,6 @@ def test_other_nodes_lead_when_a_node_is_killed_and_it_can_return(
     assert describe(connect(cluster, victim), f"{topic}-while-away").error_code == ErrorCode.NONE
 
 
-@pytest.mark.essential
 def test_node_moves_its_leadership_before_it_stops(cluster: ClusterProcess, topic: str) -> None:
     controller = controller_of(cluster, 1)
     witness = connect(cluster, next(n for n in cluster.nodes if n != controller))
@@ -122,6 +118,7 @@ def test_node_moves_its_leadership_before_it_stops(cluster: ClusterProcess, topi
     wait_until_led_without(witness, topic, controller)
 
 
+@pytest.mark.exhaustive
 def test_all_topics_exist_after_all_nodes_were_killed_at_once(cluster: ClusterProcess, topic: str) -> None:
     names = [f"{topic}-{i}" for i in range(20)]
     assert [create(connect(cluster, 1 + i % 3), name) for i, name in enumerate(names)] == [ErrorCode.NONE] * 20

@@ -17,8 +17,6 @@ import millstream
 from millstream.broker.client.mirrors import AlterMirror
 from millstream.broker.tools.cli.app import run
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
@@ -39,7 +37,6 @@ def mirrored(source: millstream.Cluster, target: millstream.Cluster) -> Mirrored
     return Mirrored(source.bootstrap, target.bootstrap)
 
 
-@pytest.mark.essential
 def test_copy_has_equal_batches_of_all_codecs(mirrored: Mirrored) -> None:
     create_topic(mirrored.source, "orders", partitions=3)
     for codec in CODECS:
@@ -59,6 +56,7 @@ def test_copy_has_equal_batches_of_all_codecs(mirrored: Mirrored) -> None:
         assert copy == stored_batches(mirrored.source, "orders", partition)
 
 
+@pytest.mark.exhaustive
 def test_copy_continues_after_restarts_of_both_sides(
     source: millstream.Cluster, target: millstream.Cluster, mirrored: Mirrored
 ) -> None:
@@ -77,6 +75,7 @@ def test_copy_continues_after_restarts_of_both_sides(
     assert stored_batches(target.bootstrap, "orders") == stored_batches(source.bootstrap, "orders")
 
 
+@pytest.mark.exhaustive
 def test_clients_cannot_write_to_a_copy_until_it_is_promoted(mirrored: Mirrored) -> None:
     deliver(producer(mirrored.source), "orders", [{"value": b"1"}, {"value": b"2"}])
     mirrored.copy("orders")
@@ -88,6 +87,7 @@ def test_clients_cannot_write_to_a_copy_until_it_is_promoted(mirrored: Mirrored)
     assert [record.value() for record in take(_reader(mirrored.target), 3)] == [b"1", b"2", b"3"]
 
 
+@pytest.mark.exhaustive
 def test_promote_also_takes_topics_that_are_newer_than_the_last_refresh(
     mirrored: Mirrored, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -108,6 +108,7 @@ def test_promote_also_takes_topics_that_are_newer_than_the_last_refresh(
     assert stored_batches(mirrored.target, "orders-new").startswith(stored_batches(mirrored.source, "orders-new"))
 
 
+@pytest.mark.exhaustive
 def test_promote_names_a_new_topic_that_cannot_be_copied(mirrored: Mirrored) -> None:
     copy_orders_and_never_refresh(mirrored)
     for cluster in (mirrored.source, mirrored.target):
@@ -118,6 +119,7 @@ def test_promote_names_a_new_topic_that_cannot_be_copied(mirrored: Mirrored) -> 
     assert message.startswith("Not copied: topic orders-twice: a topic with this name exists here")
 
 
+@pytest.mark.exhaustive
 def test_sync_finds_new_topics_and_says_which_records_are_missing(
     mirrored: Mirrored, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -143,6 +145,7 @@ def copy_orders_and_never_refresh(mirrored: Mirrored) -> None:
     mirrored.wait(lambda status: status.refreshed_ms is not None, "the first refresh")
 
 
+@pytest.mark.exhaustive
 def test_failover_during_a_copy_names_the_first_offset_that_is_missing(mirrored: Mirrored) -> None:
     """The copy has records that are not durable yet, and it grows until its leader stops it."""
     count = 400
@@ -157,6 +160,7 @@ def test_failover_during_a_copy_names_the_first_offset_that_is_missing(mirrored:
     assert message == f"orders-0: {count - copied} records of the source are missing, from offset {copied} on"
 
 
+@pytest.mark.exhaustive
 def test_failover_works_when_the_source_is_gone(source: millstream.Cluster, mirrored: Mirrored) -> None:
     deliver(producer(source.bootstrap), "orders", [{"value": b"1"}])
     mirrored.copy("orders")
@@ -167,6 +171,7 @@ def test_failover_works_when_the_source_is_gone(source: millstream.Cluster, mirr
     assert status.end_offset == 1
 
 
+@pytest.mark.exhaustive
 def test_metrics_have_the_lag_of_each_copy(target: millstream.Cluster, mirrored: Mirrored) -> None:
     deliver(producer(mirrored.source), "orders", [{"value": b"1"}])
     mirrored.copy("orders")
@@ -187,6 +192,7 @@ def _reader(bootstrap: str) -> Consumer:
     return reader
 
 
+@pytest.mark.exhaustive
 def test_failover_does_not_wait_for_the_next_attempt_to_reach_the_source(
     source: millstream.Cluster, mirrored: Mirrored
 ) -> None:
@@ -203,6 +209,7 @@ def test_failover_does_not_wait_for_the_next_attempt_to_reach_the_source(
     deliver(producer(mirrored.target), "orders", [{"value": b"two"}])
 
 
+@pytest.mark.exhaustive
 def test_failover_does_not_wait_for_a_source_that_does_not_respond(
     source: millstream.Cluster, mirrored: Mirrored
 ) -> None:

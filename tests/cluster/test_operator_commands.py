@@ -24,8 +24,6 @@ from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.protocol.config_numbers import ResourceType
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 TIMEOUT_S = 60.0
 Run = Callable[..., Any]
 
@@ -72,6 +70,7 @@ def replicas(millstream: Run, topic: str) -> list[list[int]]:
     return [partition["replicas"] for partition in described["partitions"]]
 
 
+@pytest.mark.exhaustive
 def test_health_names_the_worst_problem_of_each_partition(cluster: ClusterProcess, millstream: Run) -> None:
     millstream("topics", "create", "three", "--partitions", "1")
     millstream("topics", "create", "two", "--partitions", "1", "-r", "2")
@@ -100,6 +99,7 @@ def test_health_names_the_worst_problem_of_each_partition(cluster: ClusterProces
     health_after(millstream, lambda found: found["healthy"], code=0)
 
 
+@pytest.mark.exhaustive
 def test_added_node_gets_its_share_while_clients_write(cluster: ClusterProcess, millstream: Run) -> None:
     cluster.nodes[4].stop()
     millstream("topics", "create", "spread", "--partitions", "8")
@@ -123,6 +123,7 @@ def test_added_node_gets_its_share_while_clients_write(cluster: ClusterProcess, 
     assert "throttled" not in millstream("configs", "describe", "broker", "4")
 
 
+@pytest.mark.exhaustive
 def test_drained_node_has_no_partitions(cluster: ClusterProcess, millstream: Run) -> None:
     millstream("topics", "create", "drained", "--partitions", "4")
     millstream("partitions", "drain", "2", "--execute")
@@ -132,6 +133,7 @@ def test_drained_node_has_no_partitions(cluster: ClusterProcess, millstream: Run
     assert "there is no node 22" in millstream("partitions", "drain", "22", code=1)
 
 
+@pytest.mark.exhaustive
 def test_replicas_are_added_and_a_throttled_move_is_cancelled(cluster: ClusterProcess, millstream: Run) -> None:
     millstream("topics", "create", "slow", "--partitions", "1", "-r", "1")
     records = [{"value": bytes(500_000)} for _ in range(10)]
@@ -156,7 +158,6 @@ def test_replicas_are_added_and_a_throttled_move_is_cancelled(cluster: ClusterPr
     assert [len(one) for one in replicas(millstream, "slow")] == [3]
 
 
-@pytest.mark.essential
 def test_planned_replicas_are_applied_from_a_file(millstream: Run, tmp_path: Path) -> None:
     millstream("topics", "create", "planned", "--partitions", "4", "-r", "1")
     file = tmp_path / "plan.json"
@@ -172,6 +173,7 @@ def test_planned_replicas_are_applied_from_a_file(millstream: Run, tmp_path: Pat
     )
 
 
+@pytest.mark.exhaustive
 def test_file_of_kafkas_tool_for_the_way_back_is_applied(
     millstream: Run, cluster: ClusterProcess, tmp_path: Path
 ) -> None:
@@ -201,6 +203,7 @@ def start_move(cluster: ClusterProcess, topic: str, replicas: list[int]) -> None
         reassign(client, {(topic, 0): replicas})
 
 
+@pytest.mark.exhaustive
 def test_preferred_and_unclean_leaders_are_elected(
     cluster: ClusterProcess, millstream: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -225,6 +228,7 @@ def test_preferred_and_unclean_leaders_are_elected(
     assert "No partition needed another leader" in millstream("partitions", "elect-leaders")
 
 
+@pytest.mark.exhaustive
 def test_backup_of_one_node_becomes_a_cluster_of_its_own(
     cluster: ClusterProcess, millstream: Run, tmp_path: Path
 ) -> None:
@@ -249,6 +253,7 @@ def test_backup_of_one_node_becomes_a_cluster_of_its_own(
         assert retention.value == "12345"
 
 
+@pytest.mark.exhaustive
 def test_vote_of_the_active_controller_is_taken_and_given_back(millstream: Run) -> None:
     (active,) = [row["node_id"] for row in millstream("quorum", "describe", "--json") if row["role"] == "leader"]
     millstream("quorum", "remove", str(active))
@@ -261,7 +266,6 @@ def test_vote_of_the_active_controller_is_taken_and_given_back(millstream: Run) 
     assert sorted(roles.values()) == ["leader", "voter", "voter", "voter"]
 
 
-@pytest.mark.essential
 def test_feature_level_is_changed_only_with_execute(millstream: Run) -> None:
     def level() -> int:
         return next(

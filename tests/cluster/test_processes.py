@@ -27,8 +27,6 @@ from support.waiting import wait_until
 from millstream.broker.platform.cores import usable_cores
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 TOPIC = "orders"
 PARTITIONS = 6
 TIMEOUT_S = 60.0
@@ -103,6 +101,7 @@ def values(service: Service) -> set[bytes]:
     return set(found)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.timeout(300)
 def test_partitions_follow_the_number_of_processes_and_nothing_is_lost(tmp_path: Path) -> None:
     with Service(tmp_path, 1, **{"admin.port": str(free_ports(1)[0])}) as service:
@@ -125,6 +124,7 @@ def test_partitions_follow_the_number_of_processes_and_nothing_is_lost(tmp_path:
         assert written <= values(service)
 
 
+@pytest.mark.exhaustive
 def test_topic_of_the_very_first_client_is_spread_over_all_processes(tmp_path: Path) -> None:
     """Programs in a compose file only wait until the port is open."""
     service = Service(tmp_path, 2)
@@ -145,7 +145,6 @@ def is_open(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-@pytest.mark.essential
 @pytest.mark.timeout(300)
 def test_a_killed_process_starts_again_while_the_others_serve(tmp_path: Path) -> None:
     with Service(tmp_path, 2, **{"admin.port": str(free_ports(1)[0])}) as service:
@@ -179,6 +178,7 @@ def answer(service: Service, path: str) -> int:
         return 0
 
 
+@pytest.mark.exhaustive
 def test_no_process_survives_its_supervisor_and_the_next_start_works(tmp_path: Path) -> None:
     with Service(tmp_path, 2) as service:
         confluent.create_topic(service.bootstrap, TOPIC, PARTITIONS)
@@ -193,6 +193,7 @@ def test_no_process_survives_its_supervisor_and_the_next_start_works(tmp_path: P
         assert acknowledged == values(service)
 
 
+@pytest.mark.exhaustive
 def test_service_ends_with_the_exit_status_of_a_process_that_refuses_its_start(tmp_path: Path) -> None:
     service = Service(tmp_path, 2)
     with socket.create_server(("127.0.0.1", service.port + 1)):
@@ -204,6 +205,7 @@ def test_service_ends_with_the_exit_status_of_a_process_that_refuses_its_start(t
         service.start()
 
 
+@pytest.mark.exhaustive
 def test_clients_of_a_secured_service_log_in_and_its_processes_need_no_settings_for_it(tmp_path: Path) -> None:
     login = "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=secret user_alice=secret;"
     settings = {
@@ -244,6 +246,7 @@ if __name__ == "__main__":
 RUN_HANGING = "import os, sys; os.execv(sys.executable, [sys.executable, '-m', 'hanging', *sys.argv[4:]])"
 
 
+@pytest.mark.exhaustive
 def test_a_process_that_hangs_writes_its_stacks_and_is_replaced(tmp_path: Path) -> None:
     (tmp_path / "hanging.py").write_text(HANGING)
     service = Service(tmp_path, 2)
@@ -259,6 +262,7 @@ def test_a_process_that_hangs_writes_its_stacks_and_is_replaced(tmp_path: Path) 
         wait_until(lambda: 1001 in service.pids())
 
 
+@pytest.mark.exhaustive
 @pytest.mark.timeout(300)
 def test_machines_with_several_processes_form_one_cluster_and_replace_each_other(tmp_path: Path) -> None:
     ports = free_ports(3)

@@ -24,8 +24,6 @@ from millstream.protocol.messages import quorum
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from millstream.protocol.messages.topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 PATIENCE_S = 60.0
 VICTIM, OTHER, THIRD = 1, 2, 3
 
@@ -100,7 +98,6 @@ def take_disk(cluster: ClusterProcess) -> Path:
     return kept
 
 
-@pytest.mark.essential
 def test_node_with_a_new_disk_copies_the_data_and_votes_again(cluster: ClusterProcess) -> None:
     create(cluster, "t", VICTIM, OTHER, THIRD)
     assert produce(cluster, VICTIM, "t", b"kept") is ErrorCode.NONE
@@ -113,6 +110,7 @@ def test_node_with_a_new_disk_copies_the_data_and_votes_again(cluster: ClusterPr
     assert stored(cluster, VICTIM, "t") == [b"kept"]
 
 
+@pytest.mark.exhaustive
 def test_last_in_sync_replica_does_not_lead_until_its_disk_is_back(cluster: ClusterProcess) -> None:
     """It would lead with an empty log, and acknowledged records would be lost silently."""
     create(cluster, "only-here", VICTIM)
@@ -152,6 +150,7 @@ def lose_last_in_sync(cluster: ClusterProcess) -> Path:
     return kept
 
 
+@pytest.mark.exhaustive
 def test_partition_waits_until_the_files_of_its_last_in_sync_replica_are_back(cluster: ClusterProcess) -> None:
     """If the victim led with an empty log, the other replica would delete its record, too."""
     kept = lose_last_in_sync(cluster)
@@ -168,6 +167,7 @@ def test_partition_waits_until_the_files_of_its_last_in_sync_replica_are_back(cl
     assert set(stored(cluster, VICTIM, "t")) == {b"older", b"newer"}
 
 
+@pytest.mark.exhaustive
 def test_unclean_election_accepts_the_loss_and_chooses_the_replica_with_records(cluster: ClusterProcess) -> None:
     lose_last_in_sync(cluster)
     assert run(["partitions", "elect-leaders", "t:0", "--unclean", "--yes", "-b", cluster.bootstrap]) == 0
@@ -176,6 +176,7 @@ def test_unclean_election_accepts_the_loss_and_chooses_the_replica_with_records(
     assert set(stored(cluster, OTHER, "t")) == {b"older"}
 
 
+@pytest.mark.exhaustive
 def test_voter_gets_its_vote_back_when_its_volume_was_mounted_late(cluster: ClusterProcess) -> None:
     """It votes with the empty directory first, and the metadata log then names that directory."""
     node = cluster.nodes[VICTIM]
@@ -194,6 +195,7 @@ def test_voter_gets_its_vote_back_when_its_volume_was_mounted_late(cluster: Clus
     wait_until(lambda: voters(cluster).get(VICTIM) == own, "the volume votes again")
 
 
+@pytest.mark.exhaustive
 def test_voter_does_not_start_when_only_its_metadata_log_is_missing(cluster: ClusterProcess) -> None:
     """The directory id identifies this voter, but its votes are lost."""
     node = cluster.nodes[VICTIM]
@@ -203,6 +205,7 @@ def test_voter_does_not_start_when_only_its_metadata_log_is_missing(cluster: Clu
         node.start()
 
 
+@pytest.mark.exhaustive
 def test_node_without_metadata_joins_its_cluster_and_keeps_its_partitions(cluster: ClusterProcess) -> None:
     create(cluster, "everywhere", VICTIM, OTHER, THIRD)
     create(cluster, "only-here", VICTIM)
@@ -274,6 +277,7 @@ def wait_until_listening(port: int) -> None:
     wait_until(is_open, f"port {port} is open")
 
 
+@pytest.mark.exhaustive
 def test_old_copy_of_a_disk_does_not_lead_when_all_nodes_were_killed_at_once(tmp_path: Path) -> None:
     """Otherwise the node that registers last could lead, and the others would truncate their logs to its own."""
     with ClusterProcess(tmp_path) as cluster:

@@ -23,8 +23,6 @@ from support.processes.console_client import ConsoleClient, console_url
 
 import millstream
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 TIMEOUT_S = 60.0
 KILLS = 3
 # Schemas that each thread registers between two kills.
@@ -89,6 +87,7 @@ AVRO = '{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "l
 JSON = '{"title": "Order", "type": "object", "properties": {"id": {"type": "integer"}}}'
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("kind", ["avro", "json", "protobuf"])
 def test_records_of_confluents_serializers_are_read_by_other_clients_and_the_console(
     cluster: millstream.Cluster, kind: str
@@ -134,6 +133,7 @@ def test_records_of_confluents_serializers_are_read_by_other_clients_and_the_con
         assert len(found["messages"]) == expected
 
 
+@pytest.mark.exhaustive
 def test_no_id_is_lost_or_given_twice_when_the_writer_is_killed(cluster: millstream.Cluster) -> None:
     """A thread for each node registers schemas, and the node that writes them is killed again and again."""
     ids: dict[str, int] = {}
@@ -181,7 +181,6 @@ def test_no_id_is_lost_or_given_twice_when_the_writer_is_killed(cluster: millstr
         assert json.loads(call(f"{url_of(cluster, 1)}/schemas/ids/{schema_id}")["schema"]) == json.loads(schema)
 
 
-@pytest.mark.essential
 def test_clients_cannot_write_to_the_topic_of_the_registry(cluster: millstream.Cluster) -> None:
     assert isinstance(call(f"{url_of(cluster, 1)}/subjects"), list)
     errors: list[KafkaError] = []
@@ -191,7 +190,6 @@ def test_clients_cannot_write_to_the_topic_of_the_registry(cluster: millstream.C
     assert [KafkaException(each).args[0].name() for each in errors] == ["TOPIC_EXCEPTION"]
 
 
-@pytest.mark.essential
 def test_every_node_describes_the_registry(cluster: millstream.Cluster) -> None:
     answers = [call(f"{url_of(cluster, node)}/v1/metadata/id") for node in (1, 2, 3)]
 
@@ -202,7 +200,6 @@ def test_every_node_describes_the_registry(cluster: millstream.Cluster) -> None:
     assert call(f"{url_of(cluster, 1)}/v1/metadata/deployment") == {"attributes": []}
 
 
-@pytest.mark.essential
 def test_web_pages_from_elsewhere_are_refused(cluster: millstream.Cluster) -> None:
     url = url_of(cluster, 1)
     body = {"schema": '"int"'}

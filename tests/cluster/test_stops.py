@@ -23,8 +23,6 @@ from millstream.protocol.messages.topics import (
 )
 from millstream.protocol.records import Record, build_batch
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 ONE_RECORD = build_batch([Record(0, 0, None, b"value")])
 JOIN_VERSION = 3
 FETCH_VERSION = 12
@@ -82,7 +80,6 @@ def stored_count(cluster: ClusterProcess, topic: str) -> int:
     raise AssertionError
 
 
-@pytest.mark.essential
 def test_waiting_group_member_gets_a_response_when_the_only_node_stops(tmp_path: Path) -> None:
     with BrokerProcess(tmp_path) as node:
         coordinator_of("g", node.bootstrap)
@@ -92,6 +89,7 @@ def test_waiting_group_member_gets_a_response_when_the_only_node_stops(tmp_path:
             assert second.receive(JoinGroupRequest, JOIN_VERSION, waiting).error_code in ASK_ELSEWHERE
 
 
+@pytest.mark.exhaustive
 def test_waiting_group_member_gets_a_response_when_all_nodes_stop(cluster: ClusterProcess) -> None:
     node = cluster.nodes[coordinator_of("g", cluster.nodes[1].bootstrap)]
     with Wire(node.bootstrap) as first, Wire(node.bootstrap) as second:
@@ -100,6 +98,7 @@ def test_waiting_group_member_gets_a_response_when_all_nodes_stop(cluster: Clust
         assert second.receive(JoinGroupRequest, JOIN_VERSION, waiting).error_code in ASK_ELSEWHERE
 
 
+@pytest.mark.exhaustive
 def test_waiting_fetch_gets_a_response_when_its_node_stops(tmp_path: Path) -> None:
     with BrokerProcess(tmp_path) as node, Wire(node.bootstrap) as wire:
         wire.create_topic("t")
@@ -113,7 +112,6 @@ def test_waiting_fetch_gets_a_response_when_its_node_stops(tmp_path: Path) -> No
         assert (answer.error_code, answer.records) == (ErrorCode.NONE, b"")
 
 
-@pytest.mark.essential
 def test_producer_sees_no_error_when_the_leader_stops(cluster: ClusterProcess) -> None:
     leader = cluster.nodes[1]
     assignment = CreatableReplicaAssignment(partition_index=0, broker_ids=[1, 2, 3])
@@ -136,6 +134,7 @@ def test_producer_sees_no_error_when_the_leader_stops(cluster: ClusterProcess) -
     assert stored_count(cluster, "t") in (acknowledged, acknowledged + 1)
 
 
+@pytest.mark.exhaustive
 def test_last_node_stops_without_waiting_for_a_controller(cluster: ClusterProcess) -> None:
     for node_id in (2, 3):
         cluster.nodes[node_id].kill()

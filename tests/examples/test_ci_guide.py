@@ -15,8 +15,6 @@ from style.source_files import ROOT
 from support.processes.ended import wait_until_ended
 from support.toolchains.installs import need
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 TIMEOUT_S = 90
 GUIDE = (ROOT / "docs" / "guides" / "ci.md").read_text(encoding="utf-8")
 # Each block of YAML begins with a comment that names its file.
@@ -67,11 +65,11 @@ def check_that_tests_ran_and_broker_ended(project: Path) -> None:
         wait_until_ended(int(pid), deadline_s=TIMEOUT_S)
 
 
-@pytest.mark.essential
 def test_every_block_of_the_guide_is_found() -> None:
     assert GUIDE.count("```") == 2 * (len(FILES) + len(SCRIPTS))
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("title", SCRIPTS)
 def test_script_runs_the_tests_and_leaves_nothing_behind(project: Path, title: str) -> None:
     if "/dev/shm" in SCRIPTS[title] and not Path("/dev/shm").is_dir():
@@ -85,11 +83,13 @@ def test_script_runs_the_tests_and_leaves_nothing_behind(project: Path, title: s
     assert not list((project / "temporary").iterdir())
 
 
+@pytest.mark.exhaustive
 def test_background_script_stops_the_broker_and_fails_when_the_tests_fail(project: Path) -> None:
     assert run(project, BACKGROUND, "bash", STATUS="7")[0] == 7
     check_that_tests_ran_and_broker_ended(project)
 
 
+@pytest.mark.exhaustive
 def test_background_script_says_why_the_broker_does_not_start(project: Path) -> None:
     status, output = run(project, BACKGROUND, "bash", KAFKA_NUM_PARTITIONS="many")
 
@@ -98,6 +98,7 @@ def test_background_script_says_why_the_broker_does_not_start(project: Path) -> 
     assert not (project / "address").exists()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("name", [name for name in FILES if name.startswith(".github")])
 def test_steps_of_a_github_workflow_run_the_tests(project: Path, name: str) -> None:
     """As on a runner, each step has its own shell, and the variables that earlier ones wrote to GITHUB_ENV."""
@@ -118,6 +119,7 @@ def test_steps_of_a_github_workflow_run_the_tests(project: Path, name: str) -> N
     assert "working-directory" not in FILES[name]
 
 
+@pytest.mark.exhaustive
 def test_script_of_the_gitlab_job_runs_the_tests(project: Path) -> None:
     script = "\n".join(yaml.safe_load(FILES[".gitlab-ci.yml"])["test"]["script"])
 
@@ -127,7 +129,6 @@ def test_script_of_the_gitlab_job_runs_the_tests(project: Path) -> None:
     check_that_tests_ran_and_broker_ended(project)
 
 
-@pytest.mark.essential
 @pytest.mark.skipif(shutil.which("actionlint") is None, reason="needs actionlint, which is not installed")
 @pytest.mark.parametrize("name", [name for name in FILES if name.startswith(".github")])
 def test_actionlint_accepts_the_workflow(name: str) -> None:

@@ -19,7 +19,7 @@ from support.waiting import wait_until
 
 from millstream.protocol import ErrorCode
 
-pytestmark = [pytest.mark.mostly_exhaustive, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 DATA = "/var/lib/millstream"
 RELEASE_0_5_0 = "71a15fa6"
@@ -73,27 +73,25 @@ def wait_until_healthy(page):
     wait_until(lambda: page.shell("millstream cluster health").returncode == 0, "a healthy cluster")
 
 
-@pytest.mark.essential
 def test_every_page_with_commands_is_followed_here():
     followed = set(re.findall(r'Page\("(.+?\.md)"', Path(__file__).read_text(encoding="utf-8")))
     pages = {page.name for page in PAGES.glob("*.md") if "```console" in page.read_text(encoding="utf-8")}
     assert pages - {"console.md", "mirrors.md"} == followed
 
 
-@pytest.mark.essential
 def test_output_may_differ_only_in_numbers_spacing_and_omissions():
     assert matches("Cluster … has  3 nodes.\n", "Cluster abc has 12 nodes.")
     assert not matches("Cluster … is healthy.", "Cluster abc needs attention.")
     assert not matches("", "a warning")
 
 
-@pytest.mark.essential
 def test_errors_of_the_troubleshooting_page_exist():
     named = set(re.findall(r"`([A-Z]+_[A-Z_]+)`", (PAGES / "troubleshooting.md").read_text(encoding="utf-8")))
     assert named
     assert named <= set(ErrorCode.__members__)
 
 
+@pytest.mark.exhaustive
 def test_printed_configurations_form_a_cluster(tmp_path):
     cluster = ClusterProcess(tmp_path)
     with Page("cluster.md", tmp_path, cluster.bootstrap) as page:
@@ -112,6 +110,7 @@ def test_printed_configurations_form_a_cluster(tmp_path):
                 troubleshooting.repeat("cluster describe")
 
 
+@pytest.mark.exhaustive
 @needs_openssl
 def test_secure_cluster_replicates_and_refuses_a_wrong_password(tmp_path):
     cluster = ClusterProcess(tmp_path)
@@ -137,6 +136,7 @@ def test_secure_cluster_replicates_and_refuses_a_wrong_password(tmp_path):
         assert page.shell("millstream topics list").returncode == 1
 
 
+@pytest.mark.exhaustive
 @needs_openssl
 def test_user_of_a_secure_broker_writes_only_where_acls_allow_it(tmp_path):
     node = BrokerProcess(tmp_path)
@@ -156,6 +156,7 @@ def test_user_of_a_secure_broker_writes_only_where_acls_allow_it(tmp_path):
             assert page.shell("echo 1 | millstream produce other --command-config alice.properties").returncode == 1
 
 
+@pytest.mark.exhaustive
 @pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
 def test_admin_port_answers_and_metrics_of_clients_are_subscribed(tmp_path):
     [port] = free_ports(1)
@@ -167,6 +168,7 @@ def test_admin_port_answers_and_metrics_of_clients_are_subscribed(tmp_path):
         assert "60000" in page.shell("millstream configs describe client-metrics latency").stdout
 
 
+@pytest.mark.exhaustive
 def test_quotas_are_set_and_deleted(tmp_path):
     with BrokerProcess(tmp_path) as node, Page("quotas.md", tmp_path, node.bootstrap) as page:
         page.run_through("quotas delete")
@@ -174,6 +176,7 @@ def test_quotas_are_set_and_deleted(tmp_path):
         assert "alice" not in page.shell("millstream quotas list").stdout
 
 
+@pytest.mark.exhaustive
 def test_records_survive_reassignments_and_the_exchange_of_a_node(tmp_path):
     with ClusterProcess(tmp_path) as cluster:
         with Page("reassignment.md", tmp_path, cluster.bootstrap) as page:
@@ -207,6 +210,7 @@ def test_records_survive_reassignments_and_the_exchange_of_a_node(tmp_path):
             assert segments(fourth)
 
 
+@pytest.mark.exhaustive
 def test_backup_restores_a_node_and_a_deleted_topic(tmp_path):
     node, copy = BrokerProcess(tmp_path / "node"), BrokerProcess(tmp_path / "copy")
     places = {DATA: node.data_directory, "/backups": tmp_path, "/tmp/monday": copy.data_directory, "9192": copy.port}
@@ -224,6 +228,7 @@ def test_backup_restores_a_node_and_a_deleted_topic(tmp_path):
         assert orders(node.bootstrap) == ORDERS
 
 
+@pytest.mark.exhaustive
 def test_runbook_replaces_a_disk_and_repairs_a_corrupt_batch(tmp_path):
     cluster = ClusterProcess(tmp_path, settings={"min.insync.replicas": "2"})
     node, [admin_port] = cluster.nodes[3], free_ports(1)
@@ -245,6 +250,7 @@ def test_runbook_replaces_a_disk_and_repairs_a_corrupt_batch(tmp_path):
         assert stores(node, ORDERS[1])
 
 
+@pytest.mark.exhaustive
 def test_each_step_of_disaster_recovery_keeps_the_remaining_records(tmp_path):
     cluster = ClusterProcess(tmp_path, settings={"log.segment.bytes": "1048576"})
     node, large = cluster.nodes[1], [bytes(900_000), b"x" * 900_000]
@@ -285,6 +291,7 @@ def test_each_step_of_disaster_recovery_keeps_the_remaining_records(tmp_path):
         assert orders(node.start().bootstrap) == large[1:]
 
 
+@pytest.mark.exhaustive
 def test_rolling_upgrade_keeps_the_records(tmp_path):
     cluster, former = ClusterProcess(tmp_path), former_version(RELEASE_0_5_0, tmp_path / "former")
     for node in cluster.nodes.values():

@@ -36,8 +36,6 @@ from millstream.protocol.messages.topics import (
     DeleteTopicState,
 )
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 StartBroker = Callable[..., BrokerProcess]
 VALUE_BYTES = 10_000
 DEADLINE_S = 60.0
@@ -115,7 +113,6 @@ def lose_segments(directory: Path) -> None:
             path.unlink()
 
 
-@pytest.mark.essential
 def test_writes_fail_until_a_restart_and_reads_continue_when_the_disk_is_full(
     small_disk: SmallDisk, start_broker: StartBroker
 ) -> None:
@@ -142,6 +139,7 @@ def test_writes_fail_until_a_restart_and_reads_continue_when_the_disk_is_full(
         producer.check(wire)
 
 
+@pytest.mark.exhaustive
 def test_checkpoints_succeed_again_when_the_disk_has_space(small_disk: SmallDisk, start_broker: StartBroker) -> None:
     """One failed checkpoint must not prevent all later ones, because the journal would grow."""
     broker = start_on(small_disk, start_broker, "commit")
@@ -167,6 +165,7 @@ def test_checkpoints_succeed_again_when_the_disk_has_space(small_disk: SmallDisk
     assert broker.log_text().count("no checkpoint could be made") == 1
 
 
+@pytest.mark.exhaustive
 def test_requests_get_a_response_when_the_journal_has_failed(small_disk: SmallDisk, start_broker: StartBroker) -> None:
     """DeleteRecords must not wait for the failed journal. Deleting a topic must not affect the metadata log."""
     broker = start_on(small_disk, start_broker, "commit", checkpoint_interval_ms=3_600_000)
@@ -201,7 +200,6 @@ def test_requests_get_a_response_when_the_journal_has_failed(small_disk: SmallDi
         assert ErrorCode(wire.fetch("newer").error_code) is ErrorCode.NONE
 
 
-@pytest.mark.essential
 def test_partition_accepts_writes_again_without_a_restart_when_the_disk_has_space(
     small_disk: SmallDisk, start_broker: StartBroker
 ) -> None:
@@ -226,7 +224,6 @@ def test_partition_accepts_writes_again_without_a_restart_when_the_disk_has_spac
         producer.check(wire)
 
 
-@pytest.mark.essential
 def test_no_record_is_lost_when_a_broker_is_killed_on_a_full_disk(
     small_disk: SmallDisk, start_broker: StartBroker
 ) -> None:
@@ -250,6 +247,7 @@ def test_no_record_is_lost_when_a_broker_is_killed_on_a_full_disk(
         producer.check(wire)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("batches", [20, pytest.param(1200, marks=pytest.mark.exhaustive)])
 def test_partition_that_the_replay_writes_again_is_read_on_a_full_disk(
     tmp_path: Path, start_broker: StartBroker, batches: int
@@ -282,6 +280,7 @@ def delete_topic(wire: Wire, name: str) -> ErrorCode:
     return ErrorCode(gone.responses[0].error_code)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("restarts", [0, pytest.param(3, marks=pytest.mark.exhaustive), 1])
 def test_topic_is_read_and_deleted_on_a_full_disk_and_writes_continue(
     tmp_path: Path, start_broker: StartBroker, restarts: int
@@ -324,6 +323,7 @@ def write_large_topic(broker: BrokerProcess, configs: dict[str, str]) -> None:
             assert wire.produce("large", batch(bytes(900_000), timestamp=int(time.time() * 1000))).error_code == 0
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("command", "configs", "leave_bytes"),
     [
@@ -357,6 +357,7 @@ def test_deleted_records_free_their_space_before_the_next_retention_check_when_s
         assert [path.stem for path in (disk.path / "data" / "t-0").glob("*.log")] == [f"{0:020}"]
 
 
+@pytest.mark.exhaustive
 def test_partition_is_opened_later_when_the_disk_was_full_at_the_start(
     tmp_path: Path, start_broker: StartBroker
 ) -> None:
@@ -390,6 +391,7 @@ def test_partition_is_opened_later_when_the_disk_was_full_at_the_start(
             producer.check(wire)
 
 
+@pytest.mark.exhaustive
 def test_shutdown_is_reported_as_unclean_and_loses_nothing_when_the_disk_is_full(
     small_disk: SmallDisk, start_broker: StartBroker
 ) -> None:
@@ -409,6 +411,7 @@ def test_shutdown_is_reported_as_unclean_and_loses_nothing_when_the_disk_is_full
         producer.check(wire)
 
 
+@pytest.mark.exhaustive
 def test_broker_refuses_to_start_when_the_disk_is_read_only(small_disk: SmallDisk, start_broker: StartBroker) -> None:
     broker = start_on(small_disk, start_broker, "commit")
     broker.stop()

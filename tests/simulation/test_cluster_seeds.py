@@ -30,7 +30,7 @@ from simulation.users import SECURE_SETTINGS, start_users
 from simulation.workload import start_clients
 
 # Simulated time does not depend on the load of the computer, but the limit for hanging tests does.
-pytestmark = [pytest.mark.timeout(600), pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.timeout(600)
 
 PROJECT = Path(__file__).resolve().parents[2]
 SEEDS_PER_TEST = 5
@@ -39,56 +39,61 @@ SEEDS_OF_OTHER_CLIENTS = mostly_exhaustive(range(0, 20, 5))
 FAULTS_MAX = 3
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 200, SEEDS_PER_TEST)))
 def test_cluster_keeps_all_invariants_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         run_cluster_seed(seed, faults_max=FAULTS_MAX)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("first_seed", range(0, 200, SEEDS_PER_TEST))
 def test_transactions_keep_all_invariants_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         run_cluster_seed(seed, start_clients=start_transactional_clients, faults_max=FAULTS_MAX)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("first_seed", SEEDS_OF_OTHER_CLIENTS)
 def test_revoked_users_write_nothing_and_quotas_hold_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 5):
         run_cluster_seed(seed, start_clients=start_users, settings=SECURE_SETTINGS, faults_max=FAULTS_MAX)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("first_seed", SEEDS_OF_OTHER_CLIENTS)
 def test_partitions_of_a_consumer_group_have_one_member_at_a_time_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 5):
         run_cluster_seed(seed, start_clients=start_group_members, settings=GROUP_SETTINGS, faults_max=FAULTS_MAX)
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 6, 2)))
 def test_share_group_accepts_every_record_once_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 2):
         run_cluster_seed(seed, start_clients=start_share_members, settings=SHARE_SETTINGS, faults_max=FAULTS_MAX)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 6, 2)))
 def test_no_job_is_early_or_lost_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 2):
         run_cluster_seed(seed, start_clients=start_workers, settings=SHARE_SETTINGS, faults_max=FAULTS_MAX)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("first_seed", SEEDS_OF_OTHER_CLIENTS)
 def test_copy_of_another_cluster_can_be_taken_over_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 5):
         run_cluster_seed(seed, start_clients=start_mirror_clients, faults_max=FAULTS_MAX)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("first_seed", range(0, 12, 2))
 def test_separate_controllers_and_simultaneous_starts_keep_all_invariants(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 2):
         run_layout_seed(seed, faults_max=FAULTS_MAX)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", range(4000, 4020))
 def test_small_replication_windows_keep_all_invariants_under_faults(seed: int) -> None:
     """The clients of the simulation write too little to fill the default windows."""
@@ -106,12 +111,14 @@ def test_small_replication_windows_keep_all_invariants_under_faults(seed: int) -
     run_cluster_seed(seed, start_clients=start, settings={**settings, **windows}, faults_max=FAULTS_MAX)
 
 
+@pytest.mark.exhaustive
 def test_runs_are_identical_only_when_they_have_the_same_seed() -> None:
     run = run_cluster_seed(7, faults_max=FAULTS_MAX)
     assert run_cluster_seed(7, faults_max=FAULTS_MAX) == run
     assert run_cluster_seed(8, faults_max=FAULTS_MAX).trace != run.trace
 
 
+@pytest.mark.exhaustive
 def test_runs_with_the_same_seed_are_identical_in_different_processes() -> None:
     """String hashes and object addresses differ between processes. The order of events must not depend on them."""
     traces = {_traces_of_a_process(hash_seed) for hash_seed in ("1", "2")}
@@ -138,6 +145,7 @@ def _traces_of_a_process(hash_seed: str) -> str:
 OBSERVERS = {"logging", "hypothesis"}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("start", [start_clients, start_transactional_clients, start_mirror_clients])
 def test_run_uses_no_real_time_threads_or_random_numbers(start: StartClients) -> None:
     """Otherwise, its result could depend on the load of the computer."""

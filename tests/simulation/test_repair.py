@@ -35,8 +35,6 @@ from simulation.tiered_topics import TIERED_SETTINGS, start_tiered_clients
 from simulation.transactional_workload import start_transactional_clients
 from simulation.workload import start_clients
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 # Three segments, with four batches of ten records each.
 BATCHES = 12
 SETTINGS = {"leader.imbalance.check.interval.seconds": "3600", "log.check.interval.ms": "0"}
@@ -124,7 +122,6 @@ def wait_for_bytes(cluster, brokers, expected):
     cluster.world.poll_until(has_them, within_s=60, what="all replicas have the right bytes")
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("field", mostly_exhaustive(FIELDS, by_default=2))
 def test_new_follower_gets_the_right_bytes_from_a_damaged_leader(field):
     """The first, a middle and the last batch of a segment, and the end of the active one."""
@@ -142,7 +139,6 @@ def test_new_follower_gets_the_right_bytes_from_a_damaged_leader(field):
     cluster.world.close()
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize(
     ("field", "offset"),
     mostly_exhaustive([("base offset, lowest bit", 110), ("length, a little", 30), ("leader epoch", 50)]),
@@ -161,7 +157,6 @@ def test_consumer_waits_for_the_repair_of_a_header_below_the_checkpoint(field, o
     cluster.world.close()
 
 
-@pytest.mark.essential
 def test_background_check_repairs_a_follower_and_keeps_the_damaged_file(caplog):
     cluster, leader, follower, _ = start(BACKGROUND)
     path = flip(follower, 50)
@@ -175,7 +170,6 @@ def test_background_check_repairs_a_follower_and_keeps_the_damaged_file(caplog):
     cluster.world.close()
 
 
-@pytest.mark.essential
 def test_two_replicas_that_are_damaged_at_different_places_repair_each_other():
     cluster, leader, follower, _ = start(BACKGROUND, replicas=2)
     expected = stored(leader)
@@ -186,6 +180,7 @@ def test_two_replicas_that_are_damaged_at_different_places_repair_each_other():
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 def test_lost_page_is_filled_from_two_replicas_that_each_lack_a_part_of_it():
     cluster, leader, *_ = start()
     # The leader asks them in this order.
@@ -202,7 +197,6 @@ def test_lost_page_is_filled_from_two_replicas_that_each_lack_a_part_of_it():
     cluster.world.close()
 
 
-@pytest.mark.essential
 def test_segment_that_the_disk_cannot_read_is_repaired_when_a_consumer_needs_it():
     cluster, leader, *_ = start(CHECKPOINTS)
     cluster.world.run_for(3)  # until the checkpoint, the consumer would get the records from memory
@@ -223,6 +217,7 @@ def test_segment_that_the_disk_cannot_read_is_repaired_when_a_consumer_needs_it(
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("field", mostly_exhaustive(["value", "length, beyond the file", "base offset, lowest bit"]))
 @pytest.mark.parametrize("offset", [10, 30, 110])
 def test_known_damage_is_not_sent_also_after_a_power_failure(field, offset):
@@ -246,7 +241,6 @@ def test_known_damage_is_not_sent_also_after_a_power_failure(field, offset):
     cluster.world.close()
 
 
-@pytest.mark.essential
 def test_consumers_wait_until_the_replica_with_the_right_bytes_is_back():
     cluster, leader, follower, _ = start({"min.insync.replicas": "1"}, replicas=2)
     expected = stored(leader)
@@ -262,6 +256,7 @@ def test_consumers_wait_until_the_replica_with_the_right_bytes_is_back():
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("offset", [10, 30])
 def test_records_that_no_replica_has_are_only_removed_when_an_operator_gives_them_up(offset):
     cluster, leader, follower, new = start(replicas=2)
@@ -284,7 +279,6 @@ def test_records_that_no_replica_has_are_only_removed_when_an_operator_gives_the
     cluster.world.close()
 
 
-@pytest.mark.essential
 def test_only_the_batch_that_no_replica_has_is_given_up():
     cluster, leader, follower, _ = start(replicas=2)
     kept = [record for record in leader.records(TOPIC, 0) if not 10 <= record.offset < 20]
@@ -298,6 +292,7 @@ def test_only_the_batch_that_no_replica_has_is_given_up():
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 def test_intact_batch_between_two_damaged_ones_is_not_given_up():
     cluster, leader, *_ = start(replicas=1)
     kept = [record for record in leader.records(TOPIC, 0) if record.offset // 10 not in (0, 2)]
@@ -310,6 +305,7 @@ def test_intact_batch_between_two_damaged_ones_is_not_given_up():
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("replicas", mostly_exhaustive([1, 2]))
 @pytest.mark.parametrize("field", ["value", "magic", "base offset, far ahead"])
 def test_intact_batch_after_a_gap_of_the_compaction_is_not_given_up(field, replicas):
@@ -329,7 +325,6 @@ def test_intact_batch_after_a_gap_of_the_compaction_is_not_given_up(field, repli
     cluster.world.close()
 
 
-@pytest.mark.essential
 def test_nothing_is_given_up_while_a_running_replica_cannot_be_asked():
     cluster, leader, follower, _ = start(replicas=2)
     flip(leader, 10)
@@ -339,6 +334,7 @@ def test_nothing_is_given_up_while_a_running_replica_cannot_be_asked():
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 def test_background_check_keeps_its_rate():
     cluster, leader, *_ = start({**BACKGROUND, "log.check.bytes.per.second": "65536"}, replicas=1, batches=0)
     for _ in range(4):
@@ -351,7 +347,6 @@ def test_background_check_keeps_its_rate():
     cluster.world.close()
 
 
-@pytest.mark.essential
 def test_damage_in_deleted_records_needs_no_other_replica():
     cluster, leader, *_ = start(replicas=1)
     delete_before(cluster, leader, 25)
@@ -364,6 +359,7 @@ def test_damage_in_deleted_records_needs_no_other_replica():
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("is_compacted", mostly_exhaustive([False, True]))
 @pytest.mark.parametrize("step", mostly_exhaustive([22, *range(1, 22, 3), *range(23, 80, 5)]))
 def test_repair_is_completed_after_a_crash_at_any_step(is_compacted, step):
@@ -391,6 +387,7 @@ def test_repair_is_completed_after_a_crash_at_any_step(is_compacted, step):
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("field", ["magic", "length, a little", "base offset, lower or higher"])
 def test_replica_is_repaired_when_the_start_after_a_kill_finds_the_damage(field):
     cluster, leader, follower, _ = start(CHECKPOINTS)
@@ -404,6 +401,7 @@ def test_replica_is_repaired_when_the_start_after_a_kill_finds_the_damage(field)
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 def test_large_append_that_is_damaged_before_a_checkpoint_is_repaired_after_a_kill():
     """The journal does not have its records."""
     cluster, leader, follower, _ = start(batches=0)
@@ -421,7 +419,6 @@ def test_large_append_that_is_damaged_before_a_checkpoint_is_repaired_after_a_ki
     cluster.world.close()
 
 
-@pytest.mark.essential
 def test_coordinator_that_loads_a_damaged_batch_has_it_repaired():
     cluster, coordinator = start_cluster(SETTINGS)
     create_topic(cluster, TOPIC, [coordinator.node_id])
@@ -440,6 +437,7 @@ def test_coordinator_that_loads_a_damaged_batch_has_it_repaired():
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("clients", "settings"),
     [
@@ -468,6 +466,7 @@ def compact_away_tombstones(cluster, leader, brokers):
         cluster.world.run_for(DELETE_RETENTION_S + 1)
 
 
+@pytest.mark.exhaustive
 def test_damaged_tombstone_that_the_others_have_dropped_does_not_bring_its_record_back():
     cluster, leader, *others = start(COMPACTED | {"log.cleaner.enable": "false"}, batches=0)
     write(cluster, leader, (b"key", b"deleted"), (b"kept", b"value"))
@@ -482,6 +481,7 @@ def test_damaged_tombstone_that_the_others_have_dropped_does_not_bring_its_recor
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("stop", mostly_exhaustive(["kill", "power_loss"]))
 @pytest.mark.parametrize("renames", mostly_exhaustive([6, 0, 1, 2, 3, 4, 8, 9, 11]))
 def test_crash_while_all_segments_are_replaced_does_not_bring_a_deleted_key_back(renames, stop):
@@ -525,6 +525,7 @@ async def _suspect(broker, offset):
     log_of(broker).suspect(offset)
 
 
+@pytest.mark.exhaustive
 def test_repair_from_a_replica_that_is_not_compacted_brings_no_deleted_or_aborted_record_back():
     cluster, leader, follower, _ = start(COMPACTED | {"log.cleaner.enable": "false"}, replicas=2, batches=0)
     [coordinator] = [broker for broker in cluster.running if broker.leads(TRANSACTION_STATE, 0)]
@@ -547,6 +548,7 @@ def test_repair_from_a_replica_that_is_not_compacted_brings_no_deleted_or_aborte
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("field", mostly_exhaustive(["value", "base offset, far ahead", "leader epoch"]))
 def test_compaction_that_meets_a_damage_waits_for_the_repair(field):
     cluster, leader, follower, _ = start(COMPACTED | {"log.cleaner.enable": "false"})
@@ -562,6 +564,7 @@ def test_compaction_that_meets_a_damage_waits_for_the_repair(field):
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("is_compacted", "lost_batches"), mostly_exhaustive([(True, [1, 1, 1]), (True, [5]), (False, [5])])
 )
@@ -594,6 +597,7 @@ def test_replica_that_diverges_since_an_unclean_election_is_no_source_of_a_repai
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("offset", [0, 2])
 def test_follower_keeps_committed_records_that_its_leader_lacks_when_it_is_damaged(offset, caplog):
     """The disk of the leader was set back to a snapshot, and the leader has committed other records since."""

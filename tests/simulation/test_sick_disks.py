@@ -29,7 +29,7 @@ from simulation.history import History
 from simulation.test_cluster_scenarios import TOPIC, controller_of
 from simulation.world import World
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.slow
 
 # Clients wait at most this long for a disk that hangs.
 FAILOVER_S = 8
@@ -115,7 +115,6 @@ def scene(request):
     scene.world.close()
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize(("role", "acks"), [("controller", -1), ("follower", 1)])
 def test_waiting_producer_gets_the_new_leader_when_syncs_hang(scene, role, acks):
     sick = getattr(scene, role)
@@ -152,6 +151,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("role", ["controller", "follower"])
 def test_node_stays_out_until_its_disk_has_recovered(scene, role, fault):
@@ -178,7 +178,6 @@ async def create_until_answered(address):
             return await admin_create_topic(address, "later", 1, 3)
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("fault", mostly_exhaustive(["syncs hang", "slow syncs", "very slow syncs"]))
 def test_nothing_moves_when_all_disks_are_sick(scene, fault):
     before = scene.partitions(), scene.controller.quorum.term
@@ -198,6 +197,7 @@ def test_nothing_moves_when_all_disks_are_sick(scene, fault):
     assert (scene.partitions(), scene.controller.quorum.term) == before
 
 
+@pytest.mark.exhaustive
 def test_nothing_moves_when_all_nodes_pause_during_a_sync(scene):
     before = scene.partitions()
     scene.keep_producing()
@@ -216,13 +216,13 @@ def test_nothing_moves_when_all_nodes_pause_during_a_sync(scene):
     assert scene.partitions() == before
 
 
+@pytest.mark.exhaustive
 def test_healthy_disks_are_not_probed(scene):
     scene.keep_producing()
     scene.world.run_for(3)
     assert not any(broker.machine.disk.exists(f"data/{PROBE_FILE}") for broker in scene.brokers)
 
 
-@pytest.mark.essential
 def test_only_replica_stays_the_leader_and_stores_no_retries_while_its_disk_hangs(scene):
     sick = scene.follower
     scene.create("single", replicas=1)
@@ -239,6 +239,7 @@ def test_only_replica_stays_the_leader_and_stores_no_retries_while_its_disk_hang
     scene.assert_writable("single")
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("scene", [{"offsets.topic.replication.factor": "1"}], indirect=True)
 def test_only_coordinator_serves_as_soon_as_its_disk_answers_again(scene):
     for _ in range(2):  # the first request creates the topic
@@ -261,6 +262,7 @@ def test_only_coordinator_serves_as_soon_as_its_disk_answers_again(scene):
     assert not commit().error_code
 
 
+@pytest.mark.exhaustive
 def test_slow_node_returns_when_another_one_fails(scene):
     scene.keep_producing()
     scene.follower.machine.disk_delays.slow_down(SYNCS, 0.6)
@@ -274,6 +276,7 @@ def test_slow_node_returns_when_another_one_fails(scene):
     scene.assert_writable()
 
 
+@pytest.mark.exhaustive
 def test_slow_node_stays_in_sync_as_a_follower_when_a_topic_needs_all_its_replicas(scene):
     scene.create("pairs", replicas=2)
     scene.keep_producing()
@@ -289,6 +292,7 @@ def test_slow_node_stays_in_sync_as_a_follower_when_a_topic_needs_all_its_replic
     scene.until(lambda: scene.led_by(scene.follower), 5)
 
 
+@pytest.mark.exhaustive
 def test_controller_hands_over_when_it_cannot_store_an_entry(scene):
     """It does not wait for the demotion of its broker, because it may have none."""
     scene.controller.machine.disk_delays.hang(SYNCS, path_part="metadata")
@@ -298,6 +302,7 @@ def test_controller_hands_over_when_it_cannot_store_an_entry(scene):
     scene.until(lambda: scene.follower.quorum.leader_id not in (None, scene.controller.node_id), FAILOVER_S)
 
 
+@pytest.mark.exhaustive
 def test_node_starts_after_a_power_loss_with_metadata_that_it_never_stored(scene):
     scene.keep_producing()
     scene.hang_until_out(scene.follower)
@@ -311,6 +316,7 @@ def test_node_starts_after_a_power_loss_with_metadata_that_it_never_stored(scene
     scene.assert_writable("later")
 
 
+@pytest.mark.exhaustive
 def test_metadata_is_refused_when_the_sick_node_receives_no_more_changes(scene):
     scene.keep_producing()
     scene.hang_until_out(scene.follower)
@@ -326,6 +332,7 @@ def test_metadata_is_refused_when_the_sick_node_receives_no_more_changes(scene):
     assert scene.call(scene.follower, MetadataRequest(topics=None), 12).topics
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("fail", [Scene.hang_until_out, Scene.pause_until_out])
 def test_node_waits_longer_after_each_failure_before_it_leads(scene, fail):
     scene.keep_producing()
@@ -340,7 +347,6 @@ def test_node_waits_longer_after_each_failure_before_it_leads(scene, fail):
     assert waits_s[0] + 5 < waits_s[1] < waits_s[2] - 5
 
 
-@pytest.mark.essential
 def test_node_that_keeps_failing_leads_only_what_no_other_can(scene):
     scene.create("pairs", replicas=2)
     first, second, _ = (scene.cluster.brokers[each] for each in scene.partitions()[0].replicas)

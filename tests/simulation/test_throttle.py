@@ -20,8 +20,6 @@ from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, leader_
 from simulation.test_compaction import produce
 from simulation.test_transaction_scenarios import address_of, run
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 RATES = {LEADER: "leader.replication.throttled.rate", FOLLOWER: "follower.replication.throttled.rate"}
 RATE = 10_000
@@ -82,7 +80,6 @@ def copied_bytes(broker: SimulatedBroker) -> int:
     return len(VALUE) * len(broker.records(TOPIC, 0))
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("settings", mostly_exhaustive([LEADER, FOLLOWER]))
 def test_lagging_replica_is_copied_at_the_configured_rate_until_it_is_raised(
     cluster: SimulatedCluster, behind: SimulatedBroker, settings: ThrottleSettings
@@ -100,6 +97,7 @@ def test_lagging_replica_is_copied_at_the_configured_rate_until_it_is_raised(
     wait_until_in_sync(cluster, behind)
 
 
+@pytest.mark.exhaustive
 def test_replica_is_not_throttled_when_the_topic_config_does_not_list_it(
     cluster: SimulatedCluster, behind: SimulatedBroker
 ) -> None:
@@ -109,7 +107,6 @@ def test_replica_is_not_throttled_when_the_topic_config_does_not_list_it(
     wait_until_in_sync(cluster, behind)
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("settings", [LEADER, FOLLOWER])
 def test_in_sync_replicas_are_never_throttled(cluster: SimulatedCluster, settings: ThrottleSettings) -> None:
     throttle(cluster, settings, 0)
@@ -119,6 +116,7 @@ def test_in_sync_replicas_are_never_throttled(cluster: SimulatedCluster, setting
     assert cluster.world.now_s - began_s < 2
 
 
+@pytest.mark.exhaustive
 def test_replica_with_all_records_joins_the_isr_even_with_a_rate_of_zero(
     cluster: SimulatedCluster, behind: SimulatedBroker
 ) -> None:
@@ -134,6 +132,7 @@ def test_replica_with_all_records_joins_the_isr_even_with_a_rate_of_zero(
     wait_until_in_sync(cluster, behind)
 
 
+@pytest.mark.exhaustive
 def test_in_sync_replicas_are_not_throttled_by_a_new_leader(cluster: SimulatedCluster) -> None:
     throttle(cluster, FOLLOWER, 0)
     former = leader_of(cluster)
@@ -146,6 +145,7 @@ def test_in_sync_replicas_are_not_throttled_by_a_new_leader(cluster: SimulatedCl
     assert cluster.world.now_s - began_s < 2
 
 
+@pytest.mark.exhaustive
 def test_throttled_replica_gets_no_response_for_each_append(cluster: SimulatedCluster, behind: SimulatedBroker) -> None:
     """A response without records would cause the next request at once."""
     throttle(cluster, LEADER, 0)

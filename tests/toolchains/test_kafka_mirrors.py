@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from support.processes.broker_process import StartBroker
 from support.processes.confluent import consumer, create_topic, deliver, producer, take
 from support.toolchains.secure_kafka import SecureKafka
 from support.waiting import wait_until
 
 from millstream.broker.tools.cli.app import run
+
+pytestmark = pytest.mark.toolchain
 
 TOPIC = "orders"
 TIMEOUT_S = 120.0

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 from confluent_kafka import KafkaException, Message
 from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
-from support.exhaustive import mostly_exhaustive
 from support.mirrors import Mirrored, connected, stored_batches
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition, take
 from support.toolchains.old_kafka import KafkaWithZooKeeper, release
@@ -25,6 +24,8 @@ from millstream.broker.client.topics import add_partitions, delete_topic
 from millstream.broker.security import AclEffect, Operation, PatternType, Resource
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ConfigSource
+
+pytestmark = pytest.mark.toolchain
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 TIMEOUT_S = 60.0
@@ -51,7 +52,7 @@ def started(version: str, directory: Path) -> Source:
     return KafkaWithZooKeeper(directory / "kafka", wanted, settings)
 
 
-@pytest.fixture(params=mostly_exhaustive(RELEASES))
+@pytest.fixture(params=RELEASES)
 def source(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Source]:
     with started(request.param, tmp_path) as kafka:
         yield kafka
@@ -144,7 +145,6 @@ def test_copy_equals_a_topic_of_a_former_release(source: Source, target: millstr
     assert read_partition(target.bootstrap, "orders", 3)[0].offset() == 0
 
 
-@pytest.mark.exhaustive
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("codec", ["none", "gzip"])
 def test_records_in_former_formats_keep_their_offsets(codec: str, oldest: Source, target: millstream.Cluster) -> None:
@@ -170,7 +170,6 @@ def test_records_in_former_formats_keep_their_offsets(codec: str, oldest: Source
         assert len(read_partition(target.bootstrap, topic)) == 501
 
 
-@pytest.mark.exhaustive
 @pytest.mark.timeout(300)
 def test_topic_without_an_id_is_recognized_when_it_was_created_again(
     oldest: Source, target: millstream.Cluster
@@ -207,7 +206,6 @@ def described(record: Message) -> tuple[Any, ...]:
     return record.offset(), record.key(), record.value(), max(time_ms, 0)
 
 
-@pytest.mark.exhaustive
 @pytest.mark.timeout(300)
 def test_topics_go_back_to_a_former_release(oldest: Source, target: millstream.Cluster) -> None:
     here, there = target.bootstrap, oldest.bootstrap

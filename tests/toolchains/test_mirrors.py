@@ -19,6 +19,8 @@ import millstream
 from millstream.broker.client.configs import Alterations, alter_configs
 from millstream.protocol.config_numbers import ResourceType
 
+pytestmark = pytest.mark.toolchain
+
 PARTITIONS = 3
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 RECORDS_PER_CODEC = 20_000

@@ -23,6 +23,8 @@ from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.mirrors import describe_mirrors
 from millstream.broker.tools.cli.app import run
 
+pytestmark = pytest.mark.toolchain
+
 # With its storage in memory. It has the interface of Confluent's registry 6 at this path.
 VERSION = "2.3.1.Final"
 PATH = "/apis/ccompat/v6"

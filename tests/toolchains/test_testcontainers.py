@@ -14,6 +14,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from support.toolchains.docker_image import docker, millstream_image
 from support.toolchains.installs import SOURCES, installed, need, run
 
+pytestmark = pytest.mark.toolchain
+
 PROGRAMS = SOURCES / "testcontainers"
 # Testcontainers for Python and Node starts versions before 7 and 8 with ZooKeeper.
 IMAGE = "millstream:8.0.0"

@@ -11,6 +11,8 @@ from confluent_kafka import Consumer, KafkaError
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer
 
+pytestmark = pytest.mark.exhaustive
+
 # The consumer settings of the chapter.
 CONSUMER: dict[str, Any] = {
     "auto.offset.reset": "earliest",

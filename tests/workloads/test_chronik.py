@@ -11,6 +11,8 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import deliver, read_partition
 
+pytestmark = pytest.mark.exhaustive
+
 StartBroker = Callable[..., BrokerProcess]
 DEADLINE_S = 60.0
 

@@ -13,6 +13,8 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, poll_until, read_partition, take
 from support.processes.group_members import Members
 
+pytestmark = pytest.mark.exhaustive
+
 MESSAGE_BYTES_MAX = 52_428_800
 # All broker settings of their test environment.
 BROKER: dict[str, str] = {

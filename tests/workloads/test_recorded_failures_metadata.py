@@ -32,6 +32,8 @@ from millstream.protocol.messages.offset_for_leader_epoch import (
 )
 from millstream.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 
+pytestmark = pytest.mark.exhaustive
+
 StartBroker = Callable[..., BrokerProcess]
 
 

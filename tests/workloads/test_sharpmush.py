@@ -16,6 +16,8 @@ from support.processes.confluent import DEADLINE_S, deliver, read_partition, tak
 from support.processes.confluent_admin import refusal
 from support.waiting import wait_until
 
+pytestmark = pytest.mark.exhaustive
+
 MESSAGE_BYTES_MAX = 6 * 1024 * 1024
 PRODUCER: dict[str, Any] = {
     "compression.type": "lz4",

@@ -17,7 +17,7 @@ from support.waiting import wait_until
 import millstream
 from millstream.broker.tools.cli.app import run
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.slow
 
 DEADLINE_S = 60.0
 NODES = (1, 2, 3)
@@ -62,7 +62,6 @@ def replicas(cluster: millstream.Cluster, topic: str) -> set[int]:
     return set(metadata.topics[topic].partitions[0].replicas)
 
 
-@pytest.mark.essential
 def test_records_bytes_and_requests_are_counted_once_in_the_cluster(cluster: millstream.Cluster) -> None:
     cluster.create_topic("orders", partitions=3)
     cluster.produce("orders", [b"value"] * 30)
@@ -77,7 +76,6 @@ def test_records_bytes_and_requests_are_counted_once_in_the_cluster(cluster: mil
     assert total(cluster, "kafka_controller_kafkacontroller_activecontrollercount") == 1
 
 
-@pytest.mark.essential
 def test_lag_includes_partitions_that_other_nodes_lead(cluster: millstream.Cluster) -> None:
     cluster.create_topic("visits", partitions=3)
     cluster.produce("visits", [(b"key %d" % number, b"value") for number in range(30)])  # some in each partition
@@ -91,6 +89,7 @@ def test_lag_includes_partitions_that_other_nodes_lead(cluster: millstream.Clust
     assert not any("partition=" in name for name in scrape(cluster, 1, "?partitions=false"))
 
 
+@pytest.mark.exhaustive
 def test_lag_of_a_share_group_is_its_number_of_unfinished_records(cluster: millstream.Cluster) -> None:
     cluster.create_topic("jobs", partitions=3)
     cluster.produce("jobs", [(b"key %d" % number, b"value") for number in range(30)])
@@ -100,7 +99,6 @@ def test_lag_of_a_share_group_is_its_number_of_unfinished_records(cluster: mills
     wait_until(lambda: total(cluster, 'kafka_consumergroup_lag_sum{consumergroup="w",topic="jobs"}') == 30)
 
 
-@pytest.mark.essential
 def test_lag_in_seconds_is_the_age_of_the_first_record_that_a_group_has_not_committed(
     cluster: millstream.Cluster,
 ) -> None:
@@ -132,6 +130,7 @@ def test_lag_in_seconds_is_the_age_of_the_first_record_that_a_group_has_not_comm
         assert found['kafka_consumergroup_group_max_lag_seconds{group="archive"}'] == ages[1]
 
 
+@pytest.mark.exhaustive
 def test_elections_of_replicas_that_are_not_in_sync_are_counted(cluster: millstream.Cluster) -> None:
     settings = {"unclean.leader.election.enable": "true", "min.insync.replicas": 1}
     cluster.create_topic("risky", replication_factor=2, configs=settings)
@@ -149,6 +148,7 @@ def test_elections_of_replicas_that_are_not_in_sync_are_counted(cluster: millstr
     cluster.start(leader)
 
 
+@pytest.mark.exhaustive
 def test_each_partition_has_the_metrics_that_boards_for_kafka_use(cluster: millstream.Cluster) -> None:
     cluster.create_topic("boards", configs={"min.insync.replicas": 2})
     cluster.wait_until_in_sync("boards")
@@ -175,6 +175,7 @@ def test_each_partition_has_the_metrics_that_boards_for_kafka_use(cluster: mills
     cluster.start(3)
 
 
+@pytest.mark.exhaustive
 def test_metrics_have_the_findings_of_cluster_health(
     cluster: millstream.Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -201,6 +202,7 @@ def test_metrics_have_the_findings_of_cluster_health(
     wait_until(lambda: not problems())
 
 
+@pytest.mark.exhaustive
 def test_stopped_node_shows_as_fenced_and_its_partitions_as_under_replicated(cluster: millstream.Cluster) -> None:
     cluster.create_topic("payments", partitions=3, configs={"min.insync.replicas": 2})
     cluster.wait_until_in_sync("payments")
@@ -219,7 +221,6 @@ def test_stopped_node_shows_as_fenced_and_its_partitions_as_under_replicated(clu
     wait_until(lambda: total(cluster, expands, left) >= expanded + 3)
 
 
-@pytest.mark.essential
 def test_reference_has_every_metric_that_a_node_serves(cluster: millstream.Cluster) -> None:
     reference = (ROOT / "docs" / "reference" / "metrics.md").read_text(encoding="utf-8")
     with urllib.request.urlopen(f"{address_of(cluster, 1)}/metrics", timeout=DEADLINE_S) as response:

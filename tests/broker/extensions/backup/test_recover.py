@@ -17,7 +17,7 @@ from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.producer import new_producer_id
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.slow
 
 TIMEOUT_S = 60.0
 VALUES = [b"%d" % number for number in range(100)]
@@ -57,7 +57,6 @@ def values(node: BrokerProcess, partition: int) -> list[bytes]:
     return [record.value() for record in read_partition(node.bootstrap, "orders", partition)]
 
 
-@pytest.mark.essential
 def test_every_record_and_offset_is_there_when_metadata_and_identity_are_lost(
     node: BrokerProcess, message: Message
 ) -> None:
@@ -77,6 +76,7 @@ def test_every_record_and_offset_is_there_when_metadata_and_identity_are_lost(
     assert values(node, 0) == [*VALUES, b"new", b"new", b"new"]
 
 
+@pytest.mark.exhaustive
 def test_new_producers_get_no_ids_of_the_range_of_first_records(start_broker, message, tmp_path):
     (tmp_path / "orders.txt").write_text("first\n")
     (tmp_path / "setup.yaml").write_text("topics: {orders: {records: orders.txt}}")
@@ -92,6 +92,7 @@ def test_new_producers_get_no_ids_of_the_range_of_first_records(start_broker, me
     assert values(node, 0) == [b"first"]
 
 
+@pytest.mark.exhaustive
 def test_missing_partitions_are_empty(node: BrokerProcess, message: Message) -> None:
     shutil.rmtree(node.data_directory / "metadata")
     shutil.rmtree(node.data_directory / "orders-0")
@@ -100,6 +101,7 @@ def test_missing_partitions_are_empty(node: BrokerProcess, message: Message) -> 
     assert [values(node, partition) for partition in (0, 1)] == [[], VALUES]
 
 
+@pytest.mark.exhaustive
 def test_nothing_changes_when_the_directory_is_only_checked(node: BrokerProcess, message: Message) -> None:
     shutil.rmtree(node.data_directory / "metadata")
     before = tree(node.data_directory)
@@ -107,7 +109,6 @@ def test_nothing_changes_when_the_directory_is_only_checked(node: BrokerProcess,
     assert tree(node.data_directory) == before
 
 
-@pytest.mark.essential
 def test_metadata_that_is_not_lost_is_never_replaced(node: BrokerProcess, message: Message, tmp_path: Path) -> None:
     before = tree(node.data_directory)
     assert "nothing to recover" in message("recover", "--data", node.data_directory, code=1)
@@ -116,6 +117,7 @@ def test_metadata_that_is_not_lost_is_never_replaced(node: BrokerProcess, messag
     assert not (tmp_path / "new").exists()
 
 
+@pytest.mark.exhaustive
 def test_copy_of_a_partition_is_refused(node: BrokerProcess, message: Message) -> None:
     """The copy would have become a topic of its own, with the same topic id."""
     shutil.rmtree(node.data_directory / "metadata")

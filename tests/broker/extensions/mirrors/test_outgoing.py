@@ -18,7 +18,7 @@ from support.waiting import wait_until
 import millstream
 from millstream.broker.tools.cli.app import run
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.slow
 TIMEOUT_S = 60.0
 
 
@@ -62,7 +62,6 @@ def committed_offset(node: BrokerProcess, group: str, topic: str) -> int:
     return offset
 
 
-@pytest.mark.essential
 def test_committed_records_arrive_as_they_were_written(here: BrokerProcess, there: BrokerProcess) -> None:
     topic = "records"
     create_topic(here.bootstrap, topic, 2, configs={"retention.ms": "99999999"})
@@ -91,7 +90,6 @@ def test_committed_records_arrive_as_they_were_written(here: BrokerProcess, ther
         assert content(committed_records(there, topic, partition)) == expected
 
 
-@pytest.mark.essential
 def test_groups_go_on_at_the_same_record(here: BrokerProcess, there: BrokerProcess) -> None:
     topic = "groups"
     create_topic(here.bootstrap, topic)
@@ -116,6 +114,7 @@ def test_groups_go_on_at_the_same_record(here: BrokerProcess, there: BrokerProce
     reader.close()
 
 
+@pytest.mark.exhaustive
 def test_nothing_is_lost_or_repeated_when_either_side_is_killed(here: BrokerProcess, there: BrokerProcess) -> None:
     topic = "killed"
     create_topic(here.bootstrap, topic)
@@ -133,6 +132,7 @@ def test_nothing_is_lost_or_repeated_when_either_side_is_killed(here: BrokerProc
     assert [record.value() for record in committed_records(there, topic)] == expected
 
 
+@pytest.mark.exhaustive
 def test_copy_begins_when_its_first_transaction_was_aborted(here: BrokerProcess, there: BrokerProcess) -> None:
     """As after a failure, the target has nothing but these records, and the table of offsets is empty."""
     topic = "first"
@@ -150,6 +150,7 @@ def test_copy_begins_when_its_first_transaction_was_aborted(here: BrokerProcess,
     assert [record.value() for record in committed_records(there, topic)] == [b"%d" % number for number in range(10)]
 
 
+@pytest.mark.exhaustive
 def test_status_says_for_how_long_the_target_has_lacked_records(
     here: BrokerProcess, there: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -175,6 +176,7 @@ def test_status_says_for_how_long_the_target_has_lacked_records(
     wait_until(lambda: behind_ms() == 0)
 
 
+@pytest.mark.exhaustive
 def test_topic_that_was_deleted_at_the_target_is_copied_again(here: BrokerProcess, there: BrokerProcess) -> None:
     topic = "again"
     create_topic(here.bootstrap, topic)
@@ -189,6 +191,7 @@ def test_topic_that_was_deleted_at_the_target_is_copied_again(here: BrokerProces
     assert [record.value() for record in committed_records(there, topic)] == [b"%d" % number for number in range(11)]
 
 
+@pytest.mark.exhaustive
 def test_topic_with_other_records_at_the_target_is_reported(
     here: BrokerProcess, there: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -217,6 +220,7 @@ def test_topic_with_other_records_at_the_target_is_reported(
     )
 
 
+@pytest.mark.exhaustive
 def test_sync_succeeds_only_when_the_newest_topic_is_copied(here: BrokerProcess, there: BrokerProcess) -> None:
     deliver(producer(here.bootstrap), "newest-1", [{"value": b"1"}])
     create = ["mirrors", "create", "newest", "--to", there.bootstrap, "--topics", "newest.*", "-b", here.bootstrap]
@@ -230,6 +234,7 @@ def test_sync_succeeds_only_when_the_newest_topic_is_copied(here: BrokerProcess,
     assert content(committed_records(there, "newest-2")) == content(committed_records(here, "newest-2"))
 
 
+@pytest.mark.exhaustive
 def test_topic_that_was_created_again_at_the_target_gets_all_records(here: BrokerProcess, there: BrokerProcess) -> None:
     """Consumers create it as soon as it was deleted (auto.create.topics.enable)."""
     topic = "replaced"
@@ -247,6 +252,7 @@ def test_topic_that_was_created_again_at_the_target_gets_all_records(here: Broke
     assert [record.value() for record in committed_records(there, topic)] == [b"%d" % number for number in range(10)]
 
 
+@pytest.mark.exhaustive
 def test_mistakes_of_an_operator_are_explained(
     here: BrokerProcess, there: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -279,6 +285,7 @@ def topics_of(node: BrokerProcess) -> set[str]:
     return set(consumer(node.bootstrap).list_topics(timeout=TIMEOUT_S).topics)
 
 
+@pytest.mark.exhaustive
 def test_nothing_follows_a_gap_when_this_cluster_has_lost_records(
     there: BrokerProcess, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -311,6 +318,7 @@ def test_nothing_follows_a_gap_when_this_cluster_has_lost_records(
         assert len(committed_records(there, topic)) == 20
 
 
+@pytest.mark.exhaustive
 def test_another_node_goes_on_when_the_one_that_sends_dies(
     there: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -29,7 +29,7 @@ from millstream.protocol.messages.topics import CreatableTopicResult, CreateTopi
 from millstream.protocol.messages.transactions import InitProducerIdResponse
 from millstream.protocol.records import build_batch, iterate_batches, read_records
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.slow
 FEW = {"transaction.state.log.num.partitions": "1"}
 
 
@@ -87,6 +87,7 @@ def compare_again(mirror):
 # --- incoming ---
 
 
+@pytest.mark.exhaustive
 def test_source_that_builds_its_batches_for_each_fetch_is_copied(mirror, here, other):
     def rebuild(request, ask):
         """Each batch begins two records before the offset that was asked for."""
@@ -114,6 +115,7 @@ def test_source_that_builds_its_batches_for_each_fetch_is_copied(mirror, here, o
     assert mirror.states() == {f"{mirror.name}-0": "MIRRORING"}
 
 
+@pytest.mark.exhaustive
 def test_throttled_answers_without_partitions_are_asked_again(mirror, here, other):
     create_topic(other.direct, mirror.name, 3)
     records = [{"value": b"1", "partition": index} for index in range(3)]
@@ -127,6 +129,7 @@ def test_throttled_answers_without_partitions_are_asked_again(mirror, here, othe
     wait_until(lambda: [values(here, mirror.name, index) for index in range(3)] == [[b"1", b"1"]] * 3)
 
 
+@pytest.mark.exhaustive
 def test_wrong_leader_epochs_of_old_metadata_do_not_stop_the_copy(mirror, here, other):
     def before_version_9(_, ask):
         response = ask()
@@ -146,6 +149,7 @@ def test_wrong_leader_epochs_of_old_metadata_do_not_stop_the_copy(mirror, here, 
     wait_until(lambda: values(here, mirror.name) == numbers(0, 3))
 
 
+@pytest.mark.exhaustive
 def test_damaged_and_withheld_partitions_are_stalled_while_others_go_on(mirror, here, other):
     def spoil(_, ask):
         response = ask()
@@ -169,6 +173,7 @@ def test_damaged_and_withheld_partitions_are_stalled_while_others_go_on(mirror, 
 # --- outgoing ---
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("shows_limit", [True, False], ids=["known", "hidden"])
 def test_small_limit(shows_limit, here, other, capfd):
     """Batches of both kinds are split: those that were joined, and those that were stored too large."""
@@ -191,7 +196,6 @@ def test_small_limit(shows_limit, here, other, capfd):
     assert not mirror.run("delete")[0]
 
 
-@pytest.mark.essential
 def test_refused_partitions_neither_stop_others_nor_abort_their_records(mirror, here, other):
     refused = f"{mirror.name}-refused"
     create_topic(here, refused, 4, configs={"message.timestamp.after.max.ms": str(2**62)})
@@ -205,6 +209,7 @@ def test_refused_partitions_neither_stop_others_nor_abort_their_records(mirror, 
         assert Log(client, (mirror.name, 0)).record_at(0).value == b"0"
 
 
+@pytest.mark.exhaustive
 def test_partitions_whose_errors_end_the_transaction_do_not_stop_others(mirror, here, other):
     """After such an error, the batch may be in the log."""
     broken = f"{mirror.name}-broken"
@@ -258,6 +263,7 @@ def with_coordinator_at(port, key_type):
     return {ApiKey.FIND_COORDINATOR: move_away}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("has_begun", [False, True], ids=["at once", "later"])
 def test_leader_that_cannot_be_reached_does_not_stop_others(has_begun, here, other, capfd):
     mirror = Commands(f"far-{has_begun}", here, capfd)
@@ -286,6 +292,7 @@ def lags(mirror):
     return {topic.name: topic.partitions[0].lag for topic in mirror.status().topics}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("has_begun", [False, True], ids=["at once", "later"])
 @pytest.mark.parametrize("part", ["coordinator", "table"])
 def test_mirror_that_cannot_reach_what_all_records_need_is_stalled(part, has_begun, here, other, capfd):
@@ -321,6 +328,7 @@ def test_mirror_that_cannot_reach_what_all_records_need_is_stalled(part, has_beg
     assert not mirror.run("delete")[0]
 
 
+@pytest.mark.exhaustive
 def test_error_is_shown_while_it_is_retried_until_a_long_timeout(mirror, here, other):
     write(here, mirror.name, numbers(0, 5))
     with closed_port() as port:
@@ -331,6 +339,7 @@ def test_error_is_shown_while_it_is_retried_until_a_long_timeout(mirror, here, o
     wait_until(lambda: values(other.direct, mirror.name) == numbers(0, 5))
 
 
+@pytest.mark.exhaustive
 def test_records_do_not_wait_for_the_coordinator_of_a_group(mirror, here, other):
     write(here, mirror.name, numbers(0, 5))
     with connected(here) as client:
@@ -351,6 +360,7 @@ def test_records_do_not_wait_for_the_coordinator_of_a_group(mirror, here, other)
         other.changes.clear()
 
 
+@pytest.mark.exhaustive
 def test_target_that_allows_only_short_transactions_gets_records(mirror, here, other):
     def limit(request, ask):
         if request.transaction_timeout_ms > 20_000:
@@ -363,6 +373,7 @@ def test_target_that_allows_only_short_transactions_gets_records(mirror, here, o
     wait_until(lambda: values(other.direct, mirror.name) == numbers(0, 5))
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("timeout_s", [1, pytest.param(8, marks=pytest.mark.exhaustive)])
 def test_record_that_needs_longer_than_the_timeout_gets_more_time(timeout_s, here, other, capfd):
     mirror, timeouts_ms = Commands(f"patient-{timeout_s}", here, capfd), []
@@ -386,6 +397,7 @@ def test_record_that_needs_longer_than_the_timeout_gets_more_time(timeout_s, her
     assert not mirror.run("delete")[0]
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("size_bytes", [500_000, 10], ids=["too large for the line", "small"])
 def test_record_without_an_answer_does_not_stop_others(size_bytes, here, other, capfd):
     mirror = Commands(f"unanswered-{size_bytes}", here, capfd)
@@ -410,6 +422,7 @@ def test_record_without_an_answer_does_not_stop_others(size_bytes, here, other, 
     assert not mirror.run("delete")[0]
 
 
+@pytest.mark.exhaustive
 def test_large_records_get_their_turn_beside_a_busy_topic(mirror, here, other):
     """The busy topic has an idle partition, which is always first in the line."""
     busy, large, is_done = f"{mirror.name}-a", f"{mirror.name}-b", threading.Event()
@@ -432,6 +445,7 @@ def test_large_records_get_their_turn_beside_a_busy_topic(mirror, here, other):
     is_done.set()
 
 
+@pytest.mark.exhaustive
 def test_setting_that_a_policy_refuses_is_named_and_the_topic_is_copied(mirror, here, other):
     def create(request, ask):
         [topic] = request.topics
@@ -456,6 +470,7 @@ def test_setting_that_a_policy_refuses_is_named_and_the_topic_is_copied(mirror, 
     mirror.wait_for_remark(f"segment.bytes of {mirror.name}: it is 26214400 at the source")
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("timestamps", ["CreateTime", "LogAppendTime"])
 def test_group_goes_on_at_its_record_when_the_table_has_no_entry_for_it(timestamps, here, other, capfd):
     mirror = Commands(f"no-entry-{timestamps}", here, capfd)
@@ -478,6 +493,7 @@ def test_group_goes_on_at_its_record_when_the_table_has_no_entry_for_it(timestam
     assert not mirror.run("delete")[0]
 
 
+@pytest.mark.exhaustive
 def test_way_back_is_open_after_a_transaction_that_was_open_at_the_promotion(mirror, here, other, capfd):
     write(other.direct, mirror.name, [b"committed"])
     writer = producer(other.direct, transactional_id=mirror.name)
@@ -496,6 +512,7 @@ def test_way_back_is_open_after_a_transaction_that_was_open_at_the_promotion(mir
     assert not back.run("delete")[0]
 
 
+@pytest.mark.exhaustive
 def test_late_way_back_is_open_when_the_copied_records_have_expired_here(mirror, here, other, capfd):
     write(other.direct, mirror.name, [b"old"])
     mirror.create("--from", other.bootstrap)

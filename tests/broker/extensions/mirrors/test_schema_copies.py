@@ -18,8 +18,6 @@ from millstream.broker.extensions.schemas.registry import error_response
 from millstream.broker.extensions.schemas.routes import RegistryRequest, answer
 from millstream.broker.extensions.schemas.state import RegistryState
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 REFERENCE = {"name": "Customer", "subject": "customer", "version": 1}
 ORDER = '{"type": "record", "name": "Order", "fields": [{"name": "customer", "type": "Customer"}]}'
 
@@ -73,7 +71,6 @@ def filled(source: Registry) -> Registry:
     return source
 
 
-@pytest.mark.essential
 def test_copy_has_all_ids_versions_and_deletions() -> None:
     source, target = filled(Registry()), Registry()
     assert copied(source, target) == []
@@ -82,7 +79,6 @@ def test_copy_has_all_ids_versions_and_deletions() -> None:
     assert copied(source, target) == []
 
 
-@pytest.mark.essential
 def test_subjects_of_topics_also_have_the_names_of_the_copies() -> None:
     settings = parse_settings({"bootstrap.servers": "h", "topics.include": "orders", "mirror.topic.prefix": "east."})
     source, target = filled(Registry()), Registry()
@@ -96,6 +92,7 @@ def test_subjects_of_topics_also_have_the_names_of_the_copies() -> None:
     assert target.schemas == source.schemas | renamed
 
 
+@pytest.mark.exhaustive
 def test_copies_in_both_directions_do_not_get_more_and_more_names() -> None:
     east, west = Registry(), Registry()
     east.register("orders-value", '"int"')
@@ -107,6 +104,7 @@ def test_copies_in_both_directions_do_not_get_more_and_more_names() -> None:
     assert {subject for subject, *_ in west.schemas} == {"orders-value", "east.orders-value", "west.orders-value"}
 
 
+@pytest.mark.exhaustive
 def test_schemas_are_found_by_subject_when_the_registry_cannot_list_them() -> None:
     source, target = filled(Registry(can_list=False)), Registry()
     assert copied(source, target) == []
@@ -125,13 +123,13 @@ class Interrupted(Registry):
         return self._rest(found) if path.startswith("/schemas?") and "deleted=true" not in path else found
 
 
-@pytest.mark.essential
 def test_schemas_are_not_deleted_because_a_list_lacks_them() -> None:
     source, target = filled(Interrupted(lambda found: found[1:])), Registry()
     assert copied(source, target) == []
     assert target.schemas == source.schemas
 
 
+@pytest.mark.exhaustive
 def test_nothing_is_copied_while_a_proxy_answers_for_the_registry() -> None:
     source, target = filled(Interrupted(lambda found: read_answer(404, b"404 page not found", "here"))), Registry()
     with pytest.raises(ClientError, match="status 404"):
@@ -139,6 +137,7 @@ def test_nothing_is_copied_while_a_proxy_answers_for_the_registry() -> None:
     assert not target.schemas
 
 
+@pytest.mark.exhaustive
 def test_schema_that_was_deleted_here_by_mistake_is_visible_again() -> None:
     source, target = filled(Registry()), Registry()
     copied(source, target)
@@ -147,6 +146,7 @@ def test_schema_that_was_deleted_here_by_mistake_is_visible_again() -> None:
     assert target.schemas == source.schemas
 
 
+@pytest.mark.exhaustive
 def test_schemas_that_replace_deleted_ones_are_copied_with_their_ids() -> None:
     source, target = filled(Registry()), Registry()
     copied(source, target)
@@ -164,6 +164,7 @@ def test_schemas_that_replace_deleted_ones_are_copied_with_their_ids() -> None:
     assert reference["version"] == 2
 
 
+@pytest.mark.exhaustive
 @pytest.mark.slow
 def test_more_schemas_than_fit_into_one_answer_are_copied() -> None:
     source, target = Registry(), Registry()
@@ -173,7 +174,6 @@ def test_more_schemas_than_fit_into_one_answer_are_copied() -> None:
     assert target.schemas == source.schemas
 
 
-@pytest.mark.essential
 def test_later_changes_of_the_source_arrive() -> None:
     source, target = filled(Registry()), Registry()
     copied(source, target)
@@ -186,7 +186,6 @@ def test_later_changes_of_the_source_arrive() -> None:
     assert target.ask("GET", "/config/orders-value") == {"compatibilityLevel": "NONE"}
 
 
-@pytest.mark.essential
 def test_registry_with_schemas_of_its_own_is_not_changed() -> None:
     source, target = filled(Registry()), Registry()
     target.register("local", '"bytes"')
@@ -199,6 +198,7 @@ def test_registry_with_schemas_of_its_own_is_not_changed() -> None:
     assert target.ask("GET", "/config/customer") is None
 
 
+@pytest.mark.exhaustive
 def test_schemas_of_another_context_are_not_in_the_way() -> None:
     source, target = filled(Registry()), Registry()
     target.register(":.local:orders", '"bytes"')
@@ -206,7 +206,6 @@ def test_schemas_of_another_context_are_not_in_the_way() -> None:
     assert target.schemas == source.schemas | {(":.local:orders", 1, 1, False)}
 
 
-@pytest.mark.essential
 def test_copy_assigns_ids_only_when_nothing_is_copied_any_more() -> None:
     source, target = filled(Registry()), Registry()
     copied(source, target)

@@ -23,7 +23,7 @@ from millstream.broker.client.share_groups import set_start_offsets, share_offse
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ConfigSource
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.slow
 TIMEOUT_S = 60.0
 # A default of the source's brokers.
 RETENTION = {"retention.bytes": "1000000000000"}
@@ -84,7 +84,6 @@ def commit(node: BrokerProcess, group: str, topic: str, offset: int) -> None:
     client.close()
 
 
-@pytest.mark.essential
 def test_group_continues_at_the_copy(source: BrokerProcess, target: BrokerProcess) -> None:
     topic = "continue"
     create_topic(source.bootstrap, topic)
@@ -105,6 +104,7 @@ def test_group_continues_at_the_copy(source: BrokerProcess, target: BrokerProces
     reader.close()
 
 
+@pytest.mark.exhaustive
 def test_group_with_members_here_keeps_its_offsets(
     source: BrokerProcess, target: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -129,6 +129,7 @@ def test_group_with_members_here_keeps_its_offsets(
     assert committed(target, "active", (topic, 0)) == [70]
 
 
+@pytest.mark.exhaustive
 def test_share_group_begins_where_it_was(source: BrokerProcess, target: BrokerProcess) -> None:
     topic = "shared"
     create_topic(source.bootstrap, topic)
@@ -143,6 +144,7 @@ def test_share_group_begins_where_it_was(source: BrokerProcess, target: BrokerPr
     at_target.close()
 
 
+@pytest.mark.exhaustive
 def test_offset_beyond_the_end_of_the_copy_is_reported(
     source: BrokerProcess, target: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -161,6 +163,7 @@ def test_offset_beyond_the_end_of_the_copy_is_reported(
     )
 
 
+@pytest.mark.exhaustive
 def test_added_partitions_are_copied_from_their_first_record(source: BrokerProcess, target: BrokerProcess) -> None:
     topic = "grows"
     create_topic(source.bootstrap, topic, 3)
@@ -182,6 +185,7 @@ def topic_partitions(node: BrokerProcess, topic: str) -> int:
     return count
 
 
+@pytest.mark.exhaustive
 def test_settings_and_acls_follow_the_source(
     source: BrokerProcess, target: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -226,6 +230,7 @@ def test_settings_and_acls_follow_the_source(
     wait_until(lambda: "revocation" in {each["kind"] for each in mirror.status(capfd)["skipped"]})
 
 
+@pytest.mark.exhaustive
 def test_permission_is_revoked_when_the_source_lacks_it_for_some_time(
     source: BrokerProcess, start_broker: StartBroker, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -257,6 +262,7 @@ def test_permission_is_revoked_when_the_source_lacks_it_for_some_time(
     wait_until(lambda: not is_allowed_after_sync())
 
 
+@pytest.mark.exhaustive
 def test_retention_is_kept_when_it_becomes_the_default_of_the_source(
     source: BrokerProcess, target: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -273,7 +279,6 @@ def test_retention_is_kept_when_it_becomes_the_default_of_the_source(
     assert (found["retention.bytes"]["value"], found["retention.bytes"]["source"]) == (*RETENTION.values(), "topic")
 
 
-@pytest.mark.essential
 def test_last_offsets_are_copied_before_a_copy_is_promoted(source: BrokerProcess, target: BrokerProcess) -> None:
     topic = "promoted"
     create_topic(source.bootstrap, topic)
@@ -288,6 +293,7 @@ def test_last_offsets_are_copied_before_a_copy_is_promoted(source: BrokerProcess
     assert committed(target, "promoted", (topic, 0)) == [7]
 
 
+@pytest.mark.exhaustive
 def test_promotion_is_refused_when_this_node_cannot_log_in_to_copy_groups(
     source: BrokerProcess, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -308,6 +314,7 @@ def test_promotion_is_refused_when_this_node_cannot_log_in_to_copy_groups(
         assert not run(["mirrors", "failover", "login", "-b", plain])
 
 
+@pytest.mark.exhaustive
 def test_copy_is_not_copied_back_to_its_source(
     source: BrokerProcess, target: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -319,6 +326,7 @@ def test_copy_is_not_copied_back_to_its_source(
         assert "copies circle from this cluster" in capfd.readouterr().err
 
 
+@pytest.mark.exhaustive
 def test_clusters_copy_topics_of_each_other_when_the_copies_have_prefixes(
     source: BrokerProcess, target: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -360,6 +368,7 @@ def test_clusters_copy_topics_of_each_other_when_the_copies_have_prefixes(
     deliver(producer(target.bootstrap), "west.both", [{"value": b"written here"}])
 
 
+@pytest.mark.exhaustive
 def test_setting_is_removed_when_the_source_lacks_it_for_some_time(
     source: BrokerProcess, target: BrokerProcess
 ) -> None:

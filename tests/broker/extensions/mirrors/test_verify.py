@@ -28,7 +28,7 @@ from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import build_batch, iterate_batches, read_records
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.slow
 SETTINGS = {
     "transaction.state.log.num.partitions": "1",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -103,6 +103,7 @@ def spoil(records):
     return [record for record in records if record.key != b"160"]
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_copy_with_a_changed_and_a_missing_record(policy, mirror, other):
     create_topic(other.direct, mirror.name, configs={"cleanup.policy": policy})
@@ -129,6 +130,7 @@ def test_copy_with_a_changed_and_a_missing_record(policy, mirror, other):
     assert mirror.run("verify", "--sample", "200")[0] == DIFFERS
 
 
+@pytest.mark.exhaustive
 def test_target_with_a_changed_and_deleted_records(mirror, here, other):
     deliver(producer(here, linger_ms=100), mirror.name, RECORDS)
     mirror.begin("--to", other.bootstrap)
@@ -148,6 +150,7 @@ def test_target_with_a_changed_and_deleted_records(mirror, here, other):
     assert mirror.run("sync")[0] == DIFFERS
 
 
+@pytest.mark.exhaustive
 def test_target_may_delete_expired_records_before_the_source(mirror, here, other):
     deliver(producer(here), mirror.name, [{"value": b"expired", "timestamp": 1000}, {"value": b"new"}])
     mirror.begin("--to", other.bootstrap)
@@ -160,6 +163,7 @@ def test_target_may_delete_expired_records_before_the_source(mirror, here, other
     assert "Apart from that, both sides are equal" in said
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("sample", [[], ["--sample", "2"]], ids=["all", "sample"])
 def test_target_may_lack_records_for_its_size_only_when_it_is_full(sample, mirror, here, other):
     create_topic(here, mirror.name, configs={"retention.bytes": "50000"})
@@ -174,6 +178,7 @@ def test_target_may_lack_records_for_its_size_only_when_it_is_full(sample, mirro
         assert code == expected[0] and expected[1] in said, said
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("policy", ["delete", "compact,delete"])
 def test_source_that_begins_between_two_entries_of_the_table(policy, mirror, here, other):
     create_topic(here, mirror.name, configs={"cleanup.policy": policy})
@@ -201,6 +206,7 @@ def test_source_that_begins_between_two_entries_of_the_table(policy, mirror, her
     assert (code, "at offset 4" in said) == (DIFFERS, True)
 
 
+@pytest.mark.exhaustive
 def test_target_that_replaces_timestamps_is_named_and_is_no_failure(mirror, here, other):
     create_topic(other.direct, mirror.name, configs={"message.timestamp.type": "LogAppendTime"})
     deliver(producer(here), mirror.name, RECORDS[:3])
@@ -220,6 +226,7 @@ def begin_transaction(bootstrap, topic):
     return writer
 
 
+@pytest.mark.exhaustive
 def test_records_behind_an_open_transaction_are_not_sent_yet(mirror, here, other):
     deliver(producer(here), mirror.name, RECORDS[:1])
     writer = begin_transaction(here, mirror.name)
@@ -236,6 +243,7 @@ def test_records_behind_an_open_transaction_are_not_sent_yet(mirror, here, other
     assert values(other.direct, mirror.name) == [each["value"] for each in RECORDS[:4]]
 
 
+@pytest.mark.exhaustive
 def test_copy_that_lacks_records_behind_an_open_transaction_is_not_equal(mirror, other):
     deliver(producer(other.direct), mirror.name, RECORDS[:1])
     writer = begin_transaction(other.direct, mirror.name)
@@ -250,6 +258,7 @@ def test_copy_that_lacks_records_behind_an_open_transaction_is_not_equal(mirror,
     writer.abort_transaction()
 
 
+@pytest.mark.exhaustive
 def test_promoted_copy_that_has_lost_its_last_records_differs(here, other):
     deliver(producer(other.direct), "lost", RECORDS[:3])
     create_topic(here, "lost")
@@ -261,6 +270,7 @@ def test_promoted_copy_that_has_lost_its_last_records_differs(here, other):
     assert [each.why for each in verifier.report.differences] == ["the copy ends at offset 0, and was promoted at 3"]
 
 
+@pytest.mark.exhaustive
 def test_source_that_hides_a_promoted_topic_is_not_said_to_be_copied(mirror, other):
     def hide(_, ask):
         response = ask()
@@ -277,6 +287,7 @@ def test_source_that_hides_a_promoted_topic_is_not_said_to_be_copied(mirror, oth
     assert "the login may not see it any more" in json.loads(mirror.run("status", "--json")[1])["unchecked"][0]
 
 
+@pytest.mark.exhaustive
 def test_copy_with_fewer_replicas_is_named(mirror, other):
     def add_replicas(_, ask):
         response = ask()
@@ -293,6 +304,7 @@ def test_copy_with_fewer_replicas_is_named(mirror, other):
         assert (code, f"factor of {mirror.name}: it is 3 at the source, and 1 at the copy" in said) == (0, True)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("direction", ["--from", "--to"])
 def test_other_default_pace_of_a_group_is_named(direction, mirror, here, other):
     def slower(_, ask):
@@ -326,12 +338,14 @@ def copy_without_fourth(records, mirror, other, **configs):
     other.changes.clear()
 
 
+@pytest.mark.exhaustive
 def test_record_that_compaction_may_have_removed_is_not_missed(mirror, other):
     copy_without_fourth([*RECORDS, RECORDS[3]], mirror, other)
     assert mirror.run("sync") == (0, "Everything is copied.\n")
     assert mirror.run("verify")[0] == mirror.run("verify", "--sample", "2")[0] == 0
 
 
+@pytest.mark.exhaustive
 def test_record_that_is_too_young_for_compaction_is_missed(mirror, other):
     copy_without_fourth([*RECORDS, RECORDS[3]], mirror, other, **{"min.compaction.lag.ms": "3600000"})
     for command in ("sync", "verify"):
@@ -339,6 +353,7 @@ def test_record_that_is_too_young_for_compaction_is_missed(mirror, other):
         assert (code, "the copy lacks 1 records, the first at offset 3" in said) == (DIFFERS, True)
 
 
+@pytest.mark.exhaustive
 def test_sample_names_what_it_cannot_tell_from_compaction(mirror, other):
     copy_without_fourth(RECORDS + RECORDS[-1:] * SEARCHED_OFFSETS_MAX, mirror, other)
 
@@ -349,6 +364,7 @@ def test_sample_names_what_it_cannot_tell_from_compaction(mirror, other):
     assert mirror.run("verify")[0] == DIFFERS
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("keys_max", [20, 1000])
 def test_compacted_partition_with_more_keys_than_fit_in_memory(keys_max, here):
     """The copy lacks the older value of each key, and five keys have another newest value or none."""
@@ -366,6 +382,7 @@ def test_compacted_partition_with_more_keys_than_fit_in_memory(keys_max, here):
     assert comparison.compared == 600
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_promotion_is_refused_when_the_copy_lacks_its_first_records(policy, mirror, other):
     create_topic(other.direct, mirror.name, configs={"cleanup.policy": policy})
@@ -382,6 +399,7 @@ def test_promotion_is_refused_when_the_copy_lacks_its_first_records(policy, mirr
     assert set(mirror.states().values()) == {"MIRRORING"}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("direction", ["--from", "--to"])
 def test_settings_offsets_and_permissions(direction, mirror, here, other):
     name, (source, target) = mirror.name, (other.direct, here) if direction == "--from" else (here, other.direct)
@@ -409,6 +427,7 @@ def test_settings_offsets_and_permissions(direction, mirror, here, other):
     ]
 
 
+@pytest.mark.exhaustive
 def test_late_records_are_named_and_appended_once(mirror, here, other):
     name = mirror.name
     create_topic(other.direct, name, 2)
@@ -440,6 +459,7 @@ def test_late_records_are_named_and_appended_once(mirror, here, other):
     assert mirror.run("verify")[0] == mirror.run("sync")[0] == 0
 
 
+@pytest.mark.exhaustive
 def test_records_of_the_way_back_are_not_late(mirror, here, other, capfd):
     deliver(producer(other.direct), mirror.name, RECORDS[:3])
     mirror.begin("--from", other.bootstrap)
@@ -462,7 +482,6 @@ def test_records_of_the_way_back_are_not_late(mirror, here, other, capfd):
     assert mirror.run("copy-late") == (0, "Appended 1 record.\n")
 
 
-@pytest.mark.essential
 def test_promotion_changes_nothing_while_a_producer_runs(mirror, other):
     """It writes when the records were complete, while the offsets of groups are copied."""
     writer = producer(other.direct, linger_ms=0)
@@ -477,6 +496,7 @@ def test_promotion_changes_nothing_while_a_producer_runs(mirror, other):
     assert set(mirror.states().values()) == {"MIRRORING"}
 
 
+@pytest.mark.exhaustive
 def test_interrupted_promotion_changes_nothing(mirror, here, other):
     interrupted, later = mirror.name, f"{mirror.name}-later"
     for topic in (interrupted, later):
@@ -509,6 +529,7 @@ def write_in_the_past(bootstrap, topic, ages_s):
     return writer
 
 
+@pytest.mark.exhaustive
 def test_promotion_waits_for_the_next_record_of_a_slow_producer(mirror, other):
     """The record comes when `promote` has asked three times for the ends, which it does each second while it waits."""
     writer = write_in_the_past(other.direct, mirror.name, [72, 54, 36, 18, 0])
@@ -531,6 +552,7 @@ def test_promotion_waits_for_the_next_record_of_a_slow_producer(mirror, other):
     assert set(mirror.states().values()) == {"MIRRORING"}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("ages_s", "is_named"),
     [([2500, 1900, 1300, 700, 100], True), ([7400, 6800, 6200, 5600, 5000], False), ([100], False)],

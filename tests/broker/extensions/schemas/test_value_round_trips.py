@@ -36,7 +36,7 @@ from millstream.broker.extensions.schemas.protobuf_schema import parse_protobuf
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.records.varint import encode_varint
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.slow
 
 
 class Stored(NamedTuple):
@@ -216,19 +216,16 @@ def assert_round_trips(topic: Topic, values_of: Any, seed: int) -> None:
             assert [(each.key, each.headers) for each in copies] == [(each.key, each.headers) for each in originals]
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("seed", mostly_exhaustive(range(40), by_default=3))
 def test_random_avro_keeps_its_value_and_type(topic: Topic, seed: int) -> None:
     assert_round_trips(topic, avro_values, seed)
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("seed", mostly_exhaustive(range(10)))
 def test_random_json_keeps_its_value_and_type(topic: Topic, seed: int) -> None:
     assert_round_trips(topic, json_values, seed)
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("seed", mostly_exhaustive(range(10)))
 def test_random_protobuf_keeps_its_value_and_type(topic: Topic, seed: int) -> None:
     assert_round_trips(topic, protobuf_values, seed)
@@ -247,6 +244,7 @@ DURATION = {"months": 1, "days": 2, "milliseconds": 3}
 AMOUNT = {"type": "bytes", "logicalType": "decimal", "precision": 38, "scale": 18}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("schema", "data", "shown"),
     [
@@ -279,6 +277,7 @@ def test_avro_is_shown_in_its_shortest_form_and_written_back(
     assert topic.stored() == [original] * 3
 
 
+@pytest.mark.exhaustive
 def test_fields_are_found_with_and_without_the_name_of_their_branch(topic: Topic) -> None:
     topic.register([*EVENTS, record("Measured", order="long", size="double")])
     topic.produce('{"order": 1}\n{"Refunded": {"order": 1}}\n{"order": 1, "size": NaN}')
@@ -286,6 +285,7 @@ def test_fields_are_found_with_and_without_the_name_of_their_branch(topic: Topic
     assert [topic.found(each) for each in ("order=1", "Refunded.order=1", "order!=1")] == [3, 1, 0]
 
 
+@pytest.mark.exhaustive
 def test_protobuf_names_its_message_only_where_the_fields_do_not_tell_it(topic: Topic) -> None:
     messages = "message A { int32 id = 1; } message B { int32 id = 1; } message C { int32 size = 1; bool ok = 2; }"
     prefix = topic.register(f'syntax = "proto3"; {messages}', "PROTOBUF")
@@ -298,6 +298,7 @@ def test_protobuf_names_its_message_only_where_the_fields_do_not_tell_it(topic: 
     assert "one of its messages: A, B, C" in topic.errors
 
 
+@pytest.mark.exhaustive
 def test_confluents_options_need_no_import(topic: Topic) -> None:
     option = '[(confluent.field_meta) = { params: [ { key: "connect.type", value: "int16" } ] }]'
     topic.register(f'syntax = "proto3"; message Row {{ int64 shelf = 1 {option}; }}', "PROTOBUF")
@@ -306,6 +307,7 @@ def test_confluents_options_need_no_import(topic: Topic) -> None:
     assert topic.consume() == '{"shelf": "9007199254740993"}\n'
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("kind", "schema"),
     [("AVRO", record(n=AMOUNT)), ("AVRO", record(n=["double", AMOUNT])), ("JSON", {"type": "object"})],
@@ -323,6 +325,7 @@ def test_numbers_keep_their_digits(topic: Topic, kind: str, schema: Any) -> None
         assert [str(json.loads(each, parse_float=Decimal)["value"]["n"]) for each in lines.splitlines()] == [digits] * 3
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("number", ["NaN", "Infinity", "-Infinity"])
 def test_number_that_json_lacks_is_refused_with_a_json_schema(topic: Topic, number: str) -> None:
     topic.register({"type": "object"}, "JSON")
@@ -332,6 +335,7 @@ def test_number_that_json_lacks_is_refused_with_a_json_schema(topic: Topic, numb
     assert topic.stored() == []
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("kind", "schema", "options", "count"),
     [
@@ -348,6 +352,7 @@ def test_blank_lines_are_skipped_unless_they_are_values(topic: Topic, kind, sche
     assert len(topic.stored()) == count
 
 
+@pytest.mark.exhaustive
 def test_copied_records_keep_their_version_when_the_latest_is_another_type(topic: Topic) -> None:
     topic.registry.set_compatibility(f"{topic.name}-value", "NONE")
     originals = [Stored(topic.register(each) + b"\2") for each in EVENTS[:2]] + [Stored(b"\0\0\1\0\0unknown")]
@@ -371,6 +376,7 @@ def messages(*names: str, more: str = "") -> str:
     return 'syntax = "proto3"; ' + " ".join([f"message {name} {{ int32 order = 1; {more} }}" for name in names])
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("kind", "first", "latest", "value", "version"),
     [
@@ -401,6 +407,7 @@ def test_copied_record_gets_the_latest_schema_if_it_keeps_its_type(topic: Topic,
     assert [each.value[:5] for each in topic.stored()[1:]] == [prefixes[version]] * 2
 
 
+@pytest.mark.exhaustive
 def test_id_that_no_schema_can_have_is_ignored(topic: Topic) -> None:
     prefix = topic.register("long")
 
@@ -409,6 +416,7 @@ def test_id_that_no_schema_can_have_is_ignored(topic: Topic) -> None:
     assert topic.stored() == [Stored(prefix + b"\2")] * 3
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("kind", "schema"), [("AVRO", ["null", "long"]), ("JSON", {})])
 def test_tombstones_and_encoded_nulls_stay_apart(topic: Topic, kind: str, schema: Any) -> None:
     topic.register(schema, kind)
@@ -424,6 +432,7 @@ def test_tombstones_and_encoded_nulls_stay_apart(topic: Topic, kind: str, schema
     assert topic.stored() == [*originals * 2, Stored(None, key=b"a")]
 
 
+@pytest.mark.exhaustive
 def test_deep_json_keeps_its_digits(topic: Topic) -> None:
     text = '[{"a": ' * 300 + '[1.10, {}, [], "é"]' + "}]" * 300
     topic.store(Stored(topic.register({}, "JSON") + text.encode()))
@@ -435,6 +444,7 @@ def test_deep_json_keeps_its_digits(topic: Topic) -> None:
 WITH_ANY = 'syntax = "proto3"; import "google/protobuf/any.proto"; message A { google.protobuf.Any any = 1; }'
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("kind", "schema", "line", "reason"),
     [
@@ -452,6 +462,7 @@ def test_value_on_which_a_package_fails_is_refused_with_a_reason(topic: Topic, k
     assert reason in topic.errors
 
 
+@pytest.mark.exhaustive
 def test_key_keeps_its_bytes_when_a_header_names_its_schema(topic: Topic) -> None:
     topic.register(record("Key"), side="key")
     guid = topic.registry.get_latest_version(f"{topic.name}-key").guid
@@ -466,6 +477,7 @@ def test_key_keeps_its_bytes_when_a_header_names_its_schema(topic: Topic) -> Non
     assert topic.stored() == [original] * 3
 
 
+@pytest.mark.exhaustive
 def test_form_has_the_bytes_where_json_would_change_them(topic: Topic) -> None:
     key = topic.register({"type": "object"}, "JSON", "key") + b'{"id": 7}'
     value = topic.register('syntax = "proto3"; message A { int32 id = 1; }', "PROTOBUF") + b"\0\x08\x07\x10\x01"
@@ -479,6 +491,7 @@ def test_form_has_the_bytes_where_json_would_change_them(topic: Topic) -> None:
     assert topic.stored() == [Stored(value, key=key)] * 2
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("is_known", [True, False])
 def test_form_keeps_the_header_of_data_that_it_has_as_bytes(topic: Topic, is_known: bool) -> None:
     name = topic.register({"type": "object"}, "JSON", "key") if is_known else b"\1" + uuid4().bytes
@@ -490,6 +503,7 @@ def test_form_keeps_the_header_of_data_that_it_has_as_bytes(topic: Topic, is_kno
     assert topic.stored() == [original] * 2
 
 
+@pytest.mark.exhaustive
 def test_value_that_its_schema_refuses_can_be_corrected_in_the_form(topic: Topic) -> None:
     topic.store(Stored(topic.register({"required": ["id"]}, "JSON") + b"{}"))
 
@@ -499,6 +513,7 @@ def test_value_that_its_schema_refuses_can_be_corrected_in_the_form(topic: Topic
     assert "'id' is a required property" in form["notes"][0]
 
 
+@pytest.mark.exhaustive
 def test_deep_value_of_similar_recursive_types_is_read_and_written(topic: Topic) -> None:
     """Trying each branch to its end would take 2 ** 60 steps."""
     text = record("Text", next=["null", "Number", "Text"], last="string")
@@ -511,6 +526,7 @@ def test_deep_value_of_similar_recursive_types_is_read_and_written(topic: Topic)
     assert topic.stored() == [original] * 2
 
 
+@pytest.mark.exhaustive
 def test_nested_message_is_read_when_its_index_does_not_count_the_entry_of_a_map(topic: Topic) -> None:
     schema = 'syntax = "proto3"; message A { map<string, string> tags = 1; message B { int32 id = 1; } }'
     original = Stored(topic.register(schema, "PROTOBUF") + b"\4\0\0\x08\x07")
@@ -522,6 +538,7 @@ def test_nested_message_is_read_when_its_index_does_not_count_the_entry_of_a_map
     assert topic.stored() == [original] * 2
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("is_map_first", [True, False])
 def test_nested_messages_beside_a_map_are_read_as_confluent_wrote_them(topic: Topic, is_map_first: bool) -> None:
     nested = "message B { int32 id = 1; } message C { string name = 1; message D { bool ok = 3; } }"
@@ -537,6 +554,7 @@ def test_nested_messages_beside_a_map_are_read_as_confluent_wrote_them(topic: To
     assert list(map(json.loads, topic.consume().splitlines())) == list(values.values())
 
 
+@pytest.mark.exhaustive
 def test_field_of_protobuf_can_be_named_like_the_type(topic: Topic) -> None:
     topic.register('syntax = "proto3"; message A { string kind = 1 [json_name = "@type"]; }', "PROTOBUF")
     topic.produce('{"@type": "Person"}')
@@ -544,6 +562,7 @@ def test_field_of_protobuf_can_be_named_like_the_type(topic: Topic) -> None:
     assert topic.consume() == '{"kind": "Person"}\n'
 
 
+@pytest.mark.exhaustive
 def test_values_are_read_after_their_references_are_deleted(topic: Topic) -> None:
     topic.register(record("City", name="string"), side="city")
     topic.register(record(city="City"), references=[SchemaReference("City", f"{topic.name}-city", 1)])
@@ -554,6 +573,7 @@ def test_values_are_read_after_their_references_are_deleted(topic: Topic) -> Non
     assert (topic.consume(), topic.found("city.name=Oslo")) == ('{"city": {"name": "Oslo"}}\n', 1)
 
 
+@pytest.mark.exhaustive
 def test_each_reason_for_raw_bytes_is_given_once(topic: Topic) -> None:
     prefix = topic.register("string")
     unknown = [b"\0" + number.to_bytes(4, "big") + b"a" for number in range(90_000, 90_010)]

@@ -24,7 +24,7 @@ from millstream.broker.extensions.setup import apply_setup, read_setup
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.records import Record
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.slow
 
 WAIT_S = 60
 LINES = [f"key{number}:value{number}" for number in range(300)]
@@ -63,7 +63,6 @@ def lines(broker, topic):
     return sorted((message.key() + b":" + message.value()).decode() for message in messages(broker, topic))
 
 
-@pytest.mark.essential
 def test_records_are_those_that_produce_would_write(apply, broker, topic):
     records = [
         {"key": f"Zoë{n}", "value": None if n else "x", "headers": [{"key": "h", "value": "1"}]} for n in range(9)
@@ -84,7 +83,6 @@ def test_records_are_those_that_produce_would_write(apply, broker, topic):
     assert applied == produced
 
 
-@pytest.mark.essential
 def test_records_are_not_written_again_after_the_topic_was_emptied_or_changed(apply, broker, topic):
     apply(broker, setup_text(topic))
     assert apply(broker, setup_text(topic)) == ("", "Nothing to change.\n")
@@ -96,6 +94,7 @@ def test_records_are_not_written_again_after_the_topic_was_emptied_or_changed(ap
     assert lines(broker, topic) == []
 
 
+@pytest.mark.exhaustive
 def test_only_a_topic_that_never_had_a_record_gets_them(apply, broker, topic):
     apply(broker, f"topics: {{{topic}: {{}}, used-{topic}: {{partitions: 2}}}}")
     Path("own.txt").write_text("own:record\n")
@@ -109,6 +108,7 @@ def test_only_a_topic_that_never_had_a_record_gets_them(apply, broker, topic):
     assert "those of r.txt are not written" in output.err
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("settings", "last", "advice"),
     [
@@ -130,6 +130,7 @@ def test_record_that_the_topic_would_refuse_is_found_before_any_change(apply, br
     assert advice in output.err
 
 
+@pytest.mark.exhaustive
 def test_every_run_warns_of_records_that_retention_deletes(apply, broker, topic):
     Path("r.json").write_text('{"value": "old", "timestamp": 1600000000000}')
     text = f"topics:\n  {topic}:\n    records: {{file: r.json, format: json}}"
@@ -138,6 +139,7 @@ def test_every_run_warns_of_records_that_retention_deletes(apply, broker, topic)
         assert "Warning: r.json, line 1: the timestamp is so old that retention" in apply(broker, text).err
 
 
+@pytest.mark.exhaustive
 def test_records_are_complete_when_partitions_wait_for_a_later_request(apply, broker, topic):
     large = [f"key{number}:{'x' * 10_000}" for number in range(800)]
     Path("r.txt").write_text("\n".join(large))
@@ -155,6 +157,7 @@ def race(broker, topic, count):
         return [change for each in runs for change in each.result().changes]
 
 
+@pytest.mark.exhaustive
 def test_runs_at_the_same_time_write_each_record_once(apply, broker, topic):
     changes = race(broker, topic, 5)
 
@@ -162,6 +165,7 @@ def test_runs_at_the_same_time_write_each_record_once(apply, broker, topic):
     assert lines(broker, topic) == sorted(LINES)
 
 
+@pytest.mark.exhaustive
 def test_runs_at_the_same_time_write_each_record_once_on_three_nodes(apply):
     with millstream.Cluster(nodes=3) as cluster:
         for topic in "abcde":
@@ -220,6 +224,7 @@ def write_others(broker, topic, *options):
     return others
 
 
+@pytest.mark.exhaustive
 def test_killed_run_is_completed_after_records_of_others(apply, broker, topic):
     kill_a_run(broker, topic)
     others = write_others(broker, topic)
@@ -230,6 +235,7 @@ def test_killed_run_is_completed_after_records_of_others(apply, broker, topic):
     assert lines(broker, topic) == sorted(LINES + others)
 
 
+@pytest.mark.exhaustive
 def test_partition_that_a_killed_run_did_not_reach_is_completed_after_others_filled_it(apply, broker, topic):
     """In a cluster, a run can end between the requests to two leaders."""
     apply(broker, setup_text(f"whole-{topic}") + f"  {topic}: {{partitions: 2}}")
@@ -250,6 +256,7 @@ def test_partition_that_a_killed_run_did_not_reach_is_completed_after_others_fil
     assert lines(broker, topic) == sorted(LINES + others)
 
 
+@pytest.mark.exhaustive
 def test_killed_run_is_completed_after_the_broker_has_forgotten_it(apply, start_broker, topic):
     broker = start_broker({"log.retention.check.interval.ms": "100"})
     kill_a_run(broker, topic)
@@ -264,6 +271,7 @@ def test_killed_run_is_completed_after_the_broker_has_forgotten_it(apply, start_
     assert lines(broker, topic) == sorted(LINES + others)
 
 
+@pytest.mark.exhaustive
 def test_killed_run_is_named_if_the_file_has_changed_since(apply, broker, topic):
     kill_a_run(broker, topic)
     text = setup_text(topic)
@@ -275,6 +283,7 @@ def test_killed_run_is_named_if_the_file_has_changed_since(apply, broker, topic)
     assert "new:record" not in lines(broker, topic)
 
 
+@pytest.mark.exhaustive
 def test_run_continues_when_its_broker_is_killed(apply, start_broker, topic):
     broker = start_broker()
 

@@ -21,7 +21,7 @@ from support.processes.secure_broker import SecureBroker
 import millstream
 from millstream.broker.tools.cli.app import run
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.slow
 
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 SETUP = """\
@@ -75,6 +75,7 @@ def partition_counts(bootstrap):
     return {name: len(topic.partitions) for name, topic in topics.items()}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("processes", ["1", "2"])
 def test_ready_node_has_the_file_and_a_restart_writes_no_record_again(processes, file, tmp_path):
     settings = {"setup.file": str(file), "processes": processes}
@@ -89,6 +90,7 @@ def test_ready_node_has_the_file_and_a_restart_writes_no_record_again(processes,
         assert changes_of_last_start(broker) == []
 
 
+@pytest.mark.exhaustive
 def test_first_client_that_can_connect_finds_the_topics(file, tmp_path):
     """Many health checks only try the port, and a client that came earlier would create topics with one partition."""
     file.write_text("topics:\n" + "".join(f"  topic-{number}: {{partitions: 2}}\n" for number in range(30)))
@@ -105,7 +107,6 @@ def test_first_client_that_can_connect_finds_the_topics(file, tmp_path):
         broker.kill()
 
 
-@pytest.mark.essential
 def test_restart_restores_what_the_file_names_and_keeps_the_rest(file, start_broker, capfd):
     broker = start_broker({"setup.file": str(file)})
     for command in (
@@ -130,6 +131,7 @@ def test_restart_restores_what_the_file_names_and_keeps_the_rest(file, start_bro
     assert "topic orders has 5 partitions, not 3" in warnings
 
 
+@pytest.mark.exhaustive
 def test_variable_creates_topics_but_changes_none(file, tmp_path):
     file.write_text("topics: {both: {partitions: 2}}")
     broker = BrokerProcess(tmp_path)
@@ -146,6 +148,7 @@ def test_variable_creates_topics_but_changes_none(file, tmp_path):
         assert partition_counts(broker.bootstrap) == {"orders": 3, "state": 1, "both": 2, "new": 2}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("text", "message"),
     [
@@ -174,7 +177,6 @@ def test_mistake_stops_the_start_before_the_data_directory_exists(text, message,
     assert not (tmp_path / "data").exists()
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("processes", mostly_exhaustive(["1", "2"]))
 def test_mistake_at_a_restart_leaves_the_data_directory_as_it_was(processes, file, tmp_path):
     with BrokerProcess(tmp_path, {"processes": processes}, port=free_run_of_ports(2)) as broker:
@@ -190,6 +192,7 @@ def test_mistake_at_a_restart_leaves_the_data_directory_as_it_was(processes, fil
     assert tree(broker.data_directory) == before
 
 
+@pytest.mark.exhaustive
 def test_mistake_in_the_records_of_an_existing_topic_is_found_before_any_change(file, start_broker):
     broker = start_broker({"create.topics": "prices"})
     broker.stop()
@@ -203,6 +206,7 @@ def test_mistake_in_the_records_of_an_existing_topic_is_found_before_any_change(
     assert tree(broker.data_directory) == before
 
 
+@pytest.mark.exhaustive
 def test_limit_that_was_raised_at_run_time_counts_at_a_restart(file, start_broker):
     broker = start_broker()
     raised = "configs alter broker --set group.share.max.release.backoff.ms=900000"
@@ -213,6 +217,7 @@ def test_limit_that_was_raised_at_run_time_counts_at_a_restart(file, start_broke
     assert is_applied(file, broker.restart().bootstrap)
 
 
+@pytest.mark.exhaustive
 def test_schemas_are_registered_and_one_that_the_registry_refuses_stops_the_start(file, tmp_path):
     (tmp_path / "orders.jsonl").write_text('{"id": 7}\n')
     file.write_text("topics: {orders: {records: orders.jsonl}}\nschemas: {orders-value: order.avsc}")
@@ -230,6 +235,7 @@ def test_schemas_are_registered_and_one_that_the_registry_refuses_stops_the_star
             cluster.start()
 
 
+@pytest.mark.exhaustive
 def test_file_creates_the_first_user_of_a_node_that_denies_everything(file, tmp_path):
     file.write_text(SETUP + ACCESS)
     broker = SecureBroker(tmp_path / "broker")
@@ -259,6 +265,7 @@ def test_file_creates_the_first_user_of_a_node_that_denies_everything(file, tmp_
     assert " secret" not in broker.log_text()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("has_file", [False, True])
 def test_nothing_of_the_setup_is_loaded_without_a_file(has_file, file, tmp_path):
     command = [sys.executable, "-X", "importtime", "-m", "millstream", "serve", "--data", str(tmp_path / "data")]

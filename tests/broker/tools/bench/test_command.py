@@ -21,7 +21,7 @@ from millstream.broker.tools.bench.run import run_benchmark
 from millstream.broker.tools.bench.target import NO_LIMIT, UNKNOWN_DURABILITY, durability_of
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.slow
 
 SHORT = ["-n", "60", "-c", "3"]
 ENDLESS = ["-d", "10m", "-w", "0s", "-c", "1", "-p", "1"]
@@ -58,6 +58,7 @@ def run(command, *arguments, status=0):
     return done
 
 
+@pytest.mark.exhaustive
 def test_result_begins_with_what_was_measured_on_all_brokers(command, client):
     lines = run(command, *SHORT, "-q", "--acks", "all").stdout.splitlines()
 
@@ -73,7 +74,6 @@ def test_result_begins_with_what_was_measured_on_all_brokers(command, client):
     assert topics_of(client) == []
 
 
-@pytest.mark.essential
 def test_json_is_all_of_stdout_and_equals_the_file(command, client, tmp_path):
     files = ["--json-output", str(tmp_path / "result.json"), "--report", str(tmp_path / "report")]
 
@@ -86,6 +86,7 @@ def test_json_is_all_of_stdout_and_equals_the_file(command, client, tmp_path):
     assert "6 partitions, 3 replicas" in (tmp_path / "report" / "index.html").read_text()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("name", "arguments"), [("millstream-bench", []), ("orders", ["--topic", "orders"])])
 def test_existing_topic_is_kept_and_described_as_it_is(command, client, name, arguments):
     create_topic(client, name, partitions=1, replication_factor=1)
@@ -97,6 +98,7 @@ def test_existing_topic_is_kept_and_described_as_it_is(command, client, name, ar
     assert end_offsets(client, [(name, 0)]) == {(name, 0): 60}
 
 
+@pytest.mark.exhaustive
 def test_named_topic_is_kept_for_a_later_run_until_its_deletion_is_asked_for(command, client):
     run(command, *SHORT, "--topic", "filled", "--acks", "all", "-p", "1", "-r", "2")
 
@@ -107,6 +109,7 @@ def test_named_topic_is_kept_for_a_later_run_until_its_deletion_is_asked_for(com
     assert topics_of(client) == []
 
 
+@pytest.mark.exhaustive
 def test_consume_mode_writes_its_own_records_when_no_topic_is_named(command, client):
     result = json.loads(run(command, "--mode", "consume", "-n", "300", "--json").stdout)
 
@@ -114,6 +117,7 @@ def test_consume_mode_writes_its_own_records_when_no_topic_is_named(command, cli
     assert topics_of(client) == []
 
 
+@pytest.mark.exhaustive
 def test_topic_is_removed_when_the_run_fails(command, client):
     failed = run(command, *SHORT, "-p", "3", "--partitions-per-request", "2", status=1)
 
@@ -121,6 +125,7 @@ def test_topic_is_removed_when_the_run_fails(command, client):
     assert topics_of(client) == []
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("arguments", "number", "status"),
     [
@@ -142,6 +147,7 @@ def test_topics_are_removed_when_the_run_is_interrupted(command, client, argumen
     assert topics_of(client) == []
 
 
+@pytest.mark.exhaustive
 def test_records_that_wait_for_a_follower_are_not_lost(monkeypatch):
     monkeypatch.setattr("millstream.broker.tools.bench.verify.MISSING_WAIT_S", 0.0)
 
@@ -161,6 +167,7 @@ def test_records_that_wait_for_a_follower_are_not_lost(monkeypatch):
     assert (verification.read_back, verification.lost) == (10, 0)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("broker", "topic", "text"),
     [

@@ -26,8 +26,6 @@ from millstream.protocol.messages.topics import (
     DeleteRecordsTopic,
 )
 
-pytestmark = pytest.mark.mostly_exhaustive
-
 PARTITIONS = 4
 WAIT_S = 60
 
@@ -141,6 +139,7 @@ def client_of(bootstrap: str) -> closing[Client]:
     return closing(Client(Bootstrap(parse_addresses(bootstrap), WAIT_S)))
 
 
+@pytest.mark.exhaustive
 def test_member_takes_over_partitions_when_another_is_killed(group: GroupOfProcesses) -> None:
     first, second = group.start_two_members()
 
@@ -149,6 +148,7 @@ def test_member_takes_over_partitions_when_another_is_killed(group: GroupOfProce
     group.wait_until_read(group.produce_to_all(), first)
 
 
+@pytest.mark.exhaustive
 def test_member_commits_and_leaves_the_group_on_sigterm(group: GroupOfProcesses) -> None:
     first, second = group.start_two_members()
 
@@ -161,6 +161,7 @@ def test_member_commits_and_leaves_the_group_on_sigterm(group: GroupOfProcesses)
     assert not set(first.lines) & set(second.lines), "no record is read twice"
 
 
+@pytest.mark.exhaustive
 def test_member_commits_periodically_with_follow(group: GroupOfProcesses) -> None:
     member = group.start_member()
     group.wait_until_read(group.produce_to_all(), member)
@@ -171,6 +172,7 @@ def test_member_commits_periodically_with_follow(group: GroupOfProcesses) -> Non
             assert member.process.poll() is None
 
 
+@pytest.mark.exhaustive
 def test_member_reads_new_partitions_when_they_are_added(group: GroupOfProcesses, tmp_path: Path) -> None:
     member = group.start_member()
     group.wait_until_read(group.produce_to_all(), member)
@@ -183,6 +185,7 @@ def test_member_reads_new_partitions_when_they_are_added(group: GroupOfProcesses
     group.wait_until_read({"new"}, member)
 
 
+@pytest.mark.exhaustive
 def test_members_continue_when_their_coordinator_is_killed(topic: str, tmp_path: Path) -> None:
     with ClusterProcess(tmp_path) as cluster, group_of(cluster.bootstrap, topic, tmp_path) as group:
         with client_of(cluster.bootstrap) as client:
@@ -195,6 +198,7 @@ def test_members_continue_when_their_coordinator_is_killed(topic: str, tmp_path:
         group.check_that_each_reads_half(first, second)
 
 
+@pytest.mark.exhaustive
 def test_group_resumes_at_the_earliest_record_when_its_next_one_was_deleted(
     broker: BrokerProcess, topic: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -215,7 +219,6 @@ def test_group_resumes_at_the_earliest_record_when_its_next_one_was_deleted(
     assert capfd.readouterr().out == "three\n"
 
 
-@pytest.mark.essential
 def test_range_assignor_divides_each_topic_among_its_subscribers() -> None:
     assignments = assign_ranges({"b": ["orders"], "a": ["orders", "bills"], "c": ["bills"]}, {"orders": 5, "bills": 1})
     assert {

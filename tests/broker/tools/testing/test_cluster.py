@@ -24,7 +24,7 @@ import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.protocol import ErrorCode, KafkaError
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = pytest.mark.slow
 PATIENCE_S = 60.0
 
 
@@ -44,6 +44,7 @@ def accepts_connections(address: str) -> bool:
     return True
 
 
+@pytest.mark.exhaustive
 def test_records_survive_when_their_leader_is_killed(cluster: millstream.Cluster, topic: str) -> None:
     cluster.create_topic(topic, partitions=1)
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
@@ -62,7 +63,6 @@ def test_records_survive_when_their_leader_is_killed(cluster: millstream.Cluster
     cluster.wait_until_in_sync(topic)
 
 
-@pytest.mark.essential
 def test_stopped_node_refuses_connections_and_keeps_its_port(cluster: millstream.Cluster) -> None:
     addresses = cluster.bootstrap.split(",")
     cluster.stop(3)
@@ -72,6 +72,7 @@ def test_stopped_node_refuses_connections_and_keeps_its_port(cluster: millstream
     assert accepts_connections(addresses[2])
 
 
+@pytest.mark.exhaustive
 def test_other_nodes_take_over_from_a_paused_one(cluster: millstream.Cluster, topic: str) -> None:
     cluster.create_topic(topic)
     paused = cluster.leader(topic)
@@ -83,6 +84,7 @@ def test_other_nodes_take_over_from_a_paused_one(cluster: millstream.Cluster, to
     cluster.wait_until_in_sync(topic)
 
 
+@pytest.mark.exhaustive
 def test_waiting_for_replicas_does_not_trust_the_old_metadata_of_a_resumed_node(
     cluster: millstream.Cluster, topic: str
 ) -> None:
@@ -104,6 +106,7 @@ def test_waiting_for_replicas_does_not_trust_the_old_metadata_of_a_resumed_node(
         assert isr() == {1, 2, 3}
 
 
+@pytest.mark.exhaustive
 def test_creating_a_topic_waits_for_a_node_that_missed_its_heartbeats(cluster: millstream.Cluster, topic: str) -> None:
     """The operating system suspends the node, without a command of the test."""
     first, _, _ = parse_addresses(cluster.bootstrap)
@@ -122,7 +125,6 @@ def test_creating_a_topic_waits_for_a_node_that_missed_its_heartbeats(cluster: m
     cluster.wait_until_in_sync(topic)
 
 
-@pytest.mark.essential
 def test_waits_until_a_group_has_its_members(cluster: millstream.Cluster, topic: str) -> None:
     cluster.create_topic(topic, partitions=2)
     cluster.produce(topic, [b"one", (b"key", b"two")])
@@ -139,7 +141,6 @@ def test_waits_until_a_group_has_its_members(cluster: millstream.Cluster, topic:
         cluster.wait_for_group(topic, members=2, timeout_s=0)
 
 
-@pytest.mark.essential
 def test_refused_requests_and_impossible_commands_say_why(cluster: millstream.Cluster, topic: str) -> None:
     cluster.create_topic(topic, configs={"retention.ms": 1000, "preallocate": False})
     with pytest.raises(KafkaError) as refused:
@@ -153,7 +154,6 @@ def test_refused_requests_and_impossible_commands_say_why(cluster: millstream.Cl
         millstream.Cluster().silence("Fetch")
 
 
-@pytest.mark.essential
 def test_values_are_produced_as_they_are_typed(cluster: millstream.Cluster, topic: str) -> None:
     cluster.create_topic(topic)
 
@@ -170,18 +170,19 @@ def test_values_are_produced_as_they_are_typed(cluster: millstream.Cluster, topi
         millstream.produce(topic, b"one")
 
 
-@pytest.mark.essential
 def test_invalid_setting_is_named() -> None:
     with pytest.raises(millstream.ClusterError, match=r"num\.partitions=many is not valid"):
         millstream.Cluster(settings={"num.partitions": "many"}).start()
 
 
+@pytest.mark.exhaustive
 def test_node_that_cannot_start_says_why_in_one_line(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(millstream.ClusterError, match=r"node 1 did not start: .*is a file"):
         millstream.Cluster(settings={"log.dirs": tmp_path / "file"}).start()
 
 
+@pytest.mark.exhaustive
 def test_data_is_kept_only_when_the_test_fails() -> None:
     with millstream.Cluster() as passing:
         assert passing.directory.exists()
@@ -197,6 +198,7 @@ def test_data_is_kept_only_when_the_test_fails() -> None:
     shutil.rmtree(failing.directory)
 
 
+@pytest.mark.exhaustive
 def test_parallel_clusters_are_independent() -> None:
     def run(number: int) -> list[bytes | None]:
         with millstream.Cluster() as one:
@@ -216,6 +218,7 @@ signal.pause()
 """
 
 
+@pytest.mark.exhaustive
 def test_nodes_end_and_data_is_deleted_when_the_test_is_killed() -> None:
     with subprocess.Popen([sys.executable, "-c", PROGRAM], stdout=subprocess.PIPE) as program:
         assert program.stdout is not None
