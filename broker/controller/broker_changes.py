@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from millstream.broker.controller.leadership import unclean_elections
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.event_loop.background import shared
-from millstream.broker.metadata import MetadataImage, MetadataRecord
+from millstream.broker.metadata import MetadataImage, MetadataRecord, name_partitions
 from millstream.broker.metadata_log import LeadershipWatch
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -70,13 +70,11 @@ class BrokerChanges:
         if not elected:
             return
         self.unclean_election_count += len(elected)
-        others = f" and {len(elected) - NAMED_PARTITIONS_MAX} more" if len(elected) > NAMED_PARTITIONS_MAX else ""
         logger.warning(
             "unclean leader election: %d partitions get a leader that was not in sync, and may lose acknowledged "
-            "records: %s%s",
+            "records: %s",
             len(elected),
-            ", ".join(elected[:NAMED_PARTITIONS_MAX]),
-            others,
+            name_partitions(elected, NAMED_PARTITIONS_MAX),
         )
 
 

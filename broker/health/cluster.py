@@ -22,6 +22,7 @@ from millstream.broker.metadata import (
     PartitionImage,
     awaited_replicas,
     name_some,
+    some_partitions,
 )
 
 # The group setting that pauses the delivery of records to a share group. It must match `PAUSE` in
@@ -175,7 +176,8 @@ def _of_partitions(problem: _Problem, group: _Group, may_run: frozenset[int]) ->
     command = ""
     if problem.has_others and names:  # without names, the command would elect leaders of all partitions
         advice += " If that is impossible, this elects a replica that may lack records:"
-        command = f"millstream partitions elect-leaders {' '.join(map(_argument, names[:NAMED_MAX]))} --unclean"
+        arguments = " ".join(map(_argument, some_partitions(names, NAMED_MAX)))
+        command = f"millstream partitions elect-leaders {arguments} --unclean"
     elif problem.stopped_others:
         others = " or ".join(map(str, problem.stopped_others))
         advice += f" If that is impossible, start node {others}, which may lack their newest records."

@@ -14,6 +14,8 @@ from enum import StrEnum
 
 import msgspec
 
+from millstream.broker.metadata import some_partitions
+
 HEALTH_TAG = 10_000
 # The scopes of a request: the findings of one node, or those of the whole cluster.
 NODE, CLUSTER = b"node", b"cluster"
@@ -90,9 +92,9 @@ class Finding(msgspec.Struct, frozen=True):
         if not self.count:
             return f"{self.problem}."
         about = f"{self.problem} ({self.count:,} partition{'' if self.count == 1 else 's'})"
-        names = self.partitions[:NAMED_MAX]
-        if self.details:
-            names = tuple(f"{name} ({detail})" for name, detail in zip(names, self.details, strict=False))
+        names = some_partitions(self.partitions, NAMED_MAX)
+        if details := dict(zip(self.partitions, self.details, strict=False)):
+            names = [f"{name} ({details[name]})" for name in names if name in details]
         more = f" and {self.count - len(names):,} more" if self.count > len(names) else ""
         return f"{about}: {', '.join(names)}{more}." if names else f"{about}."
 

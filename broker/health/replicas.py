@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from millstream.broker.health.findings import Finding, Kind, Severity
+from millstream.broker.metadata import some_partitions
 from millstream.broker.partition import Partition
 from millstream.broker.replication import damaged_offsets
 
@@ -82,7 +83,8 @@ def missing_segment_findings(node_id: int, base_offsets: Mapping[Partition, int]
 def _finding(
     kind: Kind, severity: Severity, problem: str, advice: str, node_id: int, details: Mapping[Partition, str]
 ) -> Finding:
-    listed = sorted(details, key=lambda partition: (partition.topic, partition.index))[:LISTED_MAX]
+    by_name = {str(each): each for each in sorted(details, key=lambda each: (each.topic, each.index))}
+    listed = [by_name[name] for name in some_partitions(by_name, LISTED_MAX)]
     return Finding(
         kind,
         severity,

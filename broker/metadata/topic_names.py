@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 CONSUMER_OFFSETS = "__consumer_offsets"
 TRANSACTION_STATE = "__transaction_state"
@@ -35,10 +35,37 @@ def topic_name_problem(name: str) -> str | None:
     return None
 
 
-def name_some(names: Sequence[str]) -> str:
-    """Join the first NAMED_MAX names for an error message, and add how many were left out."""
-    more = len(names) - NAMED_MAX
-    return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+def name_some(names: Sequence[str], limit: int = NAMED_MAX) -> str:
+    """Join the first names for a message, and add how many were left out.
+
+    Names that begin with that of an internal topic are the first to be left out."""
+    if len(names) <= limit:
+        return ", ".join(names)
+    internal = tuple(INTERNAL_TOPICS)
+    named = sorted(names, key=lambda name: name.startswith(internal))[:limit]
+    return f"{', '.join(named)} and {len(names) - limit} more"
+
+
+def name_partitions(names: Sequence[str], limit: int = NAMED_MAX) -> str:
+    """Join some partitions for a message, for example "orders-0, payments-0 and 3 more". See `some_partitions`."""
+    more = f" and {len(names) - limit} more" if len(names) > limit else ""
+    return ", ".join(some_partitions(names, limit)) + more
+
+
+def some_partitions(names: Iterable[str], limit: int) -> list[str]:
+    """Choose up to `limit` of these names, such as orders-0, so that they show as many topics of users as possible.
+
+    Partitions of internal topics come last, and only get the places that are left."""
+    by_topic: dict[str, list[str]] = {}
+    for name in names:
+        by_topic.setdefault(name.rpartition("-")[0], []).append(name)
+    chosen: list[str] = []
+    for internal in (False, True):
+        free = limit - len(chosen)
+        topics = [partitions for topic, partitions in by_topic.items() if is_internal(topic) is internal][:free]
+        places = sorted((rank, index) for index, each in enumerate(topics) for rank in range(min(len(each), free)))
+        chosen += [topics[index][rank] for rank, index in sorted(places[:free], key=lambda place: place[1])]
+    return chosen
 
 
 def is_internal(name: str) -> bool:

@@ -13,7 +13,7 @@ from types import CoroutineType
 from typing import Any
 
 from millstream.broker.groups import GroupCoordinator
-from millstream.broker.metadata import MetadataImage
+from millstream.broker.metadata import MetadataImage, name_some
 from millstream.broker.metadata_log import RaftQuorum
 from millstream.broker.network import Listener
 from millstream.broker.partition import Partition, PartitionTable
@@ -137,10 +137,8 @@ def warn_of_single_replicas(image: MetadataImage) -> None:
         if any(len(partition.replicas) == 1 for partition in topic.partitions)
     ]
     if names:
-        more = f" and {len(names) - TOPICS_NAMED_MAX} more" if len(names) > TOPICS_NAMED_MAX else ""
         logger.warning(
-            "topics with a single replica: %s%s. Their partitions are unavailable while their node is stopped. Add "
+            "topics with a single replica: %s. Their partitions are unavailable while their node is stopped. Add "
             "replicas with kafka-reassign-partitions",
-            ", ".join(sorted(names)[:TOPICS_NAMED_MAX]),
-            more,
+            name_some(sorted(names), TOPICS_NAMED_MAX),
         )

@@ -20,7 +20,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.log import BOOT_ID, MAY_LACK_RECORDS, Disk, LogManager, name_foreign
+from millstream.broker.log import BOOT_ID, MAY_LACK_RECORDS, RESTORED, Disk, LogManager, name_foreign
 from millstream.broker.metadata import (
     CHECKED_STORAGE_MIN_LEVEL,
     METADATA_VERSION,
@@ -104,7 +104,8 @@ def open_storage(
         logs.find_synced(journal)
     logs.load_all(now_ms=now_ms)
     _name_foreign_files(logs.disk, data)
-    is_unclean = (journal is not None or logs.has_partitions) and not logs.was_clean
+    is_restored = logs.disk.exists(f"{data}/{RESTORED}")
+    is_unclean = (journal is not None or logs.has_partitions) and not logs.was_clean and not is_restored
     if is_unclean:
         logger.warning(
             "the previous run did not shut down cleanly, so this node recovers as after a crash. If its log has no "
@@ -112,6 +113,9 @@ def open_storage(
         )
     has_crashed = logs.has_partitions and not logs.was_clean
     lacks_records = may_lack_records(filesystem, data, boot_id, has_crashed=has_crashed)
+    if is_restored:
+        logger.info("this is the first start after a restore")
+        logs.disk.remove(f"{data}/{RESTORED}")
     journal = journal or Journal.open(filesystem, journal_path, limits)
     logs.replay_journal(journal, now_ms=now_ms)
     if logs.has_cut_unjournalled and not lacks_records:
@@ -155,6 +159,8 @@ def may_lack_records(filesystem: Filesystem, data_directory: str, boot_id: str, 
     if disk.exists(path):
         return True
     reason = _reason(disk, data_directory, boot_id) if has_crashed else ""
+    if reason and disk.exists(f"{data_directory}/{RESTORED}"):
+        reason = "the restored backup was made without flush=commit"
     if reason:
         logger.warning(
             "%s: acknowledged records may be missing, so other in-sync replicas lead if there are any", reason

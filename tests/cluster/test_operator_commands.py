@@ -240,7 +240,8 @@ def test_backup_of_one_node_becomes_a_cluster_of_its_own(
     alone = BrokerProcess(tmp_path, {"node.id": "2"})
     assert run(["backup", str(tmp_path / "backup"), "--data", str(cluster.nodes[2].data_directory)]) == 0
 
-    assert run(["restore", str(tmp_path / "backup"), "--data", str(alone.data_directory), "--as-new-cluster"]) == 0
+    restore = ["restore", str(tmp_path / "backup"), "--data", str(alone.data_directory), "--as-new-cluster"]
+    assert run([*restore, "--accept-loss"]) == 0
 
     with alone:
         alone.restart()

@@ -5,7 +5,7 @@ neither its metadata log nor a backup of it. `clone_backup` is for the clusters 
 """
 
 from millstream.broker.extensions.backup.cloning import clone_backup
-from millstream.broker.extensions.backup.completeness import Completeness, some_of
+from millstream.broker.extensions.backup.completeness import Completeness
 from millstream.broker.extensions.backup.copying import create_backup
 from millstream.broker.extensions.backup.manifest import Manifest
 from millstream.broker.extensions.backup.reconciling import Reconciled
@@ -23,5 +23,4 @@ __all__ = [
     "create_backup",
     "recover_partitions",
     "restore_backup",
-    "some_of",
 ]

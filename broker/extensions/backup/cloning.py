@@ -11,9 +11,11 @@ import shutil
 import sys
 from collections.abc import Mapping
 from functools import partial
+from pathlib import Path
 
 from millstream.broker.extensions.backup.manifest import METADATA, Manifest, read_manifest
 from millstream.broker.extensions.backup.restoring import check_backup, crc_of, require_one_process, with_replicas_on
+from millstream.broker.log import RESTORED
 from millstream.broker.metadata_log import (
     MetaProperties,
     begin_new_cluster,
@@ -41,6 +43,7 @@ def clone_backup(backup: str, directories: Mapping[int, str]) -> None:
         begin_new_cluster(filesystem, f"{data}/{METADATA}", nodes, partial(with_replicas_on, nodes, cluster_id))
         properties = MetaProperties(cluster_id, node_id, uuid_text(new_uuid()))
         write_meta_properties(filesystem, data, properties)
+        Path(data, RESTORED).touch()
 
 
 def _copy_files(backup: str, manifest: Manifest, data: str) -> None:

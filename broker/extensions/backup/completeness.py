@@ -38,8 +38,6 @@ from millstream.broker.partition import HIGH_WATERMARKS
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
 from millstream.wal import CorruptionError, Journal
 
-NAMED_MAX = 5
-
 
 @dataclass(slots=True)
 class Completeness:
@@ -122,7 +120,7 @@ def compare(image: MetadataImage, copied: Sequence[CopiedNode]) -> Completeness:
     nodes: dict[int, CopiedNode | None] = dict.fromkeys(_processes_of(image, copied))
     nodes |= {node.node_id: node for node in copied}
     found = Completeness()
-    for topic in image.topics_by_id.values():
+    for topic in sorted(image.topics_by_id.values(), key=lambda topic: topic.name):
         for partition in topic.partitions:
             name = f"{topic.name}-{partition.partition}"
             if (partition.adding_replicas or partition.removing_replicas) and not nodes.keys() >= {*partition.replicas}:
@@ -164,21 +162,16 @@ def _is_in_sync(image: MetadataImage, partition: PartitionImage, node_id: int) -
 
 
 def _is_complete(topic: TopicImage, partition: PartitionImage, in_sync: Mapping[int, CopiedNode | None]) -> bool:
-    for node in in_sync.values():
-        if node is None or not node.has_directory(topic, partition.partition):
-            continue
-        earlier = node.replica(topic, partition.partition)
-        if earlier is None or _is_in_sync(node.image, earlier, node.node_id):
-            return True
-    return False
+    return any(node is not None and is_complete_on(node, topic, partition) for node in in_sync.values())
+
+
+def is_complete_on(node: CopiedNode, topic: TopicImage, partition: PartitionImage) -> bool:
+    """Whether the backup of this node has the partition, and the node was in sync when it was copied."""
+    earlier = node.replica(topic, partition.partition)
+    is_in_sync = earlier is None or _is_in_sync(node.image, earlier, node.node_id)
+    return is_in_sync and node.has_directory(topic, partition.partition)
 
 
 def _is_new(topic: TopicImage, partition: PartitionImage, node: CopiedNode) -> bool:
     is_young = partition.partition_epoch == 0 or node.replica(topic, partition.partition) is None
     return is_young and (topic.topic_id, partition.partition) not in node.traces
-
-
-def some_of(names: Sequence[str]) -> str:
-    """Returns the first names for a message, for example "orders-0, orders-1 and 3 more"."""
-    more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
-    return ", ".join(sorted(names)[:NAMED_MAX]) + more

@@ -29,7 +29,6 @@ from millstream.broker.extensions.backup.completeness import (
     Completeness,
     compare,
     newest_metadata,
-    some_of,
 )
 from millstream.broker.extensions.backup.manifest import (
     JOURNAL,
@@ -38,6 +37,7 @@ from millstream.broker.extensions.backup.manifest import (
 )
 from millstream.broker.extensions.backup.node_backup import NodeBackup
 from millstream.broker.extensions.backup.pace import OnCopied, at_most, yielding_to_clients
+from millstream.broker.metadata import name_partitions
 from millstream.broker.platform.data_directory import no_changed_files
 from millstream.wal import StorageError
 
@@ -129,8 +129,8 @@ def _until_complete(copies: Sequence[NodeBackup], require_processes: Callable[[]
     data = copies[-1].data
     if lost:
         raise StorageError(
-            f"there is no complete backup, because {data} lacks records of {some_of(lost)}. If these partitions are "
-            "moving, try again later. Otherwise see `millstream cluster health`"
+            f"there is no complete backup, because {data} lacks records of {name_partitions(lost)}. If these "
+            "partitions are moving, try again later. Otherwise see `millstream cluster health`"
         )
     raise StorageError(f"{data} changes too often to be copied: wait until the node has settled")
 

@@ -6,8 +6,9 @@
 from __future__ import annotations
 
 import os
+import shutil
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -41,7 +42,7 @@ from millstream.broker.log import (
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import read_meta_properties
 from millstream.broker.partition import HIGH_WATERMARKS
-from millstream.broker.platform.data_directory import BACKUP_LOCK_FILE, LOCK_FILE, PROBE_FILE
+from millstream.broker.platform.data_directory import BACKUP_LOCK_FILE, LOCK_FILE, PROBE_FILE, create_private
 from millstream.broker.platform.disk_reserve import RESERVE_FILE
 from millstream.checksum import crc32c
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE
@@ -348,6 +349,22 @@ def _damaged(path: str, file: CopiedFile) -> CorruptionError:
         f"{path} is damaged at byte {file.size} (offset {file.end_offset}), so there is no complete backup. Run "
         "`millstream partitions check`, which repairs it from another replica, and try again"
     )
+
+
+def copy_files(
+    backup: str, data: str, files: Mapping[str, tuple[int, int]], metadata: str, on_copied: OnCopied
+) -> None:
+    """Copy `files` of a manifest out of a backup, and sync them. The metadata log gets the name `metadata`."""
+    create_private(data)
+    renamed = {name: name.replace(METADATA, metadata, 1) if name.startswith(f"{METADATA}/") else name for name in files}
+    disk = Disk(OsFilesystem(), 1)
+    for name, target in renamed.items():
+        os.makedirs(os.path.dirname(f"{data}/{target}"), exist_ok=True)
+        disk.write_new(f"{data}/{target}", [])
+        shutil.copyfile(f"{backup}/{name}", f"{data}/{target}")
+        shutil.copystat(f"{backup}/{name}", f"{data}/{target}")
+        on_copied(files[name][0])
+    sync_files(disk, data, renamed.values())
 
 
 def sync_files(disk: Disk, directory: str, names: Iterable[str]) -> None:

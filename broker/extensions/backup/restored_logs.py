@@ -35,7 +35,7 @@ class RestoredLogs:
         """`directories` are by node id. Raises StorageError."""
         self.image = image
         self.now_ms = now_ms
-        self._nodes = {node_id: _open(directory) for node_id, directory in directories.items()}
+        self._nodes = {node_id: open_logs(directory) for node_id, directory in directories.items()}
         self.offline = [f"{topic}-{index}" for logs, _ in self._nodes.values() for topic, index in logs.offline]
         self.leading: dict[TopicIdPartition, PartitionLog] = {}
         self.leaders: dict[TopicIdPartition, int] = {}
@@ -123,7 +123,8 @@ class RestoredLogs:
             journal.close()
 
 
-def _open(directory: str) -> tuple[LogManager, Journal]:
+def open_logs(directory: str) -> tuple[LogManager, Journal]:
+    """Open the logs in a restored data directory, and replay its journal. Raises StorageError."""
     filesystem = OsFilesystem()
     logs = LogManager(
         filesystem, directory, new_creation_id=partial(random.SystemRandom().randrange, 1, CREATION_ID_END)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -12,18 +11,18 @@ from functools import partial
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
 from millstream.broker.controller.mirrors import SetTopicState, decide_mirror_change
+from millstream.broker.extensions.backup.combining import Source, choose_replicas, combine
 from millstream.broker.extensions.backup.completeness import (
     Completeness,
     CopiedNode,
     compare,
     copied_metadata,
     newest_metadata,
-    some_of,
 )
 from millstream.broker.extensions.backup.manifest import JOURNAL, METADATA, Manifest, ReadOnlyFilesystem, read_manifest
-from millstream.broker.extensions.backup.node_backup import COPY_BYTES, sync_files
+from millstream.broker.extensions.backup.node_backup import COPY_BYTES, copy_files
 from millstream.broker.extensions.backup.reconciling import Moment, Reconciled, is_whole_cluster, reconcile
-from millstream.broker.log import BOOT_ID, Disk, parse_directory_name, verified_batches
+from millstream.broker.log import BOOT_ID, RESTORED, Disk, parse_directory_name, verified_batches
 from millstream.broker.metadata import (
     NO_LEADER,
     MetadataDelta,
@@ -33,6 +32,7 @@ from millstream.broker.metadata import (
     PartitionChangeRecord,
     RemoveMirrorRecord,
     UnregisterBrokerRecord,
+    name_partitions,
 )
 from millstream.broker.metadata_log import (
     begin_new_cluster,
@@ -43,9 +43,10 @@ from millstream.broker.metadata_log import (
     uuid_text,
     write_meta_properties,
 )
-from millstream.broker.platform.data_directory import DirectoryLock, create_private
+from millstream.broker.platform.data_directory import DirectoryLock
+from millstream.broker.text import count_text
 from millstream.checksum import crc32c
-from millstream.wal import CorruptionError, OsFilesystem, StorageError, read_committed
+from millstream.wal import CorruptionError, OsFilesystem, StorageError, read_committed, write_atomically
 
 # Entries that do not make a directory count as non-empty, because file systems create them in their root directory.
 IGNORED = re.compile(r"lost\+found|\.(Trash.*|snapshots?|zfs|DS_Store|fseventsd|Spotlight-V100)")
@@ -56,8 +57,9 @@ INCOMPLETE_METADATA = f"{METADATA}.incomplete"
 class Checked:
     """The result of checking or restoring a backup.
 
-    `missing`: partitions that are empty in the new cluster, because the node had no replica of them.
-
+    `missing`: partitions that are empty in the new cluster, because no backup has a replica of them.
+    `chosen`: the node whose replica the new cluster gets, by partition.
+    `deleted`: topics that only some of several backups have, because they were deleted before the newest one.
     `segment_ends`: where the segments of each partition end, by node id and directory."""
 
     manifest: Manifest
@@ -65,34 +67,81 @@ class Checked:
     batches: int = 0
     records: int = 0
     bytes: int = 0
+    sources: list[Source] = field(default_factory=list)
     missing: Sequence[str] = ()
+    chosen: Mapping[str, int] = field(default_factory=dict)
+    deleted: Sequence[str] = ()
     completeness: Completeness = field(default_factory=Completeness)
     segment_ends: dict[tuple[int, str], int] = field(default_factory=dict)
     reconciled: Reconciled = field(default_factory=Reconciled)
 
 
 def check_backup(
-    backup: str, on_read: Callable[[int], None] = lambda size: None, *, accept_loss: bool = False
+    backup: str,
+    on_read: Callable[[int], None] = lambda size: None,
+    *,
+    others: Sequence[str] = (),
+    as_new_cluster: bool = False,
+    accept_loss: bool = False,
 ) -> Checked:
     """Read every file, check every batch of records, and compare the partitions with the metadata.
 
+    `others` are backups of other nodes of the cluster, which are checked together with this one. With `as_new_cluster`,
+    they must have all partitions of the cluster. With `accept_loss`, partitions may lack their records.
+
     Raises StorageError if the backup is incomplete, CorruptionError with file and position if it is damaged, and
-    UnknownMetadata if it is of a newer version. With `accept_loss`, partitions may lack their records."""
-    parts = _parts(backup)
-    checked = Checked(parts[""], 0)
-    for part, manifest in parts.items():
-        _check_files(f"{backup}{part}", manifest, checked, on_read)
-    nodes = [
-        CopiedNode(f"{backup}{part}", each.node_id, each.files, copied_metadata(f"{backup}{part}", each.files))
-        for part, each in parts.items()
-    ]
-    checked.completeness = compare(newest_metadata(nodes), nodes)
-    if (lost := checked.completeness.lost) and not accept_loss:
-        raise StorageError(
-            f"{backup} is not a complete backup: it lacks records of {some_of(lost)}. They may have moved while it was "
-            "made. Use another backup, or restore the rest with --accept-loss"
-        )
+    UnknownMetadata if it is of a newer version."""
+    if as_new_cluster or others:
+        for each in (backup, *others):
+            require_one_process(each)
+    manifests = {f"{backup}{part}": manifest for part, manifest in _parts(backup).items()}
+    for other in others:
+        manifests[other] = _of_another_node(other, manifests)
+    checked = Checked(manifests[backup], 0)
+    for directory, manifest in manifests.items():
+        _check_files(directory, manifest, checked, on_read)
+        node = CopiedNode(directory, manifest.node_id, manifest.files, copied_metadata(directory, manifest.files))
+        checked.sources.append(Source(directory, manifest, node))
+    nodes = [each.node for each in checked.sources]
+    image = newest_metadata(nodes)
+    gaps = checked.completeness = compare(image, nodes)
+    if others:
+        topics = {topic_id: topic.name for node in nodes for topic_id, topic in node.image.topics_by_id.items()}
+        checked.deleted = sorted(name for topic_id, name in topics.items() if topic_id not in image.topics_by_id)
+    if as_new_cluster:
+        checked.chosen = choose_replicas(image, checked.sources, checked.segment_ends)
+        checked.missing = [name for name in (*gaps.elsewhere, *gaps.behind, *gaps.lost) if name not in checked.chosen]
+    if not accept_loss:
+        _require_complete(checked, [backup, *others], as_new_cluster=as_new_cluster)
     return checked
+
+
+def _of_another_node(backup: str, known: Mapping[str, Manifest]) -> Manifest:
+    """The manifest of a backup. Raises StorageError unless it can be combined with the `known` ones."""
+    manifest = read_manifest(backup)
+    for directory, other in known.items():
+        if manifest.cluster_id != other.cluster_id:
+            raise StorageError(f"{directory} and {backup} are backups of different clusters")
+        if manifest.node_id == other.node_id:
+            raise StorageError(f"{directory} and {backup} are both backups of node {other.node_id}: name one of them")
+    return manifest
+
+
+def _require_complete(checked: Checked, backups: Sequence[str], *, as_new_cluster: bool) -> None:
+    gaps, names = checked.completeness, ", ".join(backups)
+    if gaps.lost:
+        what = "are not a complete backup: they lack" if len(backups) > 1 else "is not a complete backup: it lacks"
+        raise StorageError(
+            f"{names} {what} records of {name_partitions(gaps.lost)}. They may have moved while it was made. Use "
+            "another backup, or restore the rest with --accept-loss"
+        )
+    # A replica that has moved away can still be in the backup. It is restored, but it is not complete.
+    if as_new_cluster and (lacking := list(dict.fromkeys([*gaps.elsewhere, *checked.missing]))):
+        raise StorageError(
+            f"the new cluster would lack the records of {count_text(len(lacking), 'partition')} that only other nodes "
+            f"have: {name_partitions(lacking)}. Name the backups of those nodes too, or restore the rest with "
+            "--accept-loss"
+        )
 
 
 def _parts(backup: str) -> dict[str, Manifest]:
@@ -168,39 +217,45 @@ def restore_backup(
     data: str,
     on_copied: Callable[[int], None] = lambda size: None,
     *,
+    others: Sequence[str] = (),
     as_new_cluster: bool = False,
     accept_loss: bool = False,
 ) -> Checked:
     """Check the backup and copy it to `data`, which must be empty or missing.
 
-    With `as_new_cluster`, the node can then run without the other nodes of its cluster.
+    With `as_new_cluster`, the node can then run without the other nodes of its cluster. It also gets the partitions in
+    `others`, which are backups of those nodes.
 
     The metadata log is renamed last. Without it, a node does not start, so an incomplete restore is never used.
     Raises DirectoryInUse, StorageError and CorruptionError."""
+    assert as_new_cluster or not others, "a node of the former cluster keeps its own replicas"
     if os.path.isdir(data) and not all(map(IGNORED.fullmatch, os.listdir(data))):
         raise StorageError(f"{data} is not empty: a backup can only be restored into an empty directory")
-    if as_new_cluster:
-        require_one_process(backup)
-    checked = check_backup(backup, on_copied, accept_loss=accept_loss)
+    checked = check_backup(backup, on_copied, others=others, as_new_cluster=as_new_cluster, accept_loss=accept_loss)
     parts = _parts(backup)
     filesystem, metadata = OsFilesystem(), f"{data}/{INCOMPLETE_METADATA}"
     lock = DirectoryLock(data)
     try:
         lock.claim()
-        for part, manifest in parts.items():
-            _copy(
-                f"{backup}{part}", f"{data}{part}", manifest, INCOMPLETE_METADATA if not part else METADATA, on_copied
-            )
-        has_peers = len(read_metadata(filesystem, metadata).brokers) > 1
+        if others:
+            combine(checked.sources, checked.chosen, data, INCOMPLETE_METADATA, on_copied)
+        else:
+            for part, manifest in parts.items():
+                name = METADATA if part else INCOMPLETE_METADATA
+                copy_files(f"{backup}{part}", f"{data}{part}", manifest.files, name, on_copied)
+        has_peers = bool(others) or len(read_metadata(filesystem, metadata).brokers) > 1
         if as_new_cluster:
-            checked.missing = separate(checked.manifest, data, metadata)
+            separate(checked.manifest.node_id, data, metadata)
         # The file BOOT_ID shows that a node ran with flush=os or flush=interval, so that its journal may lack records.
         # Only a complete journal brings all partitions to the same moment. Without one, they must be reconciled.
         has_journals = not any(BOOT_ID in manifest.files for manifest in parts.values())
         if has_peers or not has_journals:
             moment_ms = checked.manifest.moment_ms if has_journals and len(parts) > 1 else None
             moment = None if moment_ms is None else Moment(moment_ms, checked.segment_ends)
-            checked.reconciled = _reconcile(data, parts, moment, _outdated(checked))
+            outdated = set(checked.chosen) if others else _outdated(checked)
+            checked.reconciled = _reconcile(data, parts, moment, outdated)
+        for part in parts:
+            write_atomically(filesystem, f"{data}{part}/{RESTORED}", b"")
         filesystem.rename(metadata, f"{data}/{METADATA}")
         filesystem.sync_directory(data)
     finally:
@@ -215,23 +270,6 @@ def require_one_process(backup: str) -> None:
             f"{backup} has the data of {count + 1} processes, which are nodes of one cluster. It can only be restored "
             "as a whole"
         )
-
-
-def _copy(backup: str, data: str, manifest: Manifest, metadata: str, on_copied: Callable[[int], None]) -> None:
-    """Copy the files of one node. Its metadata log gets the name `metadata`."""
-    create_private(data)
-    renamed = {
-        name: name.replace(METADATA, metadata, 1) if name.startswith(f"{METADATA}/") else name
-        for name in manifest.files
-    }
-    disk = Disk(OsFilesystem(), 1)
-    for name, target in renamed.items():
-        os.makedirs(os.path.dirname(f"{data}/{target}"), exist_ok=True)
-        disk.write_new(f"{data}/{target}", [])
-        shutil.copyfile(f"{backup}/{name}", f"{data}/{target}")
-        shutil.copystat(f"{backup}/{name}", f"{data}/{target}")
-        on_copied(manifest.files[name][0])
-    sync_files(disk, data, renamed.values())
 
 
 def _outdated(checked: Checked) -> set[str]:
@@ -256,20 +294,15 @@ def _reconcile(data: str, parts: Mapping[str, Manifest], moment: Moment | None, 
 # --- a restored node as a cluster of its own -------------------------------------------------------------------------
 
 
-def separate(manifest: Manifest, data: str, metadata: str) -> list[str]:
+def separate(node_id: int, data: str, metadata: str) -> None:
     """Turn the node that was restored to `data` into a cluster of its own. `metadata` is its metadata log's directory.
 
     The cluster gets a new id, so that the node never joins its former cluster. All partitions are assigned to this
-    node. Returns those that it had no replica of: they are empty, because their records are on other nodes."""
+    node. Those that it has no directory of are empty."""
     filesystem, cluster_id = OsFilesystem(), uuid_text(new_uuid())
-    nodes = [manifest.node_id]
-    image = begin_new_cluster(filesystem, metadata, nodes, partial(with_replicas_on, nodes, cluster_id))
-    write_meta_properties(filesystem, data, replace(read_meta_properties(filesystem, data), cluster_id=cluster_id))
-    directories = {name.partition("/")[0] for name in manifest.files}
-    partitions = [
-        f"{topic.name}-{each.partition}" for topic in image.topics_by_id.values() for each in topic.partitions
-    ]
-    return [name for name in partitions if name not in directories]
+    begin_new_cluster(filesystem, metadata, [node_id], partial(with_replicas_on, [node_id], cluster_id))
+    properties = replace(read_meta_properties(filesystem, data), cluster_id=cluster_id, node_id=node_id)
+    write_meta_properties(filesystem, data, properties)
 
 
 def with_replicas_on(nodes: list[int], cluster_id: str, image: MetadataImage) -> MetadataImage:

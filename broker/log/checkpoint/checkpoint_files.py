@@ -59,6 +59,8 @@ BOOT_ID = "boot-id"
 # This file exists if acknowledged records may be missing, for example because the operating system was restarted after
 # a run with flush=os or flush=interval.
 MAY_LACK_RECORDS = "may-lack-records"
+# This file exists from a restore until the next start. That start recovers the logs, although nothing has crashed.
+RESTORED = "restored"
 
 
 def read_recovery_points(disk: Disk, data_directory: str) -> Table:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from datetime import UTC, datetime
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.metadata import UnknownMetadata
+from millstream.broker.metadata import UnknownMetadata, name_partitions, name_some
 from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.text import size_text
@@ -20,7 +20,7 @@ from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import counted, progress_bar, say, show_json, show_result, show_rows
 
 if TYPE_CHECKING:
-    from millstream.broker.extensions.backup import Checked, Completeness, Reconciled, Recovered
+    from millstream.broker.extensions.backup import Checked, Completeness, Manifest, Reconciled, Recovered
 
 DEFAULT_DATA = "data"
 
@@ -70,7 +70,10 @@ def backup(
 
 
 def restore(
-    backup: Annotated[str, typer.Argument(metavar="BACKUP", help="Directory of the backup.")],
+    backup: Annotated[
+        list[str],
+        typer.Argument(metavar="BACKUP", help="Directory of the backup. With --as-new-cluster, one for each node."),
+    ],
     data: Annotated[
         str, typer.Option("--data", "-d", metavar="DIRECTORY", help="Data directory of the new node. It must be empty.")
     ] = DEFAULT_DATA,
@@ -82,7 +85,8 @@ def restore(
     ] = False,
     check: Annotated[bool, typer.Option("--check", help="Only check the backup, and restore nothing.")] = False,
     accept_loss: Annotated[
-        bool, typer.Option("--accept-loss", help="Restore the rest of a backup that lacks records of some partitions.")
+        bool,
+        typer.Option("--accept-loss", help="Restore the rest if partitions, or some of their records, are missing."),
     ] = False,
     as_json: Json = False,
 ) -> None:
@@ -90,50 +94,61 @@ def restore(
 
     Afterwards, start the node with its former settings. The node.id must be the same.
 
-    With --as-new-cluster, the restored node is a cluster of its own, with the replicas that it had. You can use it to
-    copy a deleted topic back to the old cluster. Start it without the settings that name other nodes.
+    With --as-new-cluster, the restored node is a cluster of its own. You can use it to copy a deleted topic back to the
+    old cluster. Start it without the settings that name other nodes. If the node did not have all partitions, name the
+    backups of other nodes too. The restored node has the node.id of the first one.
 
     \b
     Examples:
       millstream restore /backups/monday --check
       millstream restore /backups/monday --data /var/lib/millstream
       millstream restore /backups/monday --data /tmp/monday --as-new-cluster
+      millstream restore /backups/node-1 /backups/node-2 --data /tmp/monday --as-new-cluster
     """
     from millstream.broker.extensions.backup import check_backup, restore_backup
 
-    if not os.path.exists(backup):
-        raise InvalidArgument(f"{backup} does not exist")
-    size = size_of(backup)
+    first, *others = backup
+    if others and not (as_new_cluster or check):
+        raise InvalidArgument("several backups can only be restored together with --as-new-cluster")
+    if absent := [each for each in backup if not os.path.exists(each)]:
+        raise InvalidArgument(f"{absent[0]} does not exist")
+    size = sum(map(size_of, backup))
     what, total = ("Checking", size) if check else ("Restoring", 2 * size)
     with errors_of_directories(), progress_bar(what, total=total) as advance:
         checked = (
-            check_backup(backup, advance, accept_loss=accept_loss)
+            check_backup(first, advance, others=others, as_new_cluster=as_new_cluster, accept_loss=accept_loss)
             if check
-            else restore_backup(backup, data, advance, as_new_cluster=as_new_cluster, accept_loss=accept_loss)
+            else restore_backup(
+                first, data, advance, others=others, as_new_cluster=as_new_cluster, accept_loss=accept_loss
+            )
         )
     if as_json:
         show_json(_as_object(checked) | {"restored": not check})
         return
-    manifest = checked.manifest
-    taken = datetime.fromtimestamp(manifest.created_ms / 1000, UTC)
-    partitions, records = counted(checked.partitions, "partition"), counted(checked.records, "record")
-    gaps = checked.completeness
-    verdict = "" if gaps.lost or gaps.behind else " No damage was found."
-    say(
-        f"Backup of node {manifest.node_id} of cluster {manifest.cluster_id}, from {taken:%Y-%m-%d %H:%M} UTC: "
-        f"{partitions}, {records}, {size_text(checked.bytes)}.{verdict}"
-    )
-    _say_gaps(gaps)
+    _say_contents(checked, [each.manifest for each in checked.sources] if others else [checked.manifest])
+    _say_gaps(checked.completeness)
+    if checked.deleted:
+        say(f"Left out, because they were deleted before the newest of these backups: {name_some(checked.deleted)}.")
     _say_changes(checked.reconciled)
     if not check:
-        say(f"It was restored to {data}. Start the node with node.id={manifest.node_id}.")
+        say(f"It was restored to {data}. Start the node with node.id={checked.manifest.node_id}.")
     if checked.missing:
-        say(f"The node had no replica of {counted(len(checked.missing), 'partition')}, which are now empty.")
+        count, verb = counted(len(checked.missing), "partition"), "would be" if check else "will be"
+        say(f"{count} {verb} empty in the new cluster: {name_partitions(checked.missing)}.")
+
+
+def _say_contents(checked: Checked, manifests: Sequence[Manifest]) -> None:
+    """Say what the backups of these nodes have. Several of them can have replicas of the same partition."""
+    times = sorted({f"{datetime.fromtimestamp(each.created_ms / 1000, UTC):%Y-%m-%d %H:%M}" for each in manifests})
+    taken = times[0] if len(times) == 1 else f"{times[0]} to {times[-1]}"
+    subject, unit = ("Backup of node", "partition") if len(manifests) == 1 else ("Backups of nodes", "replica")
+    nodes = ", ".join(str(each.node_id) for each in manifests)
+    verdict = "" if checked.completeness.lost or checked.completeness.behind else " No damage was found."
+    contents = f"{counted(checked.partitions, unit)}, {counted(checked.records, 'record')}, {size_text(checked.bytes)}"
+    say(f"{subject} {nodes} of cluster {checked.manifest.cluster_id}, from {taken} UTC: {contents}.{verdict}")
 
 
 def _say_gaps(gaps: Completeness) -> None:
-    from millstream.broker.extensions.backup import some_of
-
     for names, what in (
         (gaps.lost, "Records are missing"),
         (gaps.behind, "Records may be missing, because this node was not in sync"),
@@ -142,12 +157,10 @@ def _say_gaps(gaps: Completeness) -> None:
         (gaps.elsewhere, "Only on other nodes, which need backups of their own"),
     ):
         if names:
-            say(f"{what}: {some_of(names)}.")
+            say(f"{what}: {name_partitions(names)}.")
 
 
 def _say_changes(reconciled: Reconciled) -> None:
-    from millstream.broker.extensions.backup import some_of
-
     transactions = reconciled.transactions
     for names, what in (
         (
@@ -156,12 +169,14 @@ def _say_changes(reconciled: Reconciled) -> None:
         ),
         (transactions.committed, "Open transactions were committed, as their coordinators had decided, in"),
         (transactions.aborted, "Open transactions were aborted in"),
-        (transactions.fenced, "Producers with these transactional ids must start again:"),
-        (reconciled.groups, "These groups stood beyond the end of a partition, and continue at its end:"),
         (reconciled.offline, "Transactions and groups were not checked, because these partitions cannot be opened:"),
     ):
         if names:
-            say(f"{what} {some_of(sorted(set(names)))}.")
+            say(f"{what} {name_partitions(sorted(set(names)))}.")
+    if transactions.fenced:
+        say(f"Producers with these transactional ids must start again: {name_some(sorted(transactions.fenced))}.")
+    if groups := name_some(reconciled.groups):
+        say(f"These groups stood beyond the end of a partition, and continue at its end: {groups}.")
 
 
 def _gaps(gaps: Completeness) -> dict[str, object]:
@@ -192,6 +207,7 @@ def _as_object(checked: Checked) -> dict[str, object]:
         "records": checked.records,
         "bytes": checked.bytes,
         "missing": checked.missing,
+        "deleted": checked.deleted,
         "reconciled": asdict(checked.reconciled),
     } | _gaps(checked.completeness)
 
@@ -245,7 +261,7 @@ def recover(
     say(f"Found {counted(len(recovered.partitions), 'partition')} with {records}.")
     if recovered.missing:
         missing = counted(len(recovered.missing), "partition")
-        say(f"{missing} of these topics will be empty, for example {recovered.missing[0]}.")
+        say(f"{missing} of these topics will be empty: {name_partitions(recovered.missing)}.")
     if not check:
         say(
             f"Created the cluster {recovered.cluster_id}. Start the node with node.id={recovered.node_id}, and without "

@@ -57,6 +57,7 @@ def test_everything_is_restored_and_an_open_transaction_continues(
     assert "Copied node 1" in message("backup", tmp_path / "backup", "--data", node.data_directory)
     deliver(producer(node.bootstrap), "orders", [{"value": b"after the backup", "partition": 0}])
     replace_data(node, tmp_path / "backup", message)
+    assert "did not shut down cleanly" not in node.log_text()
 
     assert [record.value() for record in read_partition(node.bootstrap, "orders")] == [b"%d" % i for i in range(10)]
     assert read_partition(node.bootstrap, "orders", 1, isolation_level="read_committed") == []

@@ -214,7 +214,7 @@ def test_node_that_becomes_a_new_cluster_ends_transactions_of_other_coordinators
     alone = BrokerProcess(tmp_path / "alone", {"node.id": "1001"})
     (index,) = [index for index in range(PARTITIONS) if (tmp_path / f"of-node/orders-{index}").exists()]
 
-    said = message("restore", tmp_path / "of-node", "--data", alone.data_directory, "--as-new-cluster")
+    said = message("restore", tmp_path / "of-node", "--data", alone.data_directory, "--as-new-cluster", "--accept-loss")
 
     assert "Only on other nodes" in said
     assert "Open transactions were aborted" in said
