@@ -1,29 +1,56 @@
-"""Asks brokers which release of Millstream they run."""
+"""Asks brokers which release of Millstream they run, and which feature levels they support."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
+from typing import TypeVar
 
 from millstream.broker.client.client import Bootstrap, Client
-from millstream.broker.client.connection import Address
+from millstream.broker.client.connection import CLIENT_ID, Address, Connection
 from millstream.broker.client.errors import ClientError
 from millstream.protocol import KafkaError, ProtocolError
+from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from millstream.protocol.messages.cluster import RELEASE_TAG, DescribeClusterRequest, DescribeClusterResponse
 
 # A broker that hangs must not delay the description of a cluster for long.
 TIMEOUT_S = 3.0
 THREADS_MAX = 16
 
+T = TypeVar("T")
+
 
 def releases_of(bootstrap: Bootstrap, addresses: Sequence[Address]) -> list[str | ClientError | None]:
     """The release of each broker, or why no connection to it works. None if it does not tell its release."""
+    return _ask_each(bootstrap, addresses, _release_of)
+
+
+def features_of_reachable(bootstrap: Bootstrap, addresses: Sequence[Address]) -> list[ApiVersionsResponse | None]:
+    """The features of each broker, or None if it does not answer."""
+    return _ask_each(bootstrap, addresses, _features_if_reachable)
+
+
+def features_of(connection: Connection) -> ApiVersionsResponse:
+    """The levels that a broker supports, and those of its cluster."""
+    request = ApiVersionsRequest(client_software_name=CLIENT_ID, client_software_version="0")
+    return connection.send(request, ApiVersionsResponse)
+
+
+def _ask_each(bootstrap: Bootstrap, addresses: Sequence[Address], ask: Callable[[Bootstrap], T]) -> list[T]:
     timeout_s = min(bootstrap.timeout_s, TIMEOUT_S)
     brokers = [replace(bootstrap, addresses=[address], timeout_s=timeout_s) for address in addresses]
     with ThreadPoolExecutor(THREADS_MAX) as pool:
-        return list(pool.map(_release_of, brokers))
+        return list(pool.map(ask, brokers))
+
+
+def _features_if_reachable(broker: Bootstrap) -> ApiVersionsResponse | None:
+    try:
+        with closing(Client(broker)) as client:
+            return features_of(client.any())
+    except (ClientError, KafkaError, ProtocolError):
+        return None
 
 
 def _release_of(broker: Bootstrap) -> str | ClientError | None:

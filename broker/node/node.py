@@ -54,6 +54,7 @@ from millstream.broker.node.partition_services import PartitionServices
 from millstream.broker.node.security import NodeSecurity
 from millstream.broker.node.start_checks import check_start, forget_votes, make_room, unreadable_remote_logs
 from millstream.broker.node.storage import MetadataOffsetCheckpoint, forget_missing_records, open_storage
+from millstream.broker.node.upgrade_log import UpgradeLog
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import share_descriptors
@@ -159,7 +160,12 @@ class Node:
         await self._listeners.start([listener.name for listener in config.listeners])
         self._state.serves_clients = True
         await self._optional.serve_clients(self._listeners)
+        await self._log_health()
+
+    async def _log_health(self) -> None:
         await self._health.log_changes()
+        if self._state.serves_clients:
+            self._upgrade_log.check(self._publisher.image)
 
     def watch_event_loop(self) -> BlockedLoopWatch:
         """For a node that has its process to itself."""
@@ -283,7 +289,7 @@ class Node:
         self._background.every(FILE_CHECK_S, "files", self._file_watch.check)
         self._security.watch_files(self._background)
         self._background.every(READ_CLOCKS_S, "clocks", self._metadata_services.read_clocks)
-        self._background.every(HEALTH_CHECK_S, "health", self._health.log_changes)
+        self._background.every(HEALTH_CHECK_S, "health", self._log_health)
         if config.delegation_token_secret_key:
             period_s = config.delegation_token_expiry_check_interval_ms / 1000
             self._background.every(period_s, "expired tokens", self._metadata_services.tokens.remove_expired)
@@ -355,6 +361,7 @@ class Node:
         )
         self._partitions = self._partition_services.table
         self._partitions.write_large_once(self._lock.changing_files)
+        self._upgrade_log = UpgradeLog()
         self._health = NodeHealth(
             config.node_id,
             self._disk,

@@ -300,9 +300,16 @@ def test_rolling_upgrade_keeps_the_records(tmp_path):
         create_orders(page, cluster.bootstrap)
         for node in cluster.nodes.values():
             wait_until_healthy(page)
+            if node is cluster.nodes[3]:
+                held_back = page.shell("millstream features upgrade --execute")
+                assert held_back.returncode == 1
+                assert "node 3 runs an older release" in held_back.stdout
+                assert "node 3 runs an older release" in page.shell("millstream cluster health").stdout
             node.source = None
             node.restart()
         page.repeat("cluster health")
+        assert "but the brokers support" in cluster.nodes[3].log_text()
         page.run_through("features upgrade")
+        wait_until(lambda: "upgrade" not in page.shell("millstream cluster health").stdout)
 
         assert orders(cluster.bootstrap) == ORDERS

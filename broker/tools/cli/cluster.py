@@ -101,7 +101,7 @@ def health(client: Client, as_json: Json = False) -> None:
     """Check the nodes, the controllers and the replicas of all partitions.
 
     The exit code is 0 if nothing needs attention, and 1 otherwise. Each partition is listed once, under its worst
-    problem.
+    problem. The command also mentions an unfinished upgrade, which does not change the exit code.
 
     \b
     Examples:
@@ -118,6 +118,8 @@ def health(client: Client, as_json: Json = False) -> None:
     else:
         nodes, partitions = counted(len(found.nodes), "node"), counted(found.partition_count, "partition")
         print(f"Cluster {found.cluster_id} is healthy: {nodes}, {partitions}.")
+    for note in () if as_json else found.notes:
+        say(note)
     if found.findings:
         raise typer.Exit(1)
 

@@ -14,11 +14,13 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import TimedOut
 from millstream.broker.client.quorum import describe_quorum
 from millstream.broker.client.reassignments import running_moves
+from millstream.broker.client.releases import features_of_reachable
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
 from millstream.broker.health.findings import CLUSTER, HEALTH_TAG, Finding, Kind, findings_in, worst_first
 from millstream.broker.health.quorum import QuorumState, quorum_state
-from millstream.broker.metadata import BrokerRegistration, MetadataImage, PartitionImage, TopicImage
+from millstream.broker.health.upgrade import upgrade_note
+from millstream.broker.metadata import METADATA_VERSION, BrokerRegistration, MetadataImage, PartitionImage, TopicImage
 from millstream.protocol import ApiKey, KafkaError
 from millstream.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse
 from millstream.protocol.messages.metadata import MetadataResponse
@@ -34,6 +36,8 @@ class Health:
     partition_count: int
     controller_id: int | None
     findings: list[Finding]
+    # What an operator should know, although it does not make the cluster unhealthy.
+    notes: list[str]
 
     def as_json(self) -> dict[str, object]:
         """The health as a JSON object.
@@ -51,6 +55,7 @@ class Health:
             "under_min_isr": _partitions(self._of(Kind.PARTITIONS_UNDER_MIN_ISR)),
             "under_replicated": _partitions(self._of(Kind.PARTITIONS_UNDER_REPLICATED)),
             "findings": [_as_json(each) for each in self.findings],
+            "notes": self.notes,
         }
 
     def _of(self, kind: Kind) -> list[Finding]:
@@ -81,6 +86,7 @@ def check_health(client: Client) -> Health:
     findings = None if described is None else findings_in(described.unknown_tagged_fields)
     has_controller = findings is None or all(finding.kind != Kind.NO_CONTROLLER for finding in findings)
     quorum = _quorum(client, metadata) if has_controller else None
+    notes = [] if findings is None else _upgrade_notes(client, metadata, findings)
     if findings is None:
         findings = worst_first(_findings_of_others(client, metadata, fenced, quorum))
     return Health(
@@ -90,7 +96,24 @@ def check_health(client: Client) -> Health:
         partition_count=sum(len(topic.partitions) for topic in metadata.topics),
         controller_id=None if quorum is None else quorum.leader_id,
         findings=findings,
+        notes=notes,
     )
+
+
+def _upgrade_notes(client: Client, metadata: MetadataResponse, findings: Sequence[Finding]) -> list[str]:
+    """The note about an unfinished upgrade, if there is one. Each broker is asked, because older ones cannot tell."""
+    silent = {each.node_id for each in findings if each.kind in (Kind.NODE_UNAVAILABLE, Kind.NODE_SILENT)}
+    brokers = [broker for broker in metadata.brokers if broker.node_id not in silent]
+    responses = features_of_reachable(client.bootstrap, [(broker.host, broker.port) for broker in brokers])
+    levels, newest = [], {}
+    for broker, response in zip(brokers, responses, strict=True):
+        if response is not None:
+            levels += [each.max_version_level for each in response.finalized_features if each.name == METADATA_VERSION]
+            for each in response.supported_features:
+                if each.name == METADATA_VERSION:
+                    newest[broker.node_id] = each.max_version
+    note = upgrade_note(max(levels), newest) if levels else ""
+    return [note] if note else []
 
 
 def fenced_brokers(client: Client) -> set[int]:

@@ -9,17 +9,18 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.connection import CLIENT_ID
 from millstream.broker.client.errors import ClientError, check
+from millstream.broker.client.releases import features_of
+from millstream.broker.health.upgrade import nodes_behind, run_older_release
+from millstream.broker.metadata import KRAFT_VERSION, METADATA_VERSION, NEWEST_LEVEL
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json, parse_settings
 from millstream.broker.tools.cli.output import say, show_json, show_rows
-from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from millstream.protocol.messages.api_versions import ApiVersionsResponse
 from millstream.protocol.messages.cluster import FeatureUpdateKey, UpdateFeaturesRequest, UpdateFeaturesResponse
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="Show and change the feature levels of a cluster.")
 
-METADATA_VERSION = "metadata.version"
 UPGRADE, SAFE_DOWNGRADE = 1, 2
 
 Execute = Annotated[
@@ -47,9 +48,12 @@ def list_features(client: Client, as_json: Json = False) -> None:
     Example:
       millstream features list
     """
-    found = _features(client)
+    responses = _ask_brokers(client)
+    found = _features(responses)
     columns = {"feature": "FEATURE", "level": "LEVEL", "lowest": "LOWEST", "newest": "NEWEST"}
     show_rows([asdict(one) for one in found.values()], columns=columns, as_json=as_json, empty="There are no features.")
+    if older := _older_nodes(responses):
+        say(f"Some brokers support higher levels, but {older}.")
 
 
 @app.command("upgrade", cls=KafkaCommand)
@@ -64,16 +68,25 @@ def upgrade(
 ) -> None:
     """Raise feature levels, after all nodes have been upgraded. Without --execute, only check the change.
 
-    After metadata.version was raised, nodes of older releases can no longer start.
+    After metadata.version was raised, nodes of older releases can no longer start. Without FEATURE=LEVEL, the exit
+    code is 1 if a broker of an older release holds a level back.
 
     \b
     Examples:
       millstream features upgrade
       millstream features upgrade metadata.version=29 --execute
     """
-    wanted, found = _parse(levels or ()), _features(client)
+    wanted, responses = _parse(levels or ()), _ask_brokers(client)
+    found = _features(responses)
     newest = {name: one.newest for name, one in found.items() if one.newest > one.level}
-    _change(client, found, wanted or newest, UPGRADE, execute=execute, as_json=as_json)
+    older = "" if wanted else _older_nodes(responses)
+    if newest or as_json or not older:
+        _change(client, found, wanted or newest, UPGRADE, execute=execute, as_json=as_json)
+    if older:
+        raise ClientError(
+            f"the upgrade is not finished: {older}, which holds the levels back. Upgrade all nodes, and run this "
+            "command again"
+        )
 
 
 @app.command("downgrade", cls=KafkaCommand)
@@ -90,7 +103,7 @@ def downgrade(
       millstream features downgrade transaction.version=1 --execute
     """
     wanted = _parse(levels)
-    _change(client, _features(client), wanted, SAFE_DOWNGRADE, execute=execute, as_json=as_json)
+    _change(client, _features(_ask_brokers(client)), wanted, SAFE_DOWNGRADE, execute=execute, as_json=as_json)
 
 
 def _parse(levels: Sequence[str]) -> dict[str, int]:
@@ -100,12 +113,27 @@ def _parse(levels: Sequence[str]) -> dict[str, int]:
     return {name: int(level) for name, level in parsed.items()}
 
 
-def _features(client: Client) -> dict[str, Feature]:
+def _ask_brokers(client: Client) -> dict[int, ApiVersionsResponse]:
+    return {node_id: features_of(client.broker(node_id)) for node_id in client.retry(client.brokers)}
+
+
+def _older_nodes(responses: Mapping[int, ApiVersionsResponse]) -> str:
+    """Names the brokers that lack a level which others support, for example "node 3 runs an older release"."""
+    newest = {
+        node_id: {one.name: one.max_version for one in response.supported_features}
+        for node_id, response in responses.items()
+    }
+    older: set[int] = set()
+    # Only nodes that can vote list kraft.version, whatever their release is.
+    for name in {name for levels in newest.values() for name in levels} - {KRAFT_VERSION}:
+        older.update(nodes_behind({node_id: levels.get(name, 0) for node_id, levels in newest.items()}))
+    return run_older_release(sorted(older)) if older else ""
+
+
+def _features(responses: Mapping[int, ApiVersionsResponse]) -> dict[str, Feature]:
     """The features that all brokers have."""
     found: dict[str, Feature] = {}
-    for position, node_id in enumerate(client.retry(client.brokers)):
-        request = ApiVersionsRequest(client_software_name=CLIENT_ID, client_software_version="0")
-        response = client.broker(node_id).send(request, ApiVersionsResponse)
+    for position, response in enumerate(responses.values()):
         levels = {one.name: one.max_version_level for one in response.finalized_features}
         supported = {one.name: one for one in response.supported_features}
         if position == 0:
@@ -146,8 +174,14 @@ def _change(
         show_json({"executed": execute, "features": rows})
         return
     columns = {"feature": "FEATURE", "before": "BEFORE", "after": "AFTER"}
-    show_rows(rows, columns=columns, as_json=False, empty="All features have their newest level.")
+    show_rows(rows, columns=columns, as_json=False, empty=_nothing_to_raise(found))
     if rows and not execute:
         say("This was a dry run. To change the levels, add --execute.")
         if upgrade_type == UPGRADE and METADATA_VERSION in wanted:
             say("Nodes of older releases cannot start afterwards.")
+
+
+def _nothing_to_raise(found: Mapping[str, Feature]) -> str:
+    if METADATA_VERSION in found and found[METADATA_VERSION].newest >= NEWEST_LEVEL:
+        return "All features have their newest level."
+    return f"The brokers support no higher levels. Brokers of this release support {METADATA_VERSION} {NEWEST_LEVEL}."
