@@ -1,6 +1,6 @@
 """The controller's view of its brokers: a state machine without a clock or an event loop.
 
-Heartbeats, refused connections and ticks go in. States, successors and remedies come out. `broker_failures.py` and
+Heartbeats, ended processes and ticks go in. States, successors and remedies come out. `broker_failures.py` and
 `remedies.py` carry them out. A broker is in the first state that applies:
 
 | state | when | leads in place of one that is: gone | unreachable | slow | not preferred |

@@ -111,7 +111,7 @@ VERSIONS = {
 # What controllers serve to other nodes. API keys above 10000 are private to Millstream (protocol/messages/internal.py).
 # ApiVersions lists them for other nodes only, which use the newest version that both sides support.
 CONTROLLER_VERSIONS: dict[ApiKey | PrivateApiKey, tuple[int, int]] = {
-    PrivateApiKey.RAFT_MESSAGES: (0, 4),
+    PrivateApiKey.RAFT_MESSAGES: (0, 5),
     PrivateApiKey.FETCH_RAFT_MESSAGES: (0, 0),
     PrivateApiKey.JOIN_QUORUM: (0, 3),
     PrivateApiKey.FORWARD: (0, 0),

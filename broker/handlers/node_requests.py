@@ -67,7 +67,7 @@ def raft_messages(services: Services, context: RequestContext, request: RaftMess
     """RaftMessages: pass Raft messages to the quorum of this node.
 
     The response only has the cluster id (since v1), the active controller (since v2), the incarnation id of this
-    process (since v3) and the time of this machine (since v4)."""
+    process (since v3), the time of this machine (since v4) and the port from which the request came (since v5)."""
     senders = services.controller_senders
     if senders is None or is_allowed(services, context, CLUSTER_ACTION) or not senders.include(context.session):
         require(services, context, CLUSTER_ACTION)
@@ -76,6 +76,7 @@ def raft_messages(services: Services, context: RequestContext, request: RaftMess
         return RaftMessagesResponse(error_code=ErrorCode.INCONSISTENT_CLUSTER_ID, cluster_id=services.cluster_id)
     if request.sender_host:
         services.members.learn(request.sender_id, (request.sender_host, request.sender_port))
+    services.raft_transport.heard_from(request, context.session)
     for encoded in request.messages:
         try:
             services.quorum.step(decode_message(encoded))
@@ -87,6 +88,7 @@ def raft_messages(services: Services, context: RequestContext, request: RaftMess
         leader_id=-1 if leader_id is None else leader_id,
         incarnation_id=services.brokers.incarnation_id,
         wall_ms=services.clock.machine_ms(),
+        source_port=context.session.client_port,
     )
 
 
@@ -97,7 +99,11 @@ def probe_of_broker(services: Services, context: RequestContext, request: RaftMe
     require(services, context, CLUSTER_ACTION)
     if request.messages:
         raise KafkaError(ErrorCode.INVALID_REQUEST, "only a controller listener accepts Raft messages")
-    return RaftMessagesResponse(cluster_id=services.cluster_id, wall_ms=services.clock.machine_ms())
+    if not services.config.is_controller:
+        services.raft_transport.heard_from(request, context.session)
+    return RaftMessagesResponse(
+        cluster_id=services.cluster_id, wall_ms=services.clock.machine_ms(), source_port=context.session.client_port
+    )
 
 
 def fetch_raft_messages(services: Services, context: RequestContext, request: FetchRaftMessagesRequest) -> Deferred:

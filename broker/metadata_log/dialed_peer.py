@@ -2,8 +2,8 @@
 
 Raft tolerates lost messages. So nothing is queued for an unreachable member, except while its connection is being made.
 
-When a process ends, the operating system closes its connections and refuses new ones. `peer_lost` is called only for
-such a refusal. A reset or silence may come from the network, so the timeouts of elections and sessions judge those.
+A refused connection is reported to `witnesses.py`. A reset or silence may come from the network, so the timeouts of
+elections and sessions judge those.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from contextlib import closing, suppress
 from millstream.broker.metadata import KRAFT_VERSION, SUPPORTED, FeatureRange
 from millstream.broker.metadata_log.member_addresses import NO_ADDRESS
 from millstream.broker.metadata_log.own_node import MESSAGES_KEPT_MAX, PROBE_TIMEOUT_MS, ConnectionObserver, OwnNode
+from millstream.broker.metadata_log.witnesses import Witnesses
 from millstream.broker.network import Address, OtherCluster, PeerConnection, PeerRefused, PeerUnreachable
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.messages.internal import (
@@ -31,7 +32,7 @@ logger = logging.getLogger(__name__)
 
 VERSION = 0
 VERSION_WITH_INCARNATION = 3
-VERSION_WITH_CLOCK = 4
+VERSION_WITH_SOURCE_PORT = 5
 FETCH_VERSION = 0
 FETCH_WAIT_MS = 500
 # The pause after a request has failed on a connection that stays open.
@@ -58,6 +59,7 @@ class DialedPeer:
         node_id: int,
         own: OwnNode,
         observer: ConnectionObserver,
+        witnesses: Witnesses,
         *,
         new_connection: Callable[[], PeerConnection],
         on_leader: Callable[[int, Address], None],
@@ -66,6 +68,7 @@ class DialedPeer:
         self._own = own
         self._loop = own.loop
         self._observer = observer
+        self._witnesses = witnesses
         self._new_connection = new_connection
         self._on_leader = on_leader
         self._connection = new_connection()
@@ -78,7 +81,6 @@ class DialedPeer:
         # The messages of the current attempt to connect, and those of the one before.
         self._kept: list[bytes] = []
         self._kept_before: list[bytes] = []
-        self._is_lost = False
         self._logged: set[str] = set()
         self.task = self._loop.create_task(self._keep_connected(), name=f"raft-peer-{node_id}")
 
@@ -111,6 +113,7 @@ class DialedPeer:
             self._reading_clock = self._loop.create_task(self._read_clock(), name=f"clock-of-{self._node_id}")
 
     def close(self) -> None:
+        self._witnesses.forget_refusal(self._node_id)
         self._stop_fetching()
         self.task.cancel()
         if self._reading_clock is not None:
@@ -134,11 +137,13 @@ class DialedPeer:
 
     async def _ask(self) -> RaftMessagesResponse:
         """Send an empty request, and report the time in its answer. Raises PeerUnreachable."""
-        sent_s = self._loop.time()
+        sent_s, request = self._loop.time(), self._request([])
+        request.source_port = self._connection.source_port
         answer = await self._connection.send(
-            self._request([]), RaftMessagesResponse, version=VERSION_WITH_CLOCK, timeout_ms=PROBE_TIMEOUT_MS
+            request, RaftMessagesResponse, version=VERSION_WITH_SOURCE_PORT, timeout_ms=PROBE_TIMEOUT_MS
         )
         if not answer.error_code:
+            self._witnesses.answered(self._node_id, request.source_port, answer.source_port)
             self._own.on_clock(self._node_id, answer.wall_ms, int((self._loop.time() - sent_s) * 1000))
         return answer
 
@@ -184,7 +189,7 @@ class DialedPeer:
 
     def _connected(self) -> None:
         self._logged.clear()
-        self._is_lost = False
+        self._witnesses.forget_refusal(self._node_id)
         kept = [*self._kept_before, *self._kept][-MESSAGES_KEPT_MAX:]
         self._kept_before, self._kept = [], []
         if kept:
@@ -199,9 +204,8 @@ class DialedPeer:
             logger.info("could not connect to node %d: %s", self._node_id, error)
         if isinstance(error, OtherCluster) and error.cluster_id != self.cluster_id:
             self._learn_cluster(error.cluster_id)
-        if isinstance(error, PeerRefused) and not self._is_lost:
-            self._is_lost = True
-            self._observer.peer_lost(self._node_id)
+        if isinstance(error, PeerRefused):
+            self._witnesses.refused(self._node_id)
 
     def _is_news(self, problem: str) -> bool:
         if problem in self._logged or len(self._logged) >= PROBLEMS_LOGGED_MAX:

@@ -4,7 +4,7 @@ The broker sends its next fetch as soon as it has a response. So an early respon
 answer. Messages are sent once: Raft repeats those that a lost connection swallows.
 
 A closed connection does not show that the broker has ended, and neither does a refusal at its listener, which may come
-from a firewall. `peer_lost` needs both:
+from a firewall. `peer_lost` needs both, and no proxy in between (`witnesses.py`):
 
 | the broker's connection | its listener is tried after |
 |---|---|
@@ -23,13 +23,13 @@ from functools import partial
 
 from millstream.broker.metadata import FeatureRange
 from millstream.broker.metadata_log.own_node import MESSAGES_KEPT_MAX, PROBE_TIMEOUT_MS, ConnectionObserver, OwnNode
+from millstream.broker.metadata_log.witnesses import ABANDONED_S
 from millstream.broker.network import Address, PeerUnreachable
 from millstream.broker.request import Deferred, Session
 from millstream.protocol.messages.internal import FetchRaftMessagesRequest, FetchRaftMessagesResponse
 
 RECONNECT_S = 0.1
 FIRST_FETCH_S = 3.0
-ABANDONED_S = 30.0
 # The pause between two tries of the listener doubles up to this time.
 TRY_AGAIN_S_MAX = 2.0
 # A broker does not count as connected if it has not fetched for this long.

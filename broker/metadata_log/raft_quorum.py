@@ -390,7 +390,7 @@ class RaftQuorum:
         self.watch.peer_connected(node_id)
 
     def peer_lost(self, node_id: int) -> None:
-        """Handle a refused connection to `node_id`: its process has ended."""
+        """Handle the end of the process of `node_id`, see `witnesses.py`."""
         if not self._is_running:
             return
         if node_id == self._soft.leader:

@@ -22,10 +22,15 @@ from millstream.broker.metadata_log.dialed_peer import DialedPeer
 from millstream.broker.metadata_log.fetching_broker import FetchingBroker
 from millstream.broker.metadata_log.member_addresses import NO_ADDRESS, MemberAddresses
 from millstream.broker.metadata_log.own_node import ConnectionObserver, OwnNode
+from millstream.broker.metadata_log.witnesses import Witnesses
 from millstream.broker.network import Address, PeerConnector
 from millstream.broker.request import Deferred, Session
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.internal import FetchRaftMessagesRequest, FetchRaftMessagesResponse
+from millstream.protocol.messages.internal import (
+    FetchRaftMessagesRequest,
+    FetchRaftMessagesResponse,
+    RaftMessagesRequest,
+)
 from millstream.raft import Message, encode_message
 
 
@@ -82,6 +87,7 @@ class RaftTransport:
 
     def begin(self, observer: ConnectionObserver) -> None:
         self._observer = observer
+        self._witnesses = Witnesses(observer, self._own.loop.time)
 
     def set_peers(self, node_ids: Iterable[int]) -> None:
         wanted = set(node_ids) - {self._own.node_id}
@@ -125,6 +131,10 @@ class RaftTransport:
         Raises PeerUnreachable."""
         peer = self._peers.get(node_id)
         return b"" if peer is None else await peer.probe()
+
+    def heard_from(self, request: RaftMessagesRequest, session: Session) -> None:
+        if request.sender_id in self._peers:
+            self._witnesses.heard_from(request.sender_id, session, request.source_port)
 
     def read_clocks(self) -> None:
         """Ask the connected members for their time. `OwnNode.on_clock` gets the answers."""
@@ -186,7 +196,9 @@ class RaftTransport:
         broker = self._publisher.image.brokers.get(node_id)
         first = None if broker is None else next(iter(broker.endpoints.values()), None)
         address = reported or self._listener_of(node_id) or first
-        return address is not None and await self._to_brokers.is_refused(address)
+        if address is None or self._witnesses.is_behind_proxy(node_id):
+            return False
+        return await self._to_brokers.is_refused(address)
 
     # --- routes --------------------------------------------------------------------------------------------------
 
@@ -232,7 +244,9 @@ class RaftTransport:
             connector.connection, partial(address_of, node_id), client_id=f"raft-{self._own.node_id}", node_id=node_id
         )
         on_leader = partial(self._leader_named, node_id)
-        return DialedPeer(node_id, self._own, self._observer, new_connection=new_connection, on_leader=on_leader)
+        return DialedPeer(
+            node_id, self._own, self._observer, self._witnesses, new_connection=new_connection, on_leader=on_leader
+        )
 
     def _listener_of(self, node_id: int) -> Address | None:
         broker = self._publisher.image.brokers.get(node_id)

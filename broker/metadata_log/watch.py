@@ -21,7 +21,7 @@ class LeadershipWatch:
     `on_active` callbacks get True when this node becomes the active controller, and False when it ceases to be."""
 
     def __init__(self) -> None:
-        # Nodes that have refused a connection, and have not answered since.
+        # Nodes whose processes have ended, see `witnesses.py`.
         self.lost: set[int] = set()
         # The last other node that was the active controller. None if there has been none.
         self.deposed: int | None = None

@@ -39,7 +39,7 @@ NEXT_ROUND_S = 2.5
 
 
 class PeerRefused(PeerUnreachable):
-    """Nothing listens at the node's address. No other failure shows that its process has ended."""
+    """Nothing listens at the node's address. Its process may have ended, or a proxy in front of it."""
 
 
 class PeerClosed(PeerUnreachable):

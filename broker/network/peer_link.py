@@ -103,6 +103,12 @@ class PeerLink(asyncio.Protocol):
             or transport.get_write_buffer_size() > UNSENT_BYTES_MAX
         )
 
+    @property
+    def source_port(self) -> int:
+        """The port of this node's end. 0 if the connection has ended."""
+        address = None if self._transport is None else self._transport.get_extra_info("sockname")
+        return int(address[1]) if address else 0
+
     async def log_in(self, login: ClientExchange) -> None:
         """Log in to the other node. Raises LoginFailed or PeerUnreachable."""
         response: Response | None = None

@@ -46,16 +46,18 @@ from millstream.protocol.schema import (
 )
 
 
-class RaftMessagesRequest(Request, api=PrivateApiKey.RAFT_MESSAGES, versions=(0, 4)):
+class RaftMessagesRequest(Request, api=PrivateApiKey.RAFT_MESSAGES, versions=(0, 5)):
     # Null while the sender does not know it, such as on a node of a new cluster before the first election.
     cluster_id: NullableString = None
     sender_id: Int32 = -1
     sender_host: String = ""
     sender_port: Uint16 = 0
     messages: Array[Bytes] = field()
+    # The port of the sender's end of this connection, or 0. Behind a proxy, the receiver sees another.
+    source_port: Uint16 = field(since=5, default=0)
 
 
-class RaftMessagesResponse(Response, api=PrivateApiKey.RAFT_MESSAGES, versions=(0, 4)):
+class RaftMessagesResponse(Response, api=PrivateApiKey.RAFT_MESSAGES, versions=(0, 5)):
     error_code: Int16 = 0
     # Empty while the node has no cluster.
     cluster_id: String = field(since=1, default="")
@@ -65,6 +67,8 @@ class RaftMessagesResponse(Response, api=PrivateApiKey.RAFT_MESSAGES, versions=(
     incarnation_id: Uuid = field(since=3)
     # What the wall clock of the answering machine shows.
     wall_ms: Int64 = field(since=4, default=-1)
+    # The port from which the request came, as the answering node sees it.
+    source_port: Uint16 = field(since=5, default=0)
 
 
 class SupportedLevels(Struct):

@@ -25,6 +25,9 @@ HIGH_BYTES = 64 * 1024
 # When a write is split, the second part arrives up to this much later.
 SPLIT_DELAY_S_MAX = 0.02
 
+# When the kernel of a proxy resets a connection that the proxy has closed.
+RESET_AFTER_CLOSE_S = 0.05
+
 # Marks the end of the stream in one direction.
 _END = b""
 
@@ -35,6 +38,8 @@ class Endpoint(asyncio.Transport):
         self.machine = process.machine
         self.process = process
         self.port = port
+        # The port that the other end sees, which differs behind a proxy.
+        self.seen_port = port
         self.peer: Endpoint | None = None
         # The socket is closed here: the kernel responds to further data with a reset.
         self.is_gone = False
@@ -76,7 +81,7 @@ class Endpoint(asyncio.Transport):
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         if name == "peername" and self.peer is not None:
-            return self.peer.machine.name, self.peer.port
+            return self.peer.machine.name, self.peer.seen_port
         if name == "sockname":
             return self.machine.name, self.port
         return default
@@ -172,6 +177,14 @@ class Endpoint(asyncio.Transport):
         if not self.process.is_dead:
             self._close_socket(ConnectionResetError(errno.ECONNRESET, os.strerror(errno.ECONNRESET)))
         self.is_gone = True
+
+    def lose_proxy(self, *, resets: bool) -> None:
+        """A proxy has ended this connection. Its data in flight is lost."""
+        self.is_forgotten = True
+        if not resets and not self.is_gone:
+            self._inbox.append(_END)
+            self._read_soon()
+        self._world.after(0 if resets else RESET_AFTER_CLOSE_S, self.reset)
 
     def on_process_killed(self) -> None:
         """The kernel closes the sockets of a killed process."""

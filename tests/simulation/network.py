@@ -15,6 +15,7 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any
 
 from simulation.endpoint import Endpoint
+from simulation.proxies import ClosesAtOnce, Proxy
 
 if TYPE_CHECKING:
     from simulation.process import Process, SimulatedMachine
@@ -78,6 +79,7 @@ class Network:
         self.narrow_links: dict[tuple[str, str], NarrowLink] = {}
         # A firewall answers new connections from a source to a target and port with a reset.
         self.refusing: set[tuple[str, str, int]] = set()
+        self.proxies: list[Proxy] = []
         self._cut: dict[tuple[str, str], None] = {}
         self._closed_ports: dict[tuple[str, str, int], None] = {}
         self._held: dict[Endpoint, None] = {}
@@ -262,12 +264,19 @@ class _Attempt:
             return
         self._is_answered = True
         latency_s = self._network.latency_s(target, source)
-        if server is None or (source.name, target.name, self._port) in self._network.refusing:
+        route = source.name, target.name, self._port
+        proxies = [each for each in self._network.proxies if each.carries(*route)]
+        is_refused = any(each.outage.endswith("refuse") for each in proxies) if proxies else server is None
+        if is_refused or route in self._network.refusing:
             self._world.after(latency_s, self._refused)
             return
+        if server is None or any(each.outage for each in proxies):
+            server = SimulatedServer(self._network, proxies[0].process, ClosesAtOnce, self._port)
         here = Endpoint(self._network, self._process, self._source_port)
         there = Endpoint(self._network, server.process, self._port)
         here.peer, there.peer = there, here
+        for proxy in proxies:
+            proxy.forward(here, there)
         there.open(server.factory)
         self._world.after(latency_s, self._accepted, here)
 

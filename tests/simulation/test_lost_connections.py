@@ -5,8 +5,10 @@ from contextlib import closing
 import pytest
 from support.exhaustive import mostly_exhaustive
 
-from simulation.cluster import CONTROLLER_PORT
+from simulation.cluster import CLIENT_PORT, CONTROLLER_PORT, SimulatedCluster
+from simulation.proxies import Proxy
 from simulation.test_cluster_scenarios import cluster_with_topic, controller_of, create_topic
+from simulation.world import World
 
 
 @pytest.fixture
@@ -36,6 +38,39 @@ def test_nothing_changes_when_connections_to_a_distant_node_are_reset(cluster):
         cluster.world.run_for(2)
 
     assert controller_of(cluster) is controller and controller.image.metadata_offset == offset
+
+
+@pytest.mark.parametrize("layout", mostly_exhaustive(["transparent", "sidecar", "shared"]))
+@pytest.mark.parametrize("controllers", mostly_exhaustive([0, 1]))
+def test_no_broker_is_fenced_when_proxies_refuse_connections_for_a_second(layout, controllers, caplog):
+    with closing(World(seed=1)) as world:
+        cluster = SimulatedCluster(world, controllers=controllers)
+        names, ports = [node.machine.name for node in cluster.nodes.values()], (CLIENT_PORT, CONTROLLER_PORT)
+        proxies = [
+            Proxy(world, each, ports, sources=each * (layout == "sidecar"), is_transparent=layout == "transparent")
+            for each in ([names] if layout == "shared" else [[name] for name in names])
+        ]
+        cluster.start()
+        world.run_until(cluster.is_ready, within_s=10)
+
+        for proxy in proxies:
+            world.run_for(2)
+            proxy.stop("close and refuse")
+            world.run_for(1)
+            proxy.start()
+        world.run_for(2)
+
+        assert "fencing" not in caplog.text and cluster.is_ready()
+
+
+@pytest.mark.parametrize("is_controller", mostly_exhaustive([True, False]))
+def test_killed_node_is_fenced_within_half_a_second(cluster, is_controller):
+    controller = controller_of(cluster)
+    killed = next(each for each in cluster.running if (each is controller) is is_controller)
+
+    killed.kill()
+
+    cluster.world.run_until(lambda: cluster.running[0].image.brokers[killed.node_id].fenced, within_s=0.5)
 
 
 def test_cluster_works_soon_after_two_swapped_names_are_right_again(cluster):
