@@ -12,7 +12,6 @@ from millstream.broker.cluster.first_users import (
     write_first_cluster_id,
     write_first_users,
 )
-from millstream.broker.cluster.handover import Handover
 from millstream.broker.cluster.identity import ClusterIdentity
 from millstream.broker.cluster.joining import MissingVote, QuorumJoiner, find_cluster
 from millstream.broker.cluster.lifecycle import BrokerLifecycle
@@ -40,7 +39,6 @@ __all__ = [
     "DiskActivity",
     "DiskReport",
     "Forwarder",
-    "Handover",
     "MissingVote",
     "NodeStatus",
     "Observation",

@@ -1,7 +1,7 @@
 """Registration, heartbeats and controlled shutdown of this broker.
 
     start: register → send heartbeats until unfenced → serve, and keep sending heartbeats
-    stop:  request shutdown in a heartbeat → the controller moves the leadership → end
+    stop:  hand over → request shutdown in a heartbeat → the controller moves the leadership → end
 
 One task sends all of these requests, so they cannot overtake each other. If the controller does not know this
 incarnation any more, the broker registers again. That happens after it was unregistered, or after another incarnation
@@ -62,7 +62,7 @@ REFUSED_RETRY_MAX_S = 1.0
 REGISTRATION_TIMEOUT_MS = 5_000.0
 SHUTDOWN_TIMEOUT_S = 5.0
 # How long a controlled shutdown waits until this broker's image shows the new leaders of its partitions. If it does not
-# know them, it cannot pass waiting produce requests on, and the producers get an error.
+# know them, its last responses cannot name them.
 HANDOVER_SEEN_TIMEOUT_S = 2.0
 
 _MUST_REGISTER_AGAIN = (ErrorCode.BROKER_ID_NOT_REGISTERED, ErrorCode.STALE_BROKER_EPOCH)
@@ -162,7 +162,7 @@ class BrokerLifecycle:
         self._status.joined(self._sent_s)
 
     @property
-    def is_stopping(self) -> bool:
+    def wants_shut_down(self) -> bool:
         return self._wants_shut_down
 
     async def shut_down(self) -> None:
@@ -180,16 +180,21 @@ class BrokerLifecycle:
             logger.warning("the controller did not move this broker's leadership in time; stopping anyway")
         if self._may_shut_down:
             # The controller may permit the shutdown before this broker's image has the new leaders. Wait for them, so
-            # that the responses to waiting fetches can name them.
+            # that the responses to waiting requests can name them.
             with contextlib.suppress(KafkaError):
-                await self.while_successors_run(self._barrier(), HANDOVER_SEEN_TIMEOUT_S)
+                await self._wait_while(lambda: self._has_successors, self._barrier, HANDOVER_SEEN_TIMEOUT_S)
 
-    async def while_successors_run(self, work: Awaitable[None], timeout_s: float) -> None:
-        """Wait for `work`, but not longer than `timeout_s`, and only while another broker can take over leadership."""
+    async def while_others_run(self, work: Callable[[], Awaitable[object]], timeout_s: float) -> None:
+        """Wait for `work`, but not longer than `timeout_s`, and only while another broker runs, even a stopping one."""
+        await self._wait_while(lambda: self._others_run, work, timeout_s)
+
+    async def _wait_while(
+        self, is_useful: Callable[[], bool], work: Callable[[], Awaitable[object]], timeout_s: float
+    ) -> None:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
-        working = asyncio.ensure_future(work)
-        while not working.done() and self._has_successors and loop.time() < deadline_s:
+        working = asyncio.ensure_future(work())
+        while not working.done() and is_useful() and loop.time() < deadline_s:
             self._shut_down_progress.clear()
             progress = asyncio.ensure_future(self._shut_down_progress.wait())
             await asyncio.wait(
@@ -260,6 +265,11 @@ class BrokerLifecycle:
         If there is none, a shutdown does not wait for the controller. When a whole cluster stops, its last brokers have
         no controller left to answer them."""
         return not self.other_active_brokers <= set(self._lost())
+
+    @property
+    def _others_run(self) -> bool:
+        unfenced = {node_id for node_id, broker in self._publisher.image.brokers.items() if not broker.fenced}
+        return not unfenced <= {self._node_id, *self._lost()}
 
     # --- the task ------------------------------------------------------------------------------------------------
 

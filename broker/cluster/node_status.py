@@ -8,6 +8,7 @@ Ticks and the controller's answers go in. One state comes out, with what to repo
 | SERVING | it has joined, or has applied all committed metadata again | what its metadata says | its disk |
 | DEMOTED | as SERVING, after others took over because of its disk | what its metadata says | its disk |
 | HANDING_OVER | the controller wants to move a leadership | what its metadata says | the ISR |
+| STOPPING | it was asked to stop. It never returns to a state above | what its metadata says | the ISR |
 | UNCONFIRMED | it is fenced, or had no answer for a session by the clock | with a lease if alone in the ISR | the ISR |
 | ISOLATED | it had no answer for a session of ticks | with a lease | the ISR |
 | CUT_OFF | as ISOLATED, and a lease has ended or no follower fetches | with a lease | the ISR |
@@ -37,6 +38,7 @@ class Status(Enum):
     SERVING = auto()
     DEMOTED = auto()
     HANDING_OVER = auto()
+    STOPPING = auto()
     UNCONFIRMED = auto()
     ISOLATED = auto()
     CUT_OFF = auto()
@@ -44,8 +46,9 @@ class Status(Enum):
 
 
 _CONFIRMED = (Status.SERVING, Status.DEMOTED)
+_LEAVING = (Status.HANDING_OVER, Status.STOPPING)
 _ISOLATED = (Status.ISOLATED, Status.CUT_OFF)
-_IN_DOUBT = (Status.HANDING_OVER, Status.UNCONFIRMED, *_ISOLATED)
+_IN_DOUBT = (*_LEAVING, Status.UNCONFIRMED, *_ISOLATED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +98,7 @@ class NodeStatus:
         self.state = Status.STARTING
         # Grows with every reason to believe that leadership may move.
         self.doubts = 0
-        self.is_demoted = False
+        self.is_demoted = self.is_stopping = False
         # The disk hangs, and this node receives no more changes of the metadata.
         self.has_old_metadata = False
 
@@ -119,7 +122,7 @@ class NodeStatus:
         self._leaders = {node_id: (count, ms + self._tick_ms) for node_id, (count, ms) in self._leaders.items()}
         if seen.has_successors and self._has_expired:
             self.doubts += 1
-            self._enter(Status.UNCONFIRMED, *_CONFIRMED, Status.HANDING_OVER)
+            self._enter(Status.UNCONFIRMED, *_CONFIRMED, *_LEAVING)
             if self._answered_s <= self._ticks_s[-1 - self._session_ticks]:
                 self._enter(Status.ISOLATED, Status.UNCONFIRMED)
 
@@ -127,14 +130,16 @@ class NodeStatus:
         self._answer, self._answered_s = answer, max(self._answered_s, answer.sent_s)
         self.doubts += answer.is_fenced or answer.wants_handover
         if answer.is_fenced:
-            self._enter(Status.UNCONFIRMED, *_CONFIRMED, Status.HANDING_OVER)
+            self._enter(Status.UNCONFIRMED, *_CONFIRMED, *_LEAVING)
         elif answer.wants_handover:
             self._enter(Status.HANDING_OVER, *_CONFIRMED)
 
     def caught_up(self, doubts: int) -> None:
         """The node has applied all metadata that was committed when `self.doubts` had this value."""
         if doubts == self.doubts and self.must_catch_up:
-            self._enter(Status.HANDING_OVER if self._answer.wants_handover else self._confirmed, *_IN_DOUBT)
+            self._enter(self._confirmed, *_IN_DOUBT)
+            if self._answer.wants_handover:
+                self._enter(Status.HANDING_OVER, *_CONFIRMED)
 
     def leases_checked(self, are_held: bool) -> None:
         self._enter(Status.ISOLATED if are_held else Status.CUT_OFF, *_ISOLATED)
@@ -149,6 +154,10 @@ class NodeStatus:
             node_id: former if (former := self._leaders.get(node_id)) and former[0] == count else (count, 0)
             for node_id, count in by_leader.items()
         }
+
+    def stop_requested(self) -> None:
+        self.is_stopping = True
+        self._enter(Status.STOPPING, *_CONFIRMED, Status.HANDING_OVER)
 
     def storage_failed(self) -> None:
         self.state = Status.FAILED
@@ -188,8 +197,8 @@ class NodeStatus:
     @property
     def must_catch_up(self) -> bool:
         """Whether only the metadata that was committed meanwhile keeps this node in its state."""
-        if self.state is Status.HANDING_OVER:
-            return not self._answer.wants_handover
+        if self.state in _LEAVING:
+            return not (self.is_stopping or self._answer.wants_handover)
         return self.is_provisional and not self._answer.is_fenced and not self._has_expired
 
     @property
@@ -216,6 +225,8 @@ class NodeStatus:
 
     @property
     def _confirmed(self) -> Status:
+        if self.is_stopping:
+            return Status.STOPPING
         return Status.DEMOTED if self.is_demoted else Status.SERVING
 
     def _enter(self, state: Status, *sources: Status) -> None:

@@ -18,6 +18,8 @@ from millstream.broker.network import PeerUnreachable
 
 # How long to wait for a broker's answer to a probe. A live broker answers at once, unless it is briefly busy.
 ANSWER_MAX_S = 0.1
+# The same for a broker that wants to stop. It serves meanwhile, so its successors may be slow or far away.
+ANSWER_BEFORE_STOP_MAX_S = 1.0
 # Stands in for the incarnation id of a node that runs an older release, which does not send that id.
 UNKNOWN_INCARNATION = bytes(16)
 
@@ -25,13 +27,13 @@ UNKNOWN_INCARNATION = bytes(16)
 Probe = Callable[[int], Awaitable[bytes]]
 
 
-async def brokers_without_answer(probe: Probe, brokers: Iterable[BrokerRegistration]) -> set[int]:
-    """Ask all of these brokers at once. Returns those whose process does not answer within ANSWER_MAX_S."""
+async def brokers_without_answer(probe: Probe, brokers: Iterable[BrokerRegistration], wait_s: float) -> set[int]:
+    """Ask all of these brokers at once. Returns those whose process does not answer within `wait_s`."""
     asked = {asyncio.ensure_future(_is_alive(probe, broker)): broker.node_id for broker in brokers}
     if not asked:
         return set()
     try:
-        done, _ = await asyncio.wait(asked, timeout=ANSWER_MAX_S)
+        done, _ = await asyncio.wait(asked, timeout=wait_s)
         return {node_id for answer, node_id in asked.items() if answer not in done or not answer.result()}
     finally:
         for answer in asked:

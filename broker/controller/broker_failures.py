@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.controller.alive_brokers import Probe, brokers_without_answer
+from millstream.broker.controller.alive_brokers import ANSWER_MAX_S, Probe, brokers_without_answer
 from millstream.broker.controller.broker_changes import BrokerChanges
 from millstream.broker.controller.broker_health import PROCESS_ENDED, BrokerHealth, Occasion, State
 from millstream.broker.controller.broker_registry import decide_fence
@@ -117,11 +117,11 @@ class BrokerFailures:
 
     # --- what the controller knows ---------------------------------------------------------------------------------
 
-    async def ask_brokers(self, but: int | None = None) -> None:
+    async def ask_brokers(self, but: int | None = None, wait_s: float = ANSWER_MAX_S) -> None:
         """Probe the brokers that seem alive, except `but`, to find those that failed without closing their connections.
 
         A broker that does not answer is SILENT until its next heartbeat."""
-        for node_id in await brokers_without_answer(self._probe, self._to_ask(but)):
+        for node_id in await brokers_without_answer(self._probe, self._to_ask(but), wait_s):
             self._health.missed_probe(node_id)
 
     async def until_known(self) -> None:

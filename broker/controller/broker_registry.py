@@ -230,8 +230,10 @@ def _decide_shutdown(
     records: list[MetadataRecord] = []
     if not broker.in_controlled_shutdown:
         records.append(BrokerChangeRecord(broker.node_id, broker.broker_epoch, in_controlled_shutdown=True))
-    records += decide_shutdown(image, broker.node_id, successors=successors)
-    return HeartbeatDecision(records, is_caught_up=is_caught_up, may_shut_down=True)
+    moves = decide_shutdown(image, broker.node_id, successors=successors)
+    # Some partitions may wait for a broker that is silent. It will soon send a heartbeat, or be fenced.
+    is_complete = len(moves) == len(decide_shutdown(image, broker.node_id))
+    return HeartbeatDecision([*records, *moves], is_caught_up=is_caught_up, may_shut_down=is_complete)
 
 
 def decide_fence(image: MetadataImage, node_id: int, *, successors: Successors = ANY_BROKER) -> list[MetadataRecord]:

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import tee
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.controller.alive_brokers import Probe
+from millstream.broker.controller.alive_brokers import ANSWER_BEFORE_STOP_MAX_S, Probe
 from millstream.broker.controller.broker_changes import BrokerChanges
 from millstream.broker.controller.broker_failures import BrokerFailures
 from millstream.broker.controller.broker_health import BrokerHealth, Occasion
@@ -33,6 +33,7 @@ from millstream.broker.controller.handovers import Handovers, removed_leaders, r
 from millstream.broker.controller.isr_changes import decide_isr_changes
 from millstream.broker.controller.leadership import (
     MayBeUnclean,
+    not_handed_over,
     unclean_elections_allowed,
 )
 from millstream.broker.controller.lost_replicas import decide_found_replicas, missing_reports, unreadable_partitions
@@ -170,7 +171,7 @@ class BrokerManager:
         node_id = heartbeat.node_id
         if heartbeat.wants_shut_down and self._is_active:
             await self._failures.until_known()
-            await self._failures.ask_brokers(but=node_id)
+            await self._failures.ask_brokers(but=node_id, wait_s=ANSWER_BEFORE_STOP_MAX_S)
         image = self._proposals.image
         decision = decide_heartbeat(
             image,
@@ -208,18 +209,26 @@ class BrokerManager:
         registered(image, request.broker_id, request.broker_epoch)
         records, response = decide_isr_changes(image, request)
         # A change that completes a reassignment may replace the leader.
-        async with self._handovers.of(replaced_leaders(image, records), ISR_CHANGE_WAIT_MS_MAX):
-            if self._proposals.image is not image:
+        leaders = replaced_leaders(image, records)
+        async with self._handovers.of(leaders, ISR_CHANGE_WAIT_MS_MAX) as may_replace:
+            if leaders:
                 registered(self._proposals.image, request.broker_id, request.broker_epoch)
-                records, response = decide_isr_changes(self._proposals.image, request)
+                records, response = decide_isr_changes(self._proposals.image, request, may_replace)
             await self._changes.commit(records)
         return response
 
     async def unregister(self, node_id: int) -> None:
-        await self._failures.ask_brokers(but=node_id)
+        """Raises KafkaError BROKER_ID_NOT_REGISTERED, or REQUEST_TIMED_OUT if it runs and does not hand over."""
         image = self._proposals.image
-        successors = self.health.successors(Occasion.GONE, image, node_id)
-        await self._changes.commit(decide_unregistration(image, node_id, successors=successors))
+        leaders = replaced_leaders(image, decide_unregistration(image, node_id))
+        async with self._handovers.of(leaders) as may_replace:
+            await self._failures.ask_brokers(but=node_id)
+            image = self._proposals.image
+            successors = self.health.successors(Occasion.GONE, image, node_id)
+            records = decide_unregistration(image, node_id, successors=successors)
+            if not all(map(may_replace, replaced_leaders(image, records))):
+                raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, not_handed_over(node_id))
+            await self._changes.commit(records)
 
     # --- requests of operators -------------------------------------------------------------------------------------
 
@@ -227,9 +236,10 @@ class BrokerManager:
         self, reassignments: Iterable[Reassignment], *, may_change_factor: bool
     ) -> list[KafkaError | None]:
         """Start or cancel reassignments. Returns one outcome for each, in order."""
-        decide = partial(decide_reassignments, may_change_factor=may_change_factor)
         checked, asked = tee(reassignments)
-        async with self._handovers.of(await self._slices.run(removed_leaders(self._proposals.image, checked))):
+        leaders = await self._slices.run(removed_leaders(self._proposals.image, checked))
+        async with self._handovers.of(leaders) as may_replace:
+            decide = partial(decide_reassignments, may_change_factor=may_change_factor, may_replace=may_replace)
             return await self._proposals.commit_each(asked, decide)
 
     async def elect_leaders(
@@ -242,7 +252,9 @@ class BrokerManager:
         def decide(
             image: MetadataImage, some: Sequence[TopicPartition]
         ) -> tuple[list[MetadataRecord], list[tuple[TopicPartition, KafkaError | None]]]:
-            records, outcomes = decide_elections(image, some, unclean=unclean, reports=self._replicas.by_node)
+            records, outcomes = decide_elections(
+                image, some, unclean=unclean, reports=self._replicas.by_node, may_replace=may_replace
+            )
             self._changes.note_unclean_elections(image, records)
             results = zip(some, outcomes, strict=True)
             if partitions is not None:
@@ -252,7 +264,8 @@ class BrokerManager:
         asked = list(all_partitions(self._proposals.image) if partitions is None else _once(partitions))
         if unclean:
             await self._until_reported(asked)
-        async with self._handovers.of(() if unclean else unpreferred_leaders(self._proposals.image, asked)):
+        leaders = () if unclean else unpreferred_leaders(self._proposals.image, asked)
+        async with self._handovers.of(leaders) as may_replace:
             return await self._proposals.commit_each(asked, decide)
 
     def unreadable_partitions(self) -> Iterator[TopicIdPartition]:

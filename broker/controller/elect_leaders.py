@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from types import MappingProxyType
 
-from millstream.broker.controller.leadership import choose_leader, is_active, may_lead
+from millstream.broker.controller.leadership import (
+    MayReplace,
+    any_leader,
+    choose_leader,
+    is_active,
+    may_lead,
+    not_handed_over,
+)
 from millstream.broker.controller.lost_replicas import ReportsByNode, elect_most_complete, offline_replicas
 from millstream.broker.controller.topic_results import AbsentPartitions
 from millstream.broker.metadata import (
@@ -22,7 +29,12 @@ NO_REPORTS: ReportsByNode = MappingProxyType({})
 
 
 def decide_elections(
-    image: MetadataImage, partitions: Sequence[TopicPartition], *, unclean: bool, reports: ReportsByNode = NO_REPORTS
+    image: MetadataImage,
+    partitions: Sequence[TopicPartition],
+    *,
+    unclean: bool,
+    reports: ReportsByNode = NO_REPORTS,
+    may_replace: MayReplace = any_leader,
 ) -> tuple[list[MetadataRecord], list[KafkaError | None]]:
     """Returns the records of these elections, and one outcome per partition, in order.
 
@@ -43,7 +55,7 @@ def decide_elections(
             if unclean:
                 records.append(_decide_unclean(image, topic.topic_id, partition, reports))
             else:
-                records.append(_decide_preferred(image, topic.topic_id, partition))
+                records.append(_decide_preferred(image, topic.topic_id, partition, may_replace))
         except KafkaError as error:
             outcomes.append(error.with_traceback(None))
         else:
@@ -65,12 +77,16 @@ def unpreferred_leaders(image: MetadataImage, partitions: Sequence[TopicPartitio
     return {each.leader for each in moved if may_lead(image, each, each.replicas[0])}
 
 
-def _decide_preferred(image: MetadataImage, topic_id: bytes, partition: PartitionImage) -> PartitionChangeRecord:
+def _decide_preferred(
+    image: MetadataImage, topic_id: bytes, partition: PartitionImage, may_replace: MayReplace
+) -> PartitionChangeRecord:
     preferred = partition.replicas[0]
     if partition.leader == preferred:
         raise KafkaError(ErrorCode.ELECTION_NOT_NEEDED, "the preferred leader already leads this partition")
     if not may_lead(image, partition, preferred):
         raise KafkaError(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, f"broker {preferred} is not in sync or not active")
+    if partition.leader != NO_LEADER and not may_replace(partition.leader):
+        raise KafkaError(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, not_handed_over(partition.leader))
     return PartitionChangeRecord(topic_id, partition.partition, leader=preferred)
 
 

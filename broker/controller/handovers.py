@@ -4,6 +4,9 @@
 2. The leader confirms when its in-sync followers have all that it acknowledged before.
 3. The controller commits the change, and stops asking.
 4. The leader applies all committed metadata, and acknowledges by itself again where it still leads.
+
+A stopping leader begins by itself, and confirms by requesting its shutdown (`node/failover.py`).
+Without a confirmation, only a failure replaces a leader.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from collections.abc import AsyncIterator, Collection, Iterable
 from contextlib import asynccontextmanager, suppress
 
 from millstream.broker.controller.broker_health import BrokerHealth
+from millstream.broker.controller.leadership import MayReplace
 from millstream.broker.controller.reassignment import Reassignment
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.metadata import NO_LEADER, MetadataImage, MetadataRecord, PartitionChangeRecord
@@ -31,8 +35,10 @@ class Handovers:
         self._changed.set()
 
     @asynccontextmanager
-    async def of(self, leaders: Collection[int], wait_ms_max: float = math.inf) -> AsyncIterator[None]:
-        """Enter when these leaders have handed over. Decide inside the block, and leave it after the commit."""
+    async def of(self, leaders: Collection[int], wait_ms_max: float = math.inf) -> AsyncIterator[MayReplace]:
+        """Enter when these leaders have handed over, or when the time is up. Yields which leaders may be replaced.
+
+        Decide inside the block, and leave it after the commit. The metadata may have changed during the wait."""
         for node_id in leaders:
             self._health.begin_handover(node_id)
         try:
@@ -41,7 +47,7 @@ class Handovers:
                     while not all(map(self._health.may_move_leadership, leaders)):
                         self._changed.clear()
                         await self._changed.wait()
-            yield
+            yield lambda node_id: node_id in leaders and self._health.may_move_leadership(node_id)
         finally:
             for node_id in leaders:
                 self._health.end_handover(node_id)

@@ -3,11 +3,13 @@
 Pure: gets the image and the request of one leader; returns records and the response. Error codes are those of Kafka's
 ReplicationControlManager. A leader with older metadata than the controller gets FENCED_LEADER_EPOCH or
 INVALID_UPDATE_VERSION. If the leader's metadata is newer, this controller was replaced, and answers NOT_CONTROLLER.
-A change that adds the last missing replica of a reassignment completes the reassignment.
+A change that adds the last missing replica of a reassignment completes the reassignment. If that would replace a
+leader that has not handed over, the change gets OPERATION_NOT_ATTEMPTED, and the leader proposes it again.
 """
 
 from __future__ import annotations
 
+from millstream.broker.controller.leadership import MayReplace, any_leader, lacks_handover
 from millstream.broker.controller.reassignment import completed
 from millstream.broker.metadata import MetadataImage, MetadataRecord, PartitionChangeRecord, PartitionImage
 from millstream.protocol.errors import ErrorCode
@@ -21,7 +23,7 @@ from millstream.protocol.messages.controller import (
 
 
 def decide_isr_changes(
-    image: MetadataImage, request: AlterPartitionRequest
+    image: MetadataImage, request: AlterPartitionRequest, may_replace: MayReplace = any_leader
 ) -> tuple[list[MetadataRecord], AlterPartitionResponse]:
     """Returns the records and the response for an AlterPartition request.
 
@@ -45,6 +47,9 @@ def decide_isr_changes(
             partition = image.topics_by_id[topic.topic_id].partitions[change.partition_index]
             isr = [replica.broker_id for replica in change.new_isr_with_epochs]
             record = completed(image, topic.topic_id, partition, isr)
+            if record is not None and lacks_handover(partition, record, may_replace):
+                results.partitions.append(_failed(change, ErrorCode.OPERATION_NOT_ATTEMPTED))
+                continue
             if record is None and set(isr) != set(partition.isr):
                 record = PartitionChangeRecord(*key, isr=isr)
             if record is not None:

@@ -38,6 +38,8 @@ from millstream.broker.metadata import (
 MayBeUnclean = Callable[[str], bool]
 # Whether a broker is known to have lost committed records of a partition. Arguments: topic id, partition.
 IsIncomplete = Callable[[bytes, int], bool]
+# Whether the leader with this id has handed over, see `handovers.py`.
+MayReplace = Callable[[int], bool]
 # A partition that has a given broker in its in-sync set: topic id, the partition's metadata, and topic name.
 InSyncPartition = tuple[bytes, PartitionImage, str]
 
@@ -57,6 +59,20 @@ class Successors:
 
 
 ANY_BROKER = Successors()
+
+
+def any_leader(node_id: int) -> bool:
+    return True
+
+
+def lacks_handover(partition: PartitionImage, change: PartitionChangeRecord, may_replace: MayReplace) -> bool:
+    """Whether `change` replaces a leader that may have acknowledged records which its followers lack."""
+    is_replaced = partition.leader != NO_LEADER and change.leader not in (None, partition.leader)
+    return is_replaced and not may_replace(partition.leader)
+
+
+def not_handed_over(node_id: int) -> str:
+    return f"the followers of broker {node_id} may still lack records that it has acknowledged: try again"
 
 
 def unclean_elections_allowed(config: BrokerConfig, image: MetadataImage) -> MayBeUnclean:

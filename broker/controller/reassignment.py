@@ -14,7 +14,14 @@ from dataclasses import dataclass
 
 import msgspec
 
-from millstream.broker.controller.leadership import choose_leader, may_lead
+from millstream.broker.controller.leadership import (
+    MayReplace,
+    any_leader,
+    choose_leader,
+    lacks_handover,
+    may_lead,
+    not_handed_over,
+)
 from millstream.broker.controller.topic_results import AbsentPartitions
 from millstream.broker.metadata import MetadataImage, MetadataRecord, PartitionChangeRecord, PartitionImage, TopicImage
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -30,7 +37,11 @@ class Reassignment:
 
 
 def decide_reassignments(
-    image: MetadataImage, changes: Sequence[Reassignment], *, may_change_factor: bool = True
+    image: MetadataImage,
+    changes: Sequence[Reassignment],
+    *,
+    may_change_factor: bool = True,
+    may_replace: MayReplace = any_leader,
 ) -> tuple[list[MetadataRecord], list[KafkaError | None]]:
     """Returns the records of these reassignments, and one outcome for each, in order. None means success."""
     records: list[MetadataRecord] = []
@@ -41,8 +52,11 @@ def decide_reassignments(
         if topic is None or not 0 <= change.partition < len(topic.partitions):
             outcomes.append(absent.error(change.topic))
             continue
+        partition = topic.partitions[change.partition]
         try:
             record = _decide(image, topic, change, may_change_factor)
+            if record is not None and lacks_handover(partition, record, may_replace):
+                raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, not_handed_over(partition.leader))
         except KafkaError as error:
             outcomes.append(error.with_traceback(None))
             continue

@@ -52,6 +52,8 @@ class _Remedy:
     blamed: int | None = None
     # How long the replaced leaders may take for their handover.
     wait_ms_max: float = math.inf
+    # Whether they are replaced after that time even without one. That is right only if they hold up their partitions.
+    is_urgent: bool = True
 
 
 class Remedies:
@@ -100,9 +102,11 @@ class Remedies:
             self._fruitless[subject] = inputs
 
     async def _apply(self, subject: str, decide: Callable[[], _Remedy], leaders: set[int], wait_ms_max: float) -> None:
-        async with self._handovers.of(leaders, wait_ms_max):
+        async with self._handovers.of(leaders, wait_ms_max) as may_replace:
             remedy = decide()
-            if not remedy.records or not replaced_leaders(self._changes.image, remedy.records) <= leaders:
+            replaced = replaced_leaders(self._changes.image, remedy.records)
+            is_allowed = replaced <= leaders if remedy.is_urgent else all(map(may_replace, replaced))
+            if not remedy.records or not is_allowed:
                 return
             logger.log(remedy.level, "%s", remedy.message)
             if remedy.blamed is not None:
@@ -163,4 +167,4 @@ class Remedies:
         image = self._changes.image
         moves = decide_preferred_leaders(image, self._health.successors(Occasion.NOT_PREFERRED, image))
         message = f"moving the leadership of {len(moves)} partitions back to their preferred leaders"
-        return _Remedy(moves, message, logging.INFO)
+        return _Remedy(moves, message, logging.INFO, is_urgent=False)

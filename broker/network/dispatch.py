@@ -66,7 +66,6 @@ class Dispatcher:
             [key.to_bytes(2) if isinstance(key, int) else struct.pack(">hh", *key) for key in pipelined]
         )
         self._apis: Mapping[int, Api] = {}
-        self._has_fast_paths = True
         self._serves_postponed = False
         self._services = services
         self._end_of_iteration = end_of_iteration
@@ -87,7 +86,7 @@ class Dispatcher:
         self._routes.clear()
         self._fast_routes.clear()
         for api in apis.values():
-            if api.begin_fast is not None and self._has_fast_paths:
+            if api.begin_fast is not None:
                 for version in range(api.min_version, api.max_version + 1):
                     self._fast_routes.add(api.key, version)
 
@@ -217,11 +216,6 @@ class Dispatcher:
             api.pending_response(version),
         )
         return route
-
-    def stop_fast_paths(self) -> None:
-        """Turn off the fast paths, so that all later requests go through their API's general `handle` function."""
-        self._has_fast_paths = False
-        self._fast_routes.clear()
 
     def _answer_unserved(self, connection: Connection, key: int, version: int, correlation_id: int) -> None:
         """Answer UNSUPPORTED_VERSION in the nearest version that is served. An unknown API closes the connection.

@@ -11,7 +11,7 @@ from millstream.broker.event_loop.background import Drainer
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching import ReplicaSessions
 from millstream.broker.health.disk import Disk
-from millstream.broker.metadata import MetadataDelta, MetadataImage
+from millstream.broker.metadata import MetadataDelta, MetadataImage, name_some
 from millstream.broker.node.blocked_loop import BlockedLoopWatch
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.metadata_services import MetadataServices
@@ -22,6 +22,10 @@ from millstream.protocol.errors import KafkaError
 logger = logging.getLogger(__name__)
 
 REFUSAL = "the disk of this broker does not answer"
+# How long a stopping node keeps its leadership while its followers copy its records. Kubernetes waits for 30 s.
+COPY_TIMEOUT_S = 20.0
+# How long it then waits for the controller to remove the followers that still lack some from the in-sync sets.
+REMOVAL_TIMEOUT_S = 3.0
 
 
 class Failover:
@@ -43,6 +47,7 @@ class Failover:
         self._disk = disk
         self._leases = LeaderLeases(partitions.table, sessions, core.status, lambda: self._quorum.configuration.voters)
         self._catching_up = Drainer("catch-up", self._catch_up, loop=core.loop)
+        self._may_stop = asyncio.Event()
 
     def start(self) -> None:
         """Call it when the node has joined its cluster. The next start relies on its stored registration."""
@@ -50,6 +55,21 @@ class Failover:
         self._lifecycle.report_for(self)
         self._core.publisher.subscribe(self._on_metadata_update)
         self._core.ticker.subscribe(self._tick)
+
+    async def hand_over(self) -> None:
+        """Begin the stop: hand over as before a preferred election (`controller/handovers.py`), but unasked.
+
+        acks=1 waits for the in-sync replicas until the process ends, also where no successor is found."""
+        self._status.stop_requested()
+        self._act()
+        await self._lifecycle.while_others_run(self._may_stop.wait, COPY_TIMEOUT_S)
+        if not self._may_stop.is_set() and (lacking := self._partitions.remove_lacking_followers()):
+            logger.warning("followers lack records of %s: removing them from the in-sync sets", name_some(lacking))
+            await self._lifecycle.while_others_run(self._may_stop.wait, REMOVAL_TIMEOUT_S)
+            if not (self._may_stop.is_set() or self._partitions.has_handed_over()):
+                logger.warning("no controller has removed them: if one of them is elected, records of acks=1 are lost")
+                return
+        await self._lifecycle.shut_down()
 
     async def stop(self) -> None:
         self._core.ticker.unsubscribe(self._tick)
@@ -122,7 +142,7 @@ class Failover:
 
     def _on_metadata_update(self, delta: MetadataDelta, image: MetadataImage) -> Steps[None]:
         own = image.brokers.get(self._partitions.node_id)
-        is_demoted = own is not None and own.in_controlled_shutdown and not self._lifecycle.is_stopping
+        is_demoted = own is not None and own.in_controlled_shutdown and not self._lifecycle.wants_shut_down
         if is_demoted == self._status.is_demoted:
             return
         yield  # the partitions resign first, so that their waiting requests get the new leaders
@@ -140,6 +160,8 @@ class Failover:
             return
         self._partitions.set_provisional(self._status.is_provisional)
         self._leases.check(self._core.publisher.image.metadata_offset)
+        if self._status.is_stopping and self._partitions.has_handed_over():
+            self._may_stop.set()
         if self._status.must_refuse_writes:
             self._partitions.fail_all(REFUSAL)
         else:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from millstream.broker import replication
-from millstream.broker.cluster import ClusterIdentity, Handover
+from millstream.broker.cluster import ClusterIdentity
 from millstream.broker.fetching import FetchSessions, ReplicaSessions, WaitingFetches
 from millstream.broker.handler_support import Services
 from millstream.broker.health.node import NodeHealth, NodeState
@@ -87,7 +87,6 @@ def build_services(
         tokens=metadata.tokens,
         forwarder=metadata.forwarder,
         departures=metadata.departures,
-        handover=Handover(metadata.connection_to),
         node_id=config.node_id,
         identity=identity,
         quotas=quotas,

@@ -10,7 +10,7 @@ Start:
    Both waits have a time limit.
 
 Stop:
-1. Move leadership to other brokers.
+1. Hand over: wait until the followers have all acknowledged records, and let the controller move the leadership.
 2. Answer the waiting requests of group members, and finish the other requests.
 3. Stop background tasks, commit the remaining records and close the logs.
 
@@ -66,8 +66,6 @@ logger = logging.getLogger(__name__)
 
 # How often the node checks its health and logs the problems.
 HEALTH_CHECK_S = 60.0
-# How long a stopping node keeps its leadership while its followers copy its records. Kubernetes waits for 30 s.
-COMMIT_TIMEOUT_S = 20.0
 # How long a stopping node's last requests may wait for followers, which may be stopping, too. After that, the requests
 # get an error, and their clients retry.
 COMMIT_GRACE_S = 0.3
@@ -181,14 +179,12 @@ class Node:
         self._state.serves_clients = False
         self._optional.stop_serving_clients()
         self._partitions.prepare_shutdown()
-        if self._metadata_services.lifecycle.other_active_brokers:
-            await self._hand_over()
+        await self._failover.hand_over()
         # Close the coordinators first, which answers the waiting requests of group members. The listeners cannot finish
         # until those have their responses.
         self._coordinators.registry.close()
         await self._finish_requests()
         self._coordinators.close_channels()
-        self._handover.close()
         await self._background.stop()
         await self._failover.stop()
         await self._optional.stop_background_work()
@@ -296,17 +292,6 @@ class Node:
 
     # --- steps of the stop -------------------------------------------------------------------------------------
 
-    async def _hand_over(self) -> None:
-        """Move leadership to other brokers. Producers wait meanwhile."""
-        self._dispatcher.stop_fast_paths()
-        lifecycle = self._metadata_services.lifecycle
-        self._handover.begin(lifecycle.other_active_brokers)
-        await lifecycle.while_successors_run(self._partitions.wait_until_committed(), COMMIT_TIMEOUT_S)
-        try:
-            await lifecycle.shut_down()
-        finally:
-            self._handover.leadership_moved()
-
     async def _finish_requests(self) -> None:
         draining = asyncio.gather(*(listener.stop() for listener in self._listeners.for_clients))
         if len(self._publisher.image.brokers) > 1:
@@ -396,7 +381,6 @@ class Node:
             health=self._health,
             state=self._state,
         )
-        self._handover = self._services.handover
         self._failover = Failover(
             self._core, self._metadata_services, self._partition_services, self._services.replica_sessions, self._disk
         )

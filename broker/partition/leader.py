@@ -106,6 +106,8 @@ class LeaderRole:
         self.is_provisional = False
         # While it is provisional: the end of the records that it may have acknowledged without its followers.
         self._acknowledged_end_offset = 0
+        # Whether followers that lack some of them leave the in-sync set, because this node cannot wait any longer.
+        self.removes_lacking = False
         self.promise = Promise(self)
         self.proposal: Proposal | None = None
         self.replicas: tuple[int, ...] = ()
@@ -183,14 +185,19 @@ class LeaderRole:
     def set_provisional(self, is_provisional: bool) -> None:
         if is_provisional != self.is_provisional:
             self.is_provisional = is_provisional
-            self._acknowledged_end_offset = self.durable_end_offset
+            self._acknowledged_end_offset = self.durable_end_offset if is_provisional else 0
             self._end_promise(ErrorCode.NONE)
 
     @property
     def has_handed_over(self) -> bool:
         """Whether every possible successor has all records that this provisional leader has acknowledged."""
+        return not self._lacking()
+
+    def _lacking(self) -> frozenset[int]:
         end_offset = self._acknowledged_end_offset
-        return self.committed.progress >= end_offset or all(each.end_offset >= end_offset for each in self._counted)
+        if self.committed.progress >= end_offset:
+            return frozenset()
+        return self.maximal_isr & {node_id for node_id, each in self.followers.items() if each.end_offset < end_offset}
 
     @property
     def is_settled(self) -> bool:
@@ -295,6 +302,8 @@ class LeaderRole:
         # Below min.insync.replicas, producers would gain nothing, and the partition would lose a possible leader.
         if storing != kept and not self.is_below_minimum(storing):
             kept = storing
+        if self.removes_lacking:
+            kept -= self._lacking()
         wanted = tuple(node_id for node_id in self.replicas if node_id in kept or self._may_join(node_id, now_ms))
         if set(wanted) == set(self.isr):
             return None
@@ -343,6 +352,7 @@ class LeaderRole:
         return (
             follower is not None
             and node_id not in self.isr
+            and follower.end_offset >= self._acknowledged_end_offset
             and rules.may_join(
                 follower,
                 high_watermark=self.committed.progress,

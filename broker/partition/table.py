@@ -6,11 +6,9 @@ at a leader epoch of its previous run, and write different records at offsets th
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager
-from functools import partial
 
 from millstream.broker.durability import Committer, Durability
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
@@ -32,7 +30,6 @@ from millstream.broker.metadata import (
 from millstream.broker.partition.follower import ANY_EPOCH, TruncationSteps
 from millstream.broker.partition.group_commit import GroupCommit
 from millstream.broker.partition.isr import UNKNOWN_BROKER_EPOCH
-from millstream.broker.partition.offset_waiters import NO_DEADLINE
 from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.replica_logs import ReplicaLogs
@@ -269,22 +266,11 @@ class PartitionTable:
         self._assign_roles()
 
     def prepare_shutdown(self) -> None:
-        """This node is shutting down: do not follow the new leaders of the partitions that it led.
+        """This node is shutting down: do not follow the new leaders of the partitions whose ISR it has left.
 
         Clients then learn the new leaders, instead of reading from a follower that is about to stop.
         """
         self._is_shutting_down = True
-
-    async def wait_until_committed(self) -> None:
-        """Return when the in-sync replicas have all records that this node has appended as their leader."""
-        waits: list[asyncio.Future[None]] = []
-        for partition in self:
-            role = partition.leading
-            if role is not None and role.followers:
-                waits.append(asyncio.get_running_loop().create_future())
-                role.when_log_end_committed(partial(_end_wait, waits[-1]), NO_DEADLINE)
-        if waits:
-            await asyncio.wait(waits)
 
     def check_unsettled(self, partition: Partition, now_ms: int) -> None:
         """Run the periodic checks of one of the `unsettled` partitions."""
@@ -303,6 +289,16 @@ class PartitionTable:
     def has_handed_over(self) -> bool:
         """Whether any in-sync replica can take over without the loss of a record that this node has acknowledged."""
         return self._is_provisional and all(each.leading.has_handed_over for each in self.unsettled if each.leading)
+
+    def remove_lacking_followers(self) -> list[str]:
+        """Propose in-sync sets without the followers that hold up `has_handed_over`. Returns their partitions."""
+        names = []
+        for partition in list(self.unsettled) if self._is_provisional else ():
+            if partition.leading is not None and not partition.leading.has_handed_over:
+                partition.leading.removes_lacking = True
+                partition.run_periodic_checks(self.clock.monotonic_ms())
+                names.append(str(partition))
+        return names
 
     def require_leases(self, has_lease: HasLease | None) -> int:
         """Lead only the partitions for which `has_lease` is true. None ends this. Returns how many have no lease."""
@@ -392,9 +388,10 @@ class PartitionTable:
             return
         former_epoch, was_leader = partition.leader_epoch, partition.is_leader
         leads = assigned.leader == self.node_id
+        has_left = self._is_shutting_down and self.node_id not in assigned.isr
         if leads and self._may_lead(partition, assigned):
             partition.lead(assigned, is_provisional=self._is_provisional)
-        elif leads or assigned.leader == NO_LEADER or (self._is_shutting_down and was_leader):
+        elif leads or assigned.leader == NO_LEADER or (has_left and was_leader):
             partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         else:
             partition.follow(assigned.leader, assigned.leader_epoch, self._unclean_leader_epoch(assigned))
@@ -530,12 +527,6 @@ class PartitionTable:
             self._failure = ""
             for partition in self:
                 partition.recover()
-
-
-def _end_wait(wait: asyncio.Future[None], error: ErrorCode) -> None:
-    """Complete `wait`: the records are committed, or this node does not lead the partition any more."""
-    if not wait.done():
-        wait.set_result(None)
 
 
 def _keep_proposal(partition: Partition) -> None:

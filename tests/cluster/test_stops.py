@@ -112,7 +112,7 @@ def test_waiting_fetch_gets_a_response_when_its_node_stops(tmp_path: Path) -> No
         assert (answer.error_code, answer.records) == (ErrorCode.NONE, b"")
 
 
-def test_producer_sees_no_error_when_the_leader_stops(cluster: ClusterProcess) -> None:
+def test_producer_is_sent_to_a_leader_with_all_its_records_when_the_leader_stops(cluster: ClusterProcess) -> None:
     leader = cluster.nodes[1]
     assignment = CreatableReplicaAssignment(partition_index=0, broker_ids=[1, 2, 3])
     topic = CreatableTopic(name="t", num_partitions=-1, replication_factor=-1, assignments=[assignment])
@@ -122,15 +122,15 @@ def test_producer_sees_no_error_when_the_leader_stops(cluster: ClusterProcess) -
         while (answer := wire.produce("t", ONE_RECORD)).error_code in NOT_LED_YET:
             continue
         stopping = pool.submit(leader.stop)
-        while True:
+        while answer.error_code != ErrorCode.NOT_LEADER_OR_FOLLOWER:
             assert (answer.error_code, answer.base_offset) == (ErrorCode.NONE, acknowledged)
             acknowledged += 1
             try:
-                answer = wire.produce("t", ONE_RECORD)
+                answer = wire.produce("t", ONE_RECORD, acks=1)
             except ConnectionError:
                 break
         assert stopping.result() == 0
-    # The last request may have reached the new leader without a response.
+    # The last request may have reached the new leader without an acknowledgement.
     assert stored_count(cluster, "t") in (acknowledged, acknowledged + 1)
 
 

@@ -163,7 +163,7 @@ def a_leader_that_is_cut_off_stops_within_a_session(seen: Availability) -> str |
 
 
 def a_replaced_leader_stops_within_a_session(seen: Availability) -> str | None:
-    """Also for acks=1. A former leader may pass a request on to its successor."""
+    """Also for acks=1."""
     for each in seen.acknowledgements:
         late_s = each.sent_s - seen.replaced_s.get((each.node_id, each.partition), math.inf)
         if late_s > seen.session_s and seen.cluster.brokers[each.node_id].leads(*each.partition):

@@ -13,7 +13,7 @@ from simulation.cluster import CLIENT_PORT
 from simulation.scarce_resources import NarrowLink
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
 from simulation.test_leases import SESSION_S, lose_controller, others, produce
-from simulation.test_transaction_scenarios import run
+from simulation.test_transaction_scenarios import create_topic, run
 
 pytestmark = pytest.mark.slow
 
@@ -63,11 +63,15 @@ def hang_disk(cluster, leader):
     leader.machine.disk_delays.release()
 
 
+def unregister(cluster, leader):
+    on_controller(cluster, lambda brokers: brokers.unregister(leader.node_id))
+
+
 def stop(cluster, leader):
     leader.ask_to_stop()
 
 
-@pytest.mark.parametrize("replace", mostly_exhaustive([elect_preferred, remove_replica, hang_disk, stop]))
+@pytest.mark.parametrize("replace", mostly_exhaustive([elect_preferred, remove_replica, hang_disk, stop, unregister]))
 def test_successor_has_all_records_of_acks_1_when_the_leader_is_alive(cluster, replace):
     leader = leader_of(cluster)
     followers = others(cluster, leader)
@@ -79,6 +83,79 @@ def test_successor_has_all_records_of_acks_1_when_the_leader_is_alive(cluster, r
     assert all(len(each.records(TOPIC, 0)) >= RECORDS for each in followers)
     cluster.world.run_for(5)
     assert not any(each.node._state.status.is_provisional for each in cluster.running)
+
+
+@pytest.mark.parametrize("is_controller", mostly_exhaustive([True, False]))
+def test_stopping_leader_finds_a_successor_that_answers_late(cluster, is_controller):
+    world, controller = cluster.world, controller_of(cluster)
+    leader = controller if is_controller else others(cluster, controller)[0]
+    create_topic(cluster, "far", [leader.node_id, others(cluster, controller)[1].node_id])
+    world.network.slowness = 300
+
+    leader.ask_to_stop()
+
+    world.run_until(lambda: leader.image.partition("far", 0).leader != leader.node_id or not leader.node, within_s=4)
+    assert leader.is_running
+
+
+@pytest.mark.exhaustive
+def test_stopping_leader_waits_for_a_successor_that_has_missed_its_probe(cluster):
+    leader = controller_of(cluster)
+    successor = others(cluster, leader)[0]
+    create_topic(cluster, "two", [leader.node_id, successor.node_id])
+    cluster.world.run_for(1)
+    successor.pause()
+
+    leader.ask_to_stop()
+    cluster.world.run_for(2)
+    successor.resume()
+
+    cluster.world.run_until(lambda: successor.leads("two", 0), within_s=2)
+    assert leader.is_running
+
+
+@pytest.mark.exhaustive
+def test_follower_that_is_too_slow_for_a_stop_is_not_elected(cluster):
+    leader = leader_of(cluster)
+    slow, fast = (cluster.brokers[each] for each in leader.image.partition(TOPIC, 0).replicas if each != leader.node_id)
+    cluster.world.network.narrow_links = {(leader.machine.name, slow.machine.name): NarrowLink(cluster.world, 30_000)}
+    assert produce(cluster, leader, acks=1, value=bytes(800_000)) is ErrorCode.NONE
+
+    leader.ask_to_stop()
+
+    cluster.world.run_until(lambda: slow.leads(TOPIC, 0) or fast.leads(TOPIC, 0), within_s=22)
+    assert fast.leads(TOPIC, 0) and len(fast.records(TOPIC, 0)) == 1
+
+
+@pytest.mark.exhaustive
+def test_reassignment_ends_only_when_the_slow_successor_has_all_records(cluster):
+    """The new replica is in sync long before, and the controller waits only a few seconds for each request."""
+    leader = leader_of(cluster)
+    slow, new = others(cluster, leader)
+    move(cluster, [leader, slow])
+    cluster.world.network.narrow_links = {(leader.machine.name, slow.machine.name): NarrowLink(cluster.world, 50_000)}
+    assert produce(cluster, leader, acks=1, value=bytes(600_000)) is ErrorCode.NONE
+
+    move(cluster, [slow, new])
+
+    cluster.world.run_until(lambda: slow.leads(TOPIC, 0), within_s=20)
+    assert len(slow.records(TOPIC, 0)) == 1
+
+
+@pytest.mark.exhaustive
+def test_election_spares_a_leader_that_was_not_asked_to_hand_over(cluster):
+    """Its partition gets another preferred leader while the election waits for the leader of the first."""
+    leader = leader_of(cluster)
+    unasked, third = others(cluster, leader)
+    create_topic(cluster, "second", [unasked.node_id, third.node_id])
+    build_backlog(cluster, leader)
+    elect_preferred(cluster, leader)
+    cluster.world.run_for(1)
+
+    run(cluster, admin_move_replicas(cluster.bootstrap[0], ("second", 0), [third.node_id, unasked.node_id]))
+
+    cluster.world.run_until(lambda: unasked.leads(TOPIC, 0), within_s=20)
+    assert unasked.image.partition("second", 0).leader == unasked.node_id
 
 
 @pytest.mark.exhaustive

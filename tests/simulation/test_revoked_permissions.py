@@ -15,7 +15,7 @@ from millstream.protocol.messages.produce import PartitionProduceData, ProduceRe
 from millstream.protocol.messages.sasl import SaslAuthenticateRequest, SaslHandshakeRequest
 from millstream.protocol.records import Record, build_batch
 from simulation.clients.connection import Address, Connection, Disconnected
-from simulation.cluster import CONTROLLER_PORT, LOGIN_PORT, SimulatedCluster
+from simulation.cluster import LOGIN_PORT, SimulatedCluster
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, leader_of
 from simulation.test_transaction_scenarios import Transaction, create_topic, start_cluster
 from simulation.test_transaction_scenarios import run as run_client
@@ -163,32 +163,4 @@ def test_permission_that_is_revoked_while_a_request_waits_ends_before_its_record
 
     assert producing.result() is ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     assert leader.records(TOPIC, 0) == []
-    world.close()
-
-
-def test_permission_that_is_revoked_while_a_leader_stops_ends_before_its_records_are_written() -> None:
-    """Requests wait until other brokers lead. Then the leader passes them on with its own permissions."""
-    cluster, _ = start_cluster(SECURITY)
-    world = cluster.world
-    [controller] = [broker for broker in cluster.brokers.values() if broker.quorum and broker.quorum.is_leader]
-    leader, other = (broker for broker in cluster.brokers.values() if broker is not controller)
-    create_topic(cluster, TOPIC, [leader.node_id, other.node_id])
-    run(cluster, CreateAclsRequest(creations=[acl_of_alice(Resource.TOPIC, TOPIC, Operation.WRITE)]), other.node_id)
-    world.run_for(0.5)
-    for target in (controller, other):
-        world.network.close_port(leader.machine.name, target.machine.name, CONTROLLER_PORT)
-    leader.ask_to_stop()
-    node = leader.node
-    assert node is not None
-    world.run_until(lambda: node._handover.is_active, within_s=5)
-
-    producing = world.machine("alice").start_process().spawn(write_as_alice((leader.machine.name, LOGIN_PORT)))
-    world.run_for(0.5)
-    run(cluster, DeleteAclsRequest(filters=[EVERY_ACL]), other.node_id)
-    for target in (controller, other):
-        world.network.open_port(leader.machine.name, target.machine.name, CONTROLLER_PORT)
-    world.run_until(producing.done, within_s=10)
-
-    assert producing.result() is ErrorCode.TOPIC_AUTHORIZATION_FAILED
-    assert other.records(TOPIC, 0) == []
     world.close()

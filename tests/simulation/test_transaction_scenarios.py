@@ -181,7 +181,7 @@ def test_transaction_is_verified_while_its_partition_leader_shuts_down() -> None
     leader.ask_to_stop()
     node = leader.node
     assert node is not None
-    cluster.world.run_until(lambda: node._handover.is_active, within_s=5)
+    cluster.world.run_until(lambda: node._state.status.is_stopping, within_s=5)
 
     code = run(cluster, transaction.produce(cluster.bootstrap[leader.node_id - 1]))
 

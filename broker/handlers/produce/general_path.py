@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import Any
 
 from millstream.broker.coordination import TransactionalProducer
@@ -18,7 +17,6 @@ from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_id, find_by_name
 from millstream.broker.handler_support.mutation_quota import Mutations
-from millstream.broker.handlers.produce.handover import produce_at_new_leaders
 from millstream.broker.handlers.produce.pending import PendingProduce
 from millstream.broker.handlers.produce.record_formats import is_transactional
 from millstream.broker.handlers.produce.responses import add_leader_hints, fill_in
@@ -106,8 +104,6 @@ def _begin(
         error = KafkaError(ErrorCode.INVALID_PRODUCER_ID_MAPPING, "the transactional records have several producers")
         denied = [*denied, *((topic, error) for topic in request.topic_data)]
         request.topic_data = []
-    if services.handover.is_active and not denied:
-        return _hand_over(services, context, request)
     if request.transactional_id is not None and request.topic_data:
         unverified = services.transaction_verifier.unverified_partitions(context.api_version, request)
         if unverified:
@@ -133,28 +129,6 @@ async def _produce_in_slices(
 ) -> Deferred:
     pending = await services.slices.run(_produce(services, context, request, denied, services.clock.now_ms, refused))
     return await pending.appended()
-
-
-async def _hand_over(services: Services, context: RequestContext, request: ProduceRequest) -> Deferred:
-    """While this broker shuts down: wait until other brokers lead its partitions, and pass the records on to them.
-
-    The new leaders check the permissions of this node, not those of the client. So this node checks the client's
-    permissions again."""
-    await services.handover.wait_until_moved()
-    denied = await _authorize_again(services, context, request, ())
-    produce_here = partial(_produce_during_handover, services, context, request, denied)
-    return await (produce_here() if denied else produce_at_new_leaders(services, context, request, produce_here))
-
-
-async def _produce_during_handover(
-    services: Services, context: RequestContext, request: ProduceRequest, denied: Denied
-) -> Deferred:
-    """Serve a request on this broker during its shutdown, for example because it still leads some of the partitions."""
-    if request.transactional_id is not None:
-        unverified = services.transaction_verifier.unverified_partitions(context.api_version, request)
-        if unverified:
-            return await _verify_then_produce(services, context, request, denied, unverified)
-    return await _produce_in_slices(services, context, request, denied)
 
 
 async def _verify_then_produce(

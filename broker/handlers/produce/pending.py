@@ -5,7 +5,7 @@
 | 0, 1 | the group commit of everything that it appended |
 | all, no followers | the same |
 | all, with followers | the high watermark of each partition |
-| 1, while no controller answers | the group commit, and then the high watermark (`replication/leases.py`) |
+| 1, while another broker may take over | the group commit, and then the high watermark (`cluster/node_status.py`) |
 
 A group commit covers all partitions, so the request waits for it once. A partition may fail or change its in-sync set
 during that wait. So each append takes a `Promise`, an object that records such an event, and the request checks it

@@ -112,6 +112,20 @@ def test_handover_ends_only_with_the_metadata_from_after_its_last_request(node):
     assert node.transcript == ["0 HANDING_OVER", "3 DEMOTED"]
 
 
+def test_stopping_node_never_acknowledges_alone_again(node):
+    node.status.stop_requested()
+    node.answer(wants_handover=True)
+    node.run(1)
+    node.catch_up()
+    node.status.demotion_changed(True)
+    node.run(5, answers=False)
+    node.answer(wants_handover=True)
+    node.catch_up()
+
+    assert node.transcript == ["0 STOPPING", "4.75 ISOLATED", "6 STOPPING"]
+    assert node.status.is_provisional and not node.status.must_catch_up
+
+
 def test_failed_storage_is_final(node):
     node.status.storage_failed()
     node.run(10, answers=False)

@@ -153,3 +153,16 @@ def test_replica_that_has_not_fetched_from_a_new_leader_may_have_other_records()
         assert not role.all_in_sync_have_fetched
         role.fetched(FOLLOWER, 0, 0, broker_epoch=77, session=SessionOfFollower(), now_ms=0)
         assert role.all_in_sync_have_fetched
+
+
+def test_follower_joins_a_provisional_leader_only_with_all_acknowledged_records() -> None:
+    """Below min.insync.replicas, the high watermark stays behind the records of acks=1."""
+    with asyncio.Runner() as runner:
+        role = leader((NODE_ID,), runner.get_loop())
+        role.under_min_isr = True
+        role.became_durable(5)
+        role.set_provisional(True)
+        role.fetched(FOLLOWER, 4, 0, broker_epoch=77, session=SessionOfFollower(), now_ms=0)
+        assert role.has_handed_over and role.propose(0) is None
+        role.fetched(FOLLOWER, 5, 0, broker_epoch=77, session=SessionOfFollower(), now_ms=0)
+        assert role.propose(0) is not None

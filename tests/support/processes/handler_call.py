@@ -8,7 +8,7 @@ from typing import Any, TypeVar, overload
 
 from simulation import SimulatedFilesystem
 
-from millstream.broker.cluster import Departures, Handover
+from millstream.broker.cluster import Departures
 from millstream.broker.durability import PageCache
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.handler_support import Services
@@ -65,7 +65,6 @@ def services_of(node: MetadataNode) -> Services:
         tokens=absent,
         forwarder=absent,
         departures=departures_of(node),
-        handover=Handover(absent),
         node_id=NODE_ID,
         identity=node.identity,
         quotas=ClientQuotas(SystemClock()),
