@@ -15,6 +15,7 @@
     scripts/soak cluster --clocks                                set the clock of one node far off, while data expires
     scripts/soak cluster --layouts                               use separate controllers, and start nodes at once
     scripts/soak cluster --scarcity                              overload a cluster in which nothing fails
+    scripts/soak cluster --maintenance                           stop nodes, move leaders and restart proxies
 
 Each seed simulates a cluster of three brokers in one process (tests/simulation/scenario.py). The production code runs
 with a simulated clock, network and disks. Faults are injected, and a checker compares the clients' histories with
@@ -30,6 +31,7 @@ from simulation.availability_scenario import run_availability_seed
 from simulation.consumer_groups import GROUP_SETTINGS, start_group_members
 from simulation.expiring_topics import EXPIRING_SETTINGS, start_expiring_clients
 from simulation.layout_scenario import run_layout_seed
+from simulation.maintenance_scenario import run_maintenance_seed
 from simulation.mirrored_topics import start_mirror_clients
 from simulation.operator_scenario import run_operator_seed
 from simulation.scarcity_scenario import run_scarcity_seed
@@ -60,6 +62,7 @@ def run_seed(
     clocks: bool,
     layouts: bool,
     scarcity: bool,
+    maintenance: bool,
     verbose: bool,
 ) -> int:
     if operator:
@@ -72,6 +75,8 @@ def run_seed(
         return run_layout_seed(seed, faults_max=faults_max, verbose=verbose).faults
     if scarcity:
         return run_scarcity_seed(seed, verbose=verbose).faults
+    if maintenance:
+        return run_maintenance_seed(seed, verbose=verbose).faults
     if users:
         run = partial(run_cluster_seed, start_clients=start_users, settings=SECURE_SETTINGS)
     elif groups:
@@ -93,5 +98,5 @@ def run_seed(
 
 if __name__ == "__main__":
     kinds = ("transactions", "users", "groups", "sharing", "queues", "tiered", "mirrors", "operator", "availability")
-    switches = dict.fromkeys((*kinds, "expiring", "clocks", "layouts", "scarcity", "verbose"), False)
+    switches = dict.fromkeys((*kinds, "expiring", "clocks", "layouts", "scarcity", "maintenance", "verbose"), False)
     soak(run_seed, about=__doc__, amounts={"faults_max": 8, **switches})

@@ -64,7 +64,7 @@ async def admin_elect_unclean(address: Address, partition: TopicPartition) -> Pa
     """Accept a leader that is not in sync. Raises Disconnected."""
     connection = await Connection.open(address, "admin", 0)
     try:
-        response = await connection.call(_elect(partition, UNCLEAN), version=2, within_s=REQUEST_TIMEOUT_S)
+        response = await connection.call(election_request(partition, UNCLEAN), version=2, within_s=REQUEST_TIMEOUT_S)
         result: PartitionResult = response.replica_election_results[0].partition_result[0]
         return result
     finally:
@@ -170,7 +170,7 @@ class ReplicaMover(Client):
         if then < 0.2:
             await self._ask(connection, "cancelled", reassignment_request(partition, None), version=1)
         elif then > 0.5:
-            await self._ask(connection, "elected", _elect(partition, PREFERRED), version=2)
+            await self._ask(connection, "elected", election_request(partition, PREFERRED), version=2)
 
     async def _ask(self, connection: Connection, what: str, request: Any, *, version: int) -> None:
         response = await connection.call(request, version=version, within_s=REQUEST_TIMEOUT_S)
@@ -192,7 +192,7 @@ def delete_request(name: str) -> DeleteTopicsRequest:
     return DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], timeout_ms=TIMEOUT_MS)
 
 
-def _elect(partition: TopicPartition, election_type: int) -> ElectLeadersRequest:
+def election_request(partition: TopicPartition, election_type: int) -> ElectLeadersRequest:
     partitions = [TopicPartitions(topic=partition[0], partitions=[partition[1]])]
     return ElectLeadersRequest(election_type=election_type, topic_partitions=partitions, timeout_ms=TIMEOUT_MS)
 

@@ -1,4 +1,4 @@
-"""A producer that sends large batches as fast as the broker takes them."""
+"""Producers that keep their own list of acknowledged records, which may be large, or written with acks=1."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from millstream.protocol.records import Record, build_batch
 from simulation.clients.client import Client, ClientContext
+from simulation.clients.connection import Disconnected
 
 # The default of request.timeout.ms.
 TIMEOUT_S = 30
@@ -39,11 +40,30 @@ class BurstProducer(Client):
             name=partition[0], partition_data=[PartitionProduceData(index=partition[1], records=batch)]
         )
         request = ProduceRequest(acks=self.acks, timeout_ms=TIMEOUT_S * 1000, topic_data=[data])
-        connection = await self.connection_to_node(leader)
-        response = await connection.call(request, version=9, within_s=TIMEOUT_S)
+        try:
+            connection = await self.connection_to_node(leader)
+            response = await connection.call(request, version=9, within_s=TIMEOUT_S)
+        except Disconnected:
+            self.forget_leader(partition)
+            raise
         result = response.responses[0].partition_responses[0]
         if result.error_code:
             self.forget_leader(partition)
             return ErrorCode(result.error_code).name
         self.acknowledged.append((partition, result.base_offset, key))
         return None
+
+
+class SteadyProducer(BurstProducer):
+    """Sends small records with acks=1 until it is stopped."""
+
+    def __init__(self, name: str, context: ClientContext, partition: TopicPartition, *, pause_s: float) -> None:
+        super().__init__(name, context, [partition], acks=1, value_bytes=100)
+        self._pause_s = pause_s
+
+    async def run(self) -> None:
+        while not self.is_stopping:
+            key = f"{self.name}/{len(self.acknowledged)}".encode()
+            await self.retry("to write", partial(self._write, self._partitions[0], key))
+            await self.pause(self.rng.expovariate(1 / self._pause_s))
+        self.close()

@@ -1,0 +1,71 @@
+"""Mutants: single bugs in the production code with which ordinary maintenance loses records of acks=1."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+import pytest
+
+from millstream.broker.cluster import BrokerLifecycle
+from millstream.broker.controller.broker_health import BrokerHealth
+from millstream.broker.metadata_log.witnesses import Witnesses
+from millstream.broker.node.failover import Failover
+from millstream.broker.partition.leader import LeaderRole
+
+
+@dataclass(frozen=True, slots=True)
+class Mutant:
+    """It loses records during `task`, behind these `proxies`."""
+
+    mutate: Callable[[pytest.MonkeyPatch], None]
+    task: str
+    proxies: str = "none"
+    settings: dict[str, str] = field(default_factory=dict)
+
+
+def stops_do_not_wait_for_followers(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(LeaderRole, "has_handed_over", True)
+
+
+def stops_below_the_minimum_do_not_wait(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(LeaderRole, "has_handed_over", property(lambda role: role.under_min_isr or not role._lacking()))
+
+
+def stops_wait_only_for_earlier_records(patch: pytest.MonkeyPatch) -> None:
+    hand_over, shut_down = Failover.hand_over, BrokerLifecycle.shut_down
+    tables = {}
+
+    async def remember_partitions(failover: Failover) -> None:
+        tables[failover._lifecycle] = failover._partitions
+        await hand_over(failover)
+
+    async def acknowledge_alone(lifecycle: BrokerLifecycle) -> None:
+        tables[lifecycle].set_provisional(False)
+        tables[lifecycle].set_provisional = lambda is_provisional: None
+        await shut_down(lifecycle)
+
+    patch.setattr(Failover, "hand_over", remember_partitions)
+    patch.setattr(BrokerLifecycle, "shut_down", acknowledge_alone)
+
+
+def elections_need_no_handover(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(BrokerHealth, "may_move_leadership", lambda health, node_id: True)
+
+
+def one_refusal_is_a_death(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Witnesses, "heard_from", lambda *arguments: None)
+
+
+def proxies_are_not_noticed(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Witnesses, "is_behind_proxy", lambda witnesses, node_id: False)
+
+
+MUTANTS = (
+    Mutant(stops_do_not_wait_for_followers, "stop_one"),
+    Mutant(stops_below_the_minimum_do_not_wait, "stop_one_after_another", settings={"min.insync.replicas": "3"}),
+    Mutant(stops_wait_only_for_earlier_records, "stop_controller"),
+    Mutant(elections_need_no_handover, "elect_preferred"),
+    Mutant(one_refusal_is_a_death, "restart_proxy", "transparent"),
+    Mutant(proxies_are_not_noticed, "restart_proxy", "sidecars"),
+)
