@@ -51,16 +51,24 @@ Known limitations:
 """
 
 from millstream.wal.atomic_file import read_atomic, read_checked, write_atomically, write_checked
-from millstream.wal.directory import is_journal_file, is_journal_leftover, make_directory_durably, remove_own_files
+from millstream.wal.directory import (
+    PIECE_BYTES,
+    is_journal_file,
+    is_journal_leftover,
+    make_directory_durably,
+    remove_own_files,
+)
 from millstream.wal.dump import DumpedEntry, DumpProblem, committed_kinds, dump, read_committed
 from millstream.wal.entry_format import SALT_BYTES, Entry
 from millstream.wal.errors import CorruptionError, JournalPoisoned, StorageError, SyncFailed, storage_error, sync_error
 from millstream.wal.filesystem import Buffer, File, Filesystem, OsFile, OsFilesystem, WriteWatch, sync_data
 from millstream.wal.journal import RUNNING_COMMITS_MAX, Commit, Journal, replace_journal
 from millstream.wal.limits import PROFILES, JournalLimits
-from millstream.wal.linux import filesystem_type, sync_filesystem
+from millstream.wal.linux import IS_LINUX, filesystem_type, sync_filesystem, write_range
 
 __all__ = [
+    "IS_LINUX",
+    "PIECE_BYTES",
     "PROFILES",
     "RUNNING_COMMITS_MAX",
     "SALT_BYTES",
@@ -97,4 +105,5 @@ __all__ = [
     "sync_filesystem",
     "write_atomically",
     "write_checked",
+    "write_range",
 ]

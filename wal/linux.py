@@ -21,6 +21,8 @@ _STATFS_WORDS = 64
 MAPPED_FILES_MAX = 50_000
 _PROT_NONE = 0
 _MS_SYNC = 4
+_WRITE_AND_WAIT = 7
+_NOT_SUPPORTED = frozenset({errno.ENOSYS, errno.EINVAL, errno.ESPIPE, errno.EOPNOTSUPP, errno.EPERM})
 _MAP_FAILED = ctypes.c_void_p(-1).value
 _mapped_addresses: set[int] = set()
 
@@ -37,6 +39,16 @@ def sync_filesystem(fd: int) -> None:
     """Sync the whole file system that contains this file. Raises OSError."""
     if _libc().syncfs(fd):
         raise _last_error()
+
+
+def write_range(fd: int, position: int, length: int) -> None:
+    """Write a part of a file to the disk, and wait for that. It is not durable, because no metadata is written.
+
+    Does nothing where that is impossible. Raises OSError for a lost write, which a later sync then does not report."""
+    if IS_LINUX and _libc().sync_file_range(fd, position, length, _WRITE_AND_WAIT):
+        error = _last_error()
+        if error.errno not in _NOT_SUPPORTED:
+            raise error
 
 
 def drop_cached_pages(fd: int) -> None:
@@ -85,4 +97,5 @@ def _libc() -> ctypes.CDLL:
     libc.mmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_int, ctypes.c_int, ctypes.c_long)
     libc.msync.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
     libc.munmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t)
+    libc.sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
     return libc

@@ -61,6 +61,8 @@ FORMER_NAMES = {
     "mirrors.outgoing_copy": "extensions.mirrors.outgoing_rounds",
     "partition.checkpoint": "partition.high_watermark_file",
     "partition.writing": "partition.record_writer",
+    "platform.commit_threads": "durability.commit_threads",
+    "platform.early_syncs": "durability.segment_syncs",
     "services": "handler_support",
     "services.calls": "handler_support.calls",
     "services.end_offsets": "handler_support.end_offsets",

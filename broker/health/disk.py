@@ -18,7 +18,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 
 from millstream.broker.cluster import DiskActivity
-from millstream.broker.platform.commit_threads import CommitActivity
+from millstream.broker.durability import CommitActivity
 from millstream.broker.platform.data_directory import PROBE_FILE
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.wal import Filesystem

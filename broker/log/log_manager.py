@@ -47,6 +47,7 @@ from millstream.broker.log.recovery.unsynced_tail import LaterSegments
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.newest_writes import WriteMemory
 from millstream.broker.log.segments.synced_entries import SyncedLogs
+from millstream.broker.platform.volume import Volume
 from millstream.protocol import TopicIdPartition, TopicPartition
 from millstream.wal import Entry, Filesystem, Journal, StorageError, SyncFailed
 
@@ -79,6 +80,7 @@ class LogManager:
         over newer records. `new_creation_id` returns random numbers above 0, see partition_directory.py."""
         self.new_creation_id = new_creation_id
         self.disk = Disk(filesystem, open_files_max)
+        self.disk.volume = Volume()
         self.data_directory = data_directory
         self.logs: dict[TopicIdPartition, PartitionLog] = {}
         self.files = CheckpointFiles(data_directory)

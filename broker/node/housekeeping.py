@@ -35,8 +35,9 @@ from millstream.broker.node.late_transactions import LateTransactionWatch
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import DescriptorWatch
+from millstream.broker.platform.volume_budget import Work
 from millstream.protocol.errors import KafkaError
-from millstream.wal import Filesystem, Journal, StorageError, SyncFailed
+from millstream.wal import PIECE_BYTES, Filesystem, Journal, StorageError, SyncFailed
 
 logger = logging.getLogger(__name__)
 
@@ -51,10 +52,6 @@ JOURNAL_BYTES_DURING_BACKUP_MAX = 16 * 1024 * 1024 * 1024
 CHECKPOINT_CHECK_S = 1.0
 # Each piece of a spare segment delays the commits beside it, so only one is written in this time.
 SPARE_PIECE_PERIOD_MS = 20
-# The pauses end when the journal has grown by this size, or by this fraction of a segment if that is less. It then
-# needs the spare soon, and the next checkpoint waits for it.
-SPARE_PACED_BYTES_MAX = 16 * 1024 * 1024
-SPARE_PACED_SEGMENT_DIVISOR = 4
 # Delay before a failed checkpoint is repeated: short enough to recover soon, long enough to spare a failing disk.
 CHECKPOINT_RETRY_MS = 5_000
 # How often the node tries to open offline partitions.
@@ -155,15 +152,20 @@ class Housekeeping:
             logger.warning("cannot prepare a journal segment, so commits take longer until a restart: %s", error)
 
     async def _prepare_spare(self) -> None:
-        """Returns early on a full disk, which needs a checkpoint and has no room for zeros."""
+        """Returns early on a full disk, which has no room for zeros, and if the journal needs a checkpoint.
+
+        A journal that grows so fast gets its spares from that checkpoint."""
         loop = asyncio.get_running_loop()
-        part_bytes = self._journal.limits.segment_bytes // SPARE_PACED_SEGMENT_DIVISOR
-        paced_bytes_max = self._journal.size_bytes + min(SPARE_PACED_BYTES_MAX, part_bytes)
         while self._journal.wants_spare and not self._logs.disk.reserve.is_in_use:
             next_piece_s = loop.time() + SPARE_PIECE_PERIOD_MS / 1000
-            await in_worker(self._journal.prepare)
-            if self._journal.size_bytes < paced_bytes_max:
-                await asyncio.sleep(next_piece_s - loop.time())
+            await in_worker(self._write_spare_piece)
+            if self._grown_bytes >= JOURNAL_BYTES_PER_CHECKPOINT:
+                return
+            await asyncio.sleep(next_piece_s - loop.time())
+
+    def _write_spare_piece(self) -> None:
+        with self._logs.disk.volume.step(Work.SPARE, PIECE_BYTES):
+            self._journal.prepare()
 
     @property
     def _grown_bytes(self) -> int:

@@ -52,6 +52,7 @@ class PartitionServices:
             end_of_iteration=core.end_of_iteration,
             on_failure=on_failure,
             platform=core.platform,
+            volume=storage.logs.disk.volume,
             on_timed=on_commit,
         )
         self.table = PartitionTable(

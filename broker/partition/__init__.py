@@ -13,7 +13,7 @@ from millstream.broker.partition.isr import FollowerProgress
 from millstream.broker.partition.large_batches import LargeBatches
 from millstream.broker.partition.leader import LeaderRole, Promise, Proposal
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
-from millstream.broker.partition.mirrored_records import MirroredRecords, UnsyncedRange
+from millstream.broker.partition.mirrored_records import MirroredRecords
 from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.remote_records import RemoteBatches, RemoteRecords, TieredStorage
 from millstream.broker.partition.replica_files import ReplicaFiles
@@ -42,7 +42,6 @@ __all__ = [
     "TieredStorage",
     "TruncationQueue",
     "TruncationSteps",
-    "UnsyncedRange",
     "high_watermarks_of",
     "incomplete_partitions",
     "require_accepted",

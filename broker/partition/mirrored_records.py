@@ -9,12 +9,13 @@ Otherwise the journal would do this large sync, and delay the commits of other c
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
+from millstream.broker.durability import SEGMENT_ONLY_BYTES_MIN
 from millstream.broker.event_loop.background import in_worker
-from millstream.broker.log import SegmentSync
 from millstream.broker.partition.partition import Partition
-from millstream.broker.partition.record_writer import SEGMENT_ONLY_BYTES_MIN, WriterHost
+from millstream.broker.partition.record_writer import WriterHost
+from millstream.broker.platform.volume_budget import Work
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import StorageError
 
@@ -23,15 +24,6 @@ class MirroredHost(WriterHost, Protocol):
     """What `MirroredRecords` needs from its node. `PartitionTable` implements it."""
 
     def schedule_write(self, partition: Partition) -> None: ...
-
-
-class UnsyncedRange(NamedTuple):
-    """The end of a segment file, from position `start` on."""
-
-    sync: SegmentSync
-    path: str
-    start: int
-    end: int
 
 
 class MirroredRecords:
@@ -70,20 +62,12 @@ class MirroredRecords:
         them."""
         return self._unjournalled_bytes >= SEGMENT_ONLY_BYTES_MIN and self._host.references() is not None
 
-    def unsynced_range(self) -> UnsyncedRange | None:
-        """The byte range of the active segment that has yet to be synced. None if the journal must copy the records."""
-        log = self._partition.log
-        sync, end = log.begin_sync(), log.active.size_bytes
-        if sync is None:
-            return None
-        return UnsyncedRange(sync, log.active.log_path, max(0, end - self._unjournalled_bytes), end)
-
     async def sync(self) -> None:
         """Sync the appended records on a worker thread, so that the journal only needs to refer to them."""
         sync = self._partition.log.begin_sync()
         if sync is not None:
             with suppress(StorageError):  # after a failure, the journal gets a copy of the records instead
-                await in_worker(sync.run)
+                await in_worker(sync.run_in_steps, Work.MIRROR)
 
     def journal(self) -> None:
         """Schedule the journal entry of the appended records for the end of this event-loop iteration."""

@@ -10,17 +10,13 @@ from collections.abc import Callable
 from typing import Protocol
 
 from millstream.broker.config.definition import LONG_MAX
-from millstream.broker.durability import Committer, Durability, OnDurable
+from millstream.broker.durability import Committer, Durability, Reference
 from millstream.broker.log import PartitionLog, journal_entries
 from millstream.broker.partition.committed_bytes import CommittedBytes
+from millstream.broker.platform.volume_budget import STEP_BYTES_MIN
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
-
-# If a partition appends at least this much in one event-loop iteration, the records are synced in the segment, and the
-# journal only refers to them (`log/segments/synced_entries.py`). Smaller appends are copied into the journal, which is
-# faster than syncing a further file.
-SEGMENT_ONLY_BYTES_MIN = 256 * 1000
 
 
 class WriterHost(Protocol):
@@ -48,6 +44,7 @@ class RecordWriter:
         "_refusal",
         "_truncation_count",
         "_unflushed_records",
+        "_unwritten_bytes",
         "committed_bytes",
         "durable_end_offset",
     )
@@ -66,6 +63,8 @@ class RecordWriter:
         self._refusal = ""
         # Records since the last sync that `flush.messages` required.
         self._unflushed_records = 0
+        # Bytes since the last request for a write-back.
+        self._unwritten_bytes = 0
         self.committed_bytes = CommittedBytes()
 
     def write_out(self) -> bool:
@@ -89,11 +88,15 @@ class RecordWriter:
                     self.durable_end_offset = end_offset
                     self._on_durable()
 
-            if size_bytes < SEGMENT_ONLY_BYTES_MIN or not self._append_reference(size_bytes, on_durable):
-                record_count = end_offset - start_offset if end_offset > start_offset else 1
-                self._host.durability.append(journal_entries.APPEND, entry, on_durable, record_count=record_count)
-                if log.config.has_flush_limit:
-                    self._apply_flush_limits(record_count)
+            record_count = end_offset - start_offset if end_offset > start_offset else 1
+            durability = self._host.durability
+            durability.append(journal_entries.APPEND, entry, on_durable, record_count=record_count, source=self)
+            if log.config.has_flush_limit:
+                self._apply_flush_limits(record_count)
+            self._unwritten_bytes += size_bytes
+            if self._unwritten_bytes >= STEP_BYTES_MIN:
+                self._unwritten_bytes = 0
+                durability.write_back(log, log.prepare_write_back)
         if self._refusal and not log.is_closed:
             self._refusal = ""
             logger.warning("%s accepts writes again", log)
@@ -109,19 +112,10 @@ class RecordWriter:
         elif log.config.flush_ms < LONG_MAX:
             self._host.durability.sync_within(log.config.flush_ms, log.prepare_sync)
 
-    def _append_reference(self, size_bytes: int, on_durable: OnDurable) -> bool:
-        """Append a journal entry that only refers to the records in the segments, instead of copying them.
-
-        Returns False if that is not possible now. The caller then journals the records themselves."""
-        committer = self._host.references()
-        synced = None if committer is None else self._log.synced_entry()
-        if committer is None or synced is None:
-            return False
-        payload, sync, is_optional = synced
-        committer.append_reference(
-            journal_entries.SYNCED, payload, sync, size_bytes, on_durable, is_optional=is_optional
-        )
-        return True
+    def reference(self) -> Reference | None:
+        """See `RecordSource`, and `log/segments/synced_entries.py`."""
+        synced = None if self._host.references() is None else self._log.synced_entry()
+        return None if synced is None else Reference(journal_entries.SYNCED, *synced)
 
     def write_failed(self, error: StorageError) -> bool:
         """Handle an error of `write_out`. Logs it and returns True, unless the previous write failed the same way."""

@@ -56,7 +56,7 @@ class Outages:
         self.signs: Counter[str] = Counter()
         self.workloads: list[Workload] = []
         self._add(Stream, "small", (10, 200, 900), {})
-        self._add(Stream, "large", (50, 5000, 270_000), {"internal.segment.bytes": "1000000"})
+        self._add(Stream, "large", (50, 5000, 60_000, 270_000), {"internal.segment.bytes": "1000000"})
         self._add(GroupOffsets, "small")
         if self._may_lose:  # partitions lose different ends, so transactions are not atomic
             self._add(Stream, "synced", (10, 900), {"flush.messages": "1"})

@@ -5,12 +5,19 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from millstream.broker.durability import Committer
+from millstream.broker.durability import SEGMENT_ONLY_BYTES_MIN, Committer, Reference
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.platform.platform import Platform
 from millstream.wal import PROFILES, Journal, JournalPoisoned, StorageError
 from simulation.process_loop import SimulatedWorker
 from simulation.world import World
+
+LARGE = bytes(SEGMENT_ONLY_BYTES_MIN)
+
+
+class Source:
+    def __init__(self, reference: Reference) -> None:
+        self.reference = lambda: reference
 
 
 class CommitScenario:
@@ -81,7 +88,8 @@ class CommitScenario:
         self._unsynced_references.add(index)
         if self.world.rng.random() < 0.5:
             self._optional.add(index)
-        self.committer.append_reference(2, payload, sync, 1, on_durable, is_optional=index in self._optional)
+        source = Source(Reference(2, payload, sync, is_optional=index in self._optional))
+        self.committer.append(1, [LARGE], on_durable, source=source)
 
     def _acknowledged(self, index: int, began_s: float) -> None:
         if index != len(self.waits_s) or index in self._unsynced_references:

@@ -7,8 +7,8 @@ from __future__ import annotations
 import pytest
 from support.exhaustive import mostly_exhaustive
 
+from millstream.broker.durability import commit_policy
 from millstream.broker.log.segments.synced_entries import SegmentSync
-from millstream.broker.partition import record_writer
 from simulation.scenario import run_cluster_seed
 from simulation.transactional_workload import start_transactional_clients
 from simulation.workload import start_clients
@@ -18,7 +18,8 @@ pytestmark = [pytest.mark.timeout(600), pytest.mark.exhaustive]
 
 @pytest.fixture(autouse=True)
 def _low_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(record_writer, "SEGMENT_ONLY_BYTES_MIN", 300)
+    monkeypatch.setattr(commit_policy, "SEGMENT_ONLY_BYTES_MIN", 300)
+    monkeypatch.setattr(commit_policy, "SATURATED_SEGMENT_ONLY_BYTES_MIN", 100)
 
 
 @pytest.mark.parametrize("first_seed", mostly_exhaustive(range(2000, 2040, 2)))

@@ -13,6 +13,7 @@ from millstream.broker.extensions.admin.sources import MetricsSources
 from millstream.broker.extensions.admin.text_format import family, labels, single, summary
 from millstream.broker.health.findings import Finding
 from millstream.broker.health.node import REFUSES_WRITES
+from millstream.broker.platform.volume import Volume
 from millstream.broker.security.tls import UsedCertificate
 from millstream.protocol import IS_COMPILED
 
@@ -51,6 +52,7 @@ def node_families(sources: MetricsSources, replicas: Replicas, idle: float) -> I
         "Duration of recent group commits to disk in milliseconds. Producers wait for them.",
         [(sources.meter.commits, sources.meter.commit_count, {})],
     )
+    yield from _volume(sources.services.logs.disk.volume)
     yield from single(
         "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
         "Share of time since the last scrape in which the event loop was idle, from 0 to 1.",
@@ -115,6 +117,20 @@ def _metadata_quorum(sources: MetricsSources) -> Iterator[str]:
     yield from single(f"{raft}current_epoch", "Epoch of the metadata quorum.", status.term)
     yield from single(f"{raft}high_watermark", "Committed end of the metadata log.", status.committed)
     yield from single(f"{raft}log_end_offset", "End of the metadata log.", status.last_index)
+
+
+def _volume(volume: Volume) -> Iterator[str]:
+    usages = [(labels(work=work.value), usage) for work, usage in volume.usage.items()]
+    yield from family(
+        "millstream_disk_bytes_total",
+        "Bytes that each class of work has written to the disk or read from it.",
+        [(work, usage.size_bytes) for work, usage in usages],
+    )
+    yield from family(
+        "millstream_disk_wait_seconds_total",
+        "How long each class of work has waited for the disk, in all its threads together.",
+        [(work, usage.waited_s) for work, usage in usages],
+    )
 
 
 def _software(sources: MetricsSources) -> Iterator[str]:

@@ -5,21 +5,19 @@ segments, while newly fetched batches queue up.
 
 The journal is the node's write-ahead log, and producers wait for its commits. It only gets short entries for mirrored
 batches, and only after their segments are synced. So no producer's commit includes a large sync, and few producers wait
-for a commit of the mirror. While the mirror keeps up, the segments are synced in small steps (stepwise_sync.py).
+for a commit of the mirror.
 """
 
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Protocol
 
-from millstream.broker.event_loop.background import Drainer, in_worker
-from millstream.broker.extensions.mirrors import stepwise_sync
+from millstream.broker.event_loop.background import Drainer
 from millstream.broker.extensions.mirrors.batches import PIECE_BYTES_MAX
 from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.source_reader import (
@@ -32,7 +30,7 @@ from millstream.broker.extensions.mirrors.source_reader import (
     Refused,
     SourceReader,
 )
-from millstream.broker.partition import MirroredRecords, PartitionTable
+from millstream.broker.partition import PartitionTable
 from millstream.protocol.errors import KafkaError
 from millstream.wal import StorageError
 
@@ -41,15 +39,11 @@ from millstream.wal import StorageError
 SYNC_INTERVAL_S = 0.2
 SYNC_BYTES_MAX = 16 * 1024 * 1024
 SYNC_PARTITIONS_MAX = 200
-# How much of SYNC_INTERVAL_S may be spent on writing records to the disk in small steps. Nothing is appended meanwhile.
-STEPS_S_MAX = 0.15
 # The appender yields to the event loop after this many deliveries. A fetch makes one delivery for each partition, even
 # without new records.
 DELIVERIES_MAX = 200
 # How long the appender pauses between two appends while another client's write waits for a commit.
 CLIENTS_FIRST_S = 0.002
-# After a sync, the mirror leaves the disk to other clients for as long as the sync took, up to this limit.
-PAUSE_S_MAX = 0.1
 
 
 class Follower(Protocol):
@@ -174,27 +168,13 @@ class Appender:
 
     async def _sync(self) -> None:
         """Sync the segments with newly appended records, then write the journal entries for those appends."""
-        mirrored_partitions, stored, has_time = list(self._unsynced), self._stored, not self._is_full
+        mirrored_partitions, stored, began_s = list(self._unsynced), self._stored, self._loop.time()
         self._unsynced, self._unsynced_bytes, self._stored = {}, 0, []
-        steps_s = 0.0
         try:
-            large = [mirrored.records for mirrored in mirrored_partitions if mirrored.records.needs_sync]
-            if large:
-                if has_time and stepwise_sync.IS_SUPPORTED:
-                    steps_s = await self._sync_in_steps(large)
-                began_s = time.monotonic()
-                await asyncio.gather(*(records.sync() for records in large))
-                await asyncio.sleep(min(time.monotonic() - began_s, PAUSE_S_MAX))
+            await asyncio.gather(*(each.records.sync() for each in mirrored_partitions if each.records.needs_sync))
         finally:
             for mirrored in mirrored_partitions:
                 mirrored.journal()
         for each in stored:
             self._partitions.when_durable(each)
-        self._sync_at_s = self._loop.time() + SYNC_INTERVAL_S - steps_s
-
-    async def _sync_in_steps(self, large: list[MirroredRecords]) -> float:
-        """Write large appends to the disk in small steps. Returns the seconds that this took, at most STEPS_S_MAX."""
-        began_s = self._loop.time()
-        ranges = [found for records in large if (found := records.unsynced_range()) is not None]
-        await in_worker(stepwise_sync.sync_in_steps, ranges, STEPS_S_MAX)
-        return min(self._loop.time() - began_s, STEPS_S_MAX)
+        self._sync_at_s = began_s + SYNC_INTERVAL_S

@@ -18,13 +18,14 @@ import logging
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from millstream.broker.log.files.disk import Disk
+from millstream.broker.log.files.background_disk import BackgroundDisk
 from millstream.broker.log.files.own_files import METADATA_FILE
 from millstream.broker.log.files.partition_directory import DelayedDeletions
 from millstream.broker.log.producers.producer_snapshots import LargeSnapshot
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.log_segments import ChangedFiles
 from millstream.broker.log.segments.segment import DELETED_SUFFIX
+from millstream.broker.platform.volume_budget import Work
 from millstream.wal import StorageError, SyncFailed
 
 logger = logging.getLogger(__name__)
@@ -58,7 +59,7 @@ class LogCheckpoint:
         """Begins the checkpoint of `log`. Raises StorageError."""
         self.log = log
         self.changes = _take_changes(log)
-        self._disk = Disk(log.disk.filesystem, 1)  # used by one thread at a time; keeps no files open
+        self._disk = BackgroundDisk(log.disk, Work.CHECKPOINT, 1)  # for one thread at a time; keeps no files open
         self._new_epochs_path = f"{log.leader_epochs_path}.tmp"
 
     def write_new_files(self) -> None:

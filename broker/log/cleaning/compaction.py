@@ -27,6 +27,7 @@ from millstream.broker.log.cleaning.compaction_rules import (
     clean_batch,
 )
 from millstream.broker.log.cleaning.compaction_trigger import Cleanable
+from millstream.broker.log.files.background_disk import BackgroundDisk
 from millstream.broker.log.files.disk import Buffer, Disk
 from millstream.broker.log.segments.batch_files import scan_headers, verified_batches
 from millstream.broker.log.segments.compaction_swap import (
@@ -40,6 +41,7 @@ from millstream.broker.log.segments.segment import RELATIVE_OFFSET_MAX, Segment
 from millstream.broker.log.segments.segment_check import DamageFound, ExpectedSegment, SegmentCheck
 from millstream.broker.log.segments.validation import stored_outlines
 from millstream.broker.platform.clock import Dated
+from millstream.broker.platform.volume_budget import Work
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import BatchHeader, map_keys
 from millstream.wal import CorruptionError, StorageError
@@ -101,7 +103,7 @@ class Compaction:
         """Write the compacted segments as `.cleaned` files and sync them.
 
         Raises StorageError, after it has removed the incomplete files."""
-        disk = Disk(self.log.disk.filesystem, 8)
+        disk = BackgroundDisk(self.log.disk, Work.COMPACTION, 8)
         try:
             # Check the segments for damage first. Batch checksums do not cover the base offset, and with a wrong one,
             # an old record could replace a newer one.

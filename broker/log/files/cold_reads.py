@@ -19,7 +19,9 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.files.disk import Disk, NotCached
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.page_cache import CachedRegions, load_without_copy
-from millstream.wal import Filesystem
+from millstream.broker.platform.volume import Volume
+from millstream.broker.platform.volume_budget import Work
+from millstream.wal import File, Filesystem
 
 T = TypeVar("T")
 
@@ -49,7 +51,7 @@ class ColdRead:
     def __init__(self) -> None:
         # (start, end) by path. Loaded bytes are not checked again: file systems such as ZFS have a cache of their own.
         self._cached: dict[str, list[tuple[int, int]]] = {}
-        self._missing: tuple[Filesystem, str, int, int] | None = None
+        self._missing: tuple[Filesystem, Volume, str, int, int] | None = None
         self._loads_of: dict[str, int] = {}
         self._load_count = 0
 
@@ -67,7 +69,7 @@ class ColdRead:
 
         `log_count` is the number of logs that the reader reads in turn."""
         assert self._missing is not None, "an attempt has raised NotCached"
-        filesystem, path, start, end = self._missing
+        filesystem, volume, path, start, end = self._missing
         if end - start >= LONG_BYTES_MIN:
             end += min(AHEAD_BYTES, READER_AHEAD_BYTES_MAX // max(log_count, 1))
         loads = self._loads_of.get(path, 0)
@@ -75,7 +77,7 @@ class ColdRead:
         start, end = start - start % BLOCK_BYTES_MIN, end + -end % block_bytes
         self._loads_of[path] = loads + 1
         self._load_count += 1
-        loading = asyncio.get_running_loop().run_in_executor(_threads(), _load, filesystem, path, start, end)
+        loading = asyncio.get_running_loop().run_in_executor(_threads(), _load, filesystem, volume, path, start, end)
         loading.add_done_callback(lambda _: self._cached[path].append((start, end)))
         return loading
 
@@ -89,7 +91,7 @@ class ColdRead:
         if descriptor is None or length <= 0:
             return
         if not _REGIONS.has((weakref.ref(disk), path), descriptor, disk.size(path), position, length):
-            self._missing = disk.filesystem, path, position, end
+            self._missing = disk.filesystem, disk.volume, path, position, end
             raise NotCached
         if not ranges:  # a fetch first announces all that it will read
             ranges.append((position, end))
@@ -119,10 +121,18 @@ def _threads() -> ThreadPoolExecutor:
     return ThreadPoolExecutor(THREADS_MAX, "cold-read", initializer=run_on_any_core)
 
 
-def _load(filesystem: Filesystem, path: str, start: int, end: int) -> None:
+def _load(filesystem: Filesystem, volume: Volume, path: str, start: int, end: int) -> None:
     # The next attempt meets the same error and reports it, unless the log no longer has this file.
     with suppress(OSError), closing(filesystem.open(path)) as file:
-        if end - start >= LONG_BYTES_MIN and (descriptor := file.descriptor()) is not None:
-            start += load_without_copy(descriptor, start, end - start)
-        for position in range(start, min(end, file.size()), CHUNK_BYTES):
-            file.pread(min(CHUNK_BYTES, end - position), position)
+        is_long, end = end - start >= LONG_BYTES_MIN, min(end, file.size())
+        while (size_bytes := min(end - start, volume.step_bytes)) > 0:
+            with volume.step(Work.READ, size_bytes):
+                _load_step(file, start, start + size_bytes, is_long)
+            start += size_bytes
+
+
+def _load_step(file: File, start: int, end: int, is_long: bool) -> None:
+    if is_long and (descriptor := file.descriptor()) is not None:
+        start += load_without_copy(descriptor, start, end - start)
+    for position in range(start, end, CHUNK_BYTES):
+        file.pread(min(CHUNK_BYTES, end - position), position)

@@ -23,6 +23,8 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 from millstream.broker.log.files.written_file import WrittenFile
 from millstream.broker.platform.disk_reserve import DiskReserve
+from millstream.broker.platform.volume import Volume
+from millstream.broker.platform.volume_budget import STEP_BYTES_MIN, Work
 from millstream.wal import (
     File,
     Filesystem,
@@ -41,6 +43,7 @@ OPEN_FILES_DEFAULT = 256
 _NO_DESCRIPTOR_LEFT = frozenset({errno.EMFILE, errno.ENFILE})
 _NOT_OPENED = _NO_DESCRIPTOR_LEFT | {errno.ENOENT, errno.EACCES}
 _NO_RESERVE = DiskReserve("", 0)
+_IDLE_VOLUME = Volume()
 
 
 D = TypeVar("D")
@@ -115,6 +118,7 @@ class Disk:
         "before_read",
         "filesystem",
         "reserve",
+        "volume",
     )
 
     def __init__(self, filesystem: Filesystem, open_files_max: int = OPEN_FILES_DEFAULT) -> None:
@@ -123,6 +127,7 @@ class Disk:
         # Space that the node holds back for itself in case the disk fills up. While `reserve.is_in_use`, the disk is
         # full and only segments of internal topics may grow.
         self.reserve = _NO_RESERVE
+        self.volume = _IDLE_VOLUME
         # Called with the path, length and position of each read, during `ColdRead.attempt`. Raises NotCached.
         self.before_read: Callable[[str, int, int], None] | None = None
         self._limit = open_files_max
@@ -305,7 +310,7 @@ class Disk:
 
     @_reports("truncate")
     def truncate(self, path: str, size_bytes: int) -> None:
-        self._change(path, lambda file: file.truncate(size_bytes))
+        self._change(path, lambda file: file.truncate(size_bytes)).truncated(size_bytes)
 
     @_reports("read the attributes of")
     def size(self, path: str) -> int:
@@ -366,15 +371,35 @@ class Disk:
         if self.exists(source):
             self.rename(source, target)
 
-    def sync(self, path: str, sync_part: Callable[[File], None] | None = None) -> bool:
-        """Make the contents of `path` durable, or the part that `sync_part` syncs.
+    def unwritten_bytes(self, path: str) -> int:
+        """How many appended bytes neither `write_step` nor `sync` has written to the disk. 0 if steps cannot."""
+        written = self._written_in(parent_of(path)).get(path)
+        return 0 if written is None else written.unwritten_bytes
+
+    def write_step(self, path: str, work: Work) -> int:
+        """Write the oldest unwritten bytes to the disk, if they fill a step. Returns their number. Worker threads only.
+
+        They are not durable, but a sync then has less to write. Fails like `sync`."""
+        written = self._written_in(parent_of(path)).get(path)
+        if written is None or (unwritten_bytes := written.unwritten_bytes) < STEP_BYTES_MIN:
+            return 0
+        size_bytes = min(unwritten_bytes, self.volume.step_bytes)
+        with self.volume.step(work, size_bytes):
+            exists = self._reach_disk(path, written, partial(written.write_step, size_bytes=size_bytes))
+        return size_bytes if exists else 0
+
+    def sync(self, path: str) -> bool:
+        """Make the contents of `path` durable.
 
         Returns False if the file no longer exists. After SyncFailed, every later sync of the file fails, too."""
         if (file := self._files.get(path)) is not None and path not in self._writers:
             self._attach(path, file)
         written = self._written_in(parent_of(path)).get(path) or WrittenFile()
+        return self._reach_disk(path, written, written.sync)
+
+    def _reach_disk(self, path: str, written: WrittenFile, write: Callable[[Callable[[], File]], None]) -> bool:
         try:
-            written.sync(partial(self.filesystem.open, path), sync_part)
+            write(partial(self.filesystem.open, path))
         except FileNotFoundError:
             return False
         except OSError as error:
@@ -516,7 +541,7 @@ class LogDisk(Disk):
         super().__init__(self._log_filesystem, disk._limit)
         self._files, self._files_in, self._held = disk._files, disk._files_in, disk._held
         self._written, self._writers = disk._written, disk._writers
-        self.reserve = disk.reserve
+        self.reserve, self.volume = disk.reserve, disk.volume
         self._directory = directory
 
     @property

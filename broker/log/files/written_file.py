@@ -1,4 +1,4 @@
-"""Makes sure that the sync of a file reports every write that the system has lost.
+"""Knows what a file has yet to write to the disk, and makes sure that its sync reports every lost write.
 
 Linux reports a failed write-back once to each descriptor that was open at the time. A descriptor that is opened later
 misses the error if any program has seen it, or if the inode has left the cache. NFS also reports it at `close`. So:
@@ -12,8 +12,9 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from functools import partial
 
-from millstream.wal import File, WriteWatch
+from millstream.wal import IS_LINUX, File, WriteWatch, write_range
 
 
 class WrittenFile:
@@ -21,7 +22,17 @@ class WrittenFile:
 
     The writing thread calls `attach`, sets `is_unsynced` after each write, and calls `close`."""
 
-    __slots__ = ("_borrowed", "_lock", "_sync_lock", "_watch", "_writer", "error", "is_unsynced")
+    __slots__ = (
+        "_borrowed",
+        "_closed_bytes",
+        "_lock",
+        "_position",
+        "_sync_lock",
+        "_watch",
+        "_writer",
+        "error",
+        "is_unsynced",
+    )
 
     def __init__(self) -> None:
         self.is_unsynced = False
@@ -30,6 +41,10 @@ class WrittenFile:
         self._watch: WriteWatch | None = None
         # The writer that a running sync uses. If `close` is called meanwhile, the sync closes it.
         self._borrowed: File | None = None
+        # The appended bytes from here on were not written to the disk yet. Only the size of steps depends on it.
+        # None if parts of this file cannot be written.
+        self._position: int | None = None
+        self._closed_bytes = 0
         self._lock = threading.Lock()
         # Of two concurrent syncs of one descriptor, only one would get the error.
         self._sync_lock = threading.Lock()
@@ -38,11 +53,28 @@ class WrittenFile:
         """Use this open file for syncs, until `close`."""
         with self._lock:
             self._writer = writer
+            if self._position is None and IS_LINUX and writer.descriptor() is not None:
+                self._position = writer.size()
+
+    @property
+    def unwritten_bytes(self) -> int:
+        return 0 if self._position is None else max(self._size_bytes - self._position, 0)
+
+    @property
+    def _size_bytes(self) -> int:
+        writer = self._writer
+        return self._closed_bytes if writer is None else writer.size()
+
+    def truncated(self, size_bytes: int) -> None:
+        if self._position is not None:
+            self._position = min(self._position, size_bytes)
 
     def close(self, writer: File) -> None:
         """Close an attached file. A failure is stored in `error`."""
         with self._lock:
             if writer is self._writer:
+                if self._position is not None:
+                    self._closed_bytes = writer.size()
                 self._writer = None
             if self.is_unsynced and self._watch is None:  # an older watch gets the later errors, too
                 try:
@@ -57,14 +89,21 @@ class WrittenFile:
         with self._lock:
             self.is_unsynced, self._watch = False, None
 
-    def sync(self, open_file: Callable[[], File], sync_part: Callable[[File], None] | None) -> None:
-        """Sync the file, or a part of it. A failure is stored in `error`. Raises the OSError of `open_file`."""
+    def sync(self, open_file: Callable[[], File]) -> None:
+        """Make the file durable. A failure is stored in `error`. Raises the OSError of `open_file`."""
+        self._use(open_file, self._sync_all)
+
+    def write_step(self, open_file: Callable[[], File], size_bytes: int) -> None:
+        """Write the oldest unwritten bytes to the disk. That promises nothing, but errors are treated as in `sync`."""
+        self._use(open_file, partial(self._write_next, size_bytes))
+
+    def _use(self, open_file: Callable[[], File], operation: Callable[[File], None]) -> None:
         with self._sync_lock:
             with self._lock:
                 writer = self._borrowed = self._writer
             file = writer or open_file()
             try:
-                (sync_part or self._sync_all)(file)
+                operation(file)
             except OSError as error:
                 self._failed(error)
             finally:
@@ -73,9 +112,18 @@ class WrittenFile:
                     if file is not self._writer:
                         self._close(file)
 
+    def _write_next(self, size_bytes: int, file: File) -> None:
+        position, descriptor = self._position, file.descriptor()
+        assert position is not None and descriptor is not None, "the file has had unwritten bytes"
+        if size_bytes := min(size_bytes, self.unwritten_bytes):  # a sync may have written them meanwhile
+            self._position = position + size_bytes
+            write_range(descriptor, position, size_bytes)
+
     def _sync_all(self, file: File) -> None:
         with self._lock:
             watch, self._watch, self.is_unsynced = self._watch, None, False
+            if self._position is not None:
+                self._position = self._size_bytes
         file.datasync()
         if watch is not None:
             watch.check()

@@ -28,6 +28,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from typing import TypeVar
 
 from millstream.broker.event_loop.slices import Steps
@@ -51,6 +52,7 @@ from millstream.broker.log.segments.segment import Segment
 from millstream.broker.log.segments.segment_check import report_failed_read
 from millstream.broker.log.segments.stored_slices import NEVER_STORED
 from millstream.broker.log.segments.synced_entries import SYNCED_EPOCHS_MAX, SegmentSync
+from millstream.broker.platform.volume_budget import Work
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import peek_batch_header
 from millstream.wal import StorageError, SyncFailed
@@ -234,11 +236,11 @@ class PartitionLog:
     def synced_entry(self) -> tuple[bytes, Callable[[], None], bool] | None:
         """Returns (journal entry, sync function, is optional) for records that are stored only in the segments.
 
-        The SYNCED entry covers all written records, and may be journalled only after the sync function has run.
+        The SYNCED entry covers the records of all calls of `write_out`, and may be journalled after the sync function.
         Producers need not wait for an optional entry. Returns None if the records themselves must go into the journal,
         see synced_entries.py."""
-        sync, end_offset = self.begin_sync(), self.appender.written_end_offset
-        if sync is None:
+        end_offset = self.appender.journalled_end_offset  # a failed write would drop the records after it
+        if self.failure or self.log_start_offset > end_offset or (sync := self.begin_sync()) is None:
             return None
         is_optional = sync.enter(self.segments, end_offset)
         epochs = self.leader_epochs.entries_from(self.recovery_point)[-SYNCED_EPOCHS_MAX:]
@@ -263,12 +265,20 @@ class PartitionLog:
         """Returns a function for any thread, which makes all written records durable without the journal."""
         return self._queue_sync().run
 
+    def prepare_write_back(self) -> Callable[[], int]:
+        """Returns a function for a worker thread, which does `Disk.write_step` for the active segment."""
+        return partial(self._syncs().write_step, self.segments.active.log_path, Work.WRITE_BACK)
+
     def _queue_sync(self) -> SegmentSync:
+        sync = self._syncs()
+        sync.add(self.segments, self.recovery.synced_end_offset, self.appender.written_end_offset)
+        return sync
+
+    def _syncs(self) -> SegmentSync:
         sync, files = self._segment_sync, self.recovery.files
         assert files is not None, "the log manager has adopted the log"
         if sync is None:
             sync = self._segment_sync = SegmentSync(self.disk, lambda: files.sync_failure, self.sync_failed)
-        sync.add(self.segments, self.recovery.synced_end_offset, self.appender.written_end_offset)
         return sync
 
     def write_pending(self) -> None:

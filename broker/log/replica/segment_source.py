@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
 
+from millstream.broker.log.files.background_disk import BackgroundDisk
 from millstream.broker.log.files.disk import Disk
 from millstream.broker.log.producers.producer_state import ProducerStates
 from millstream.broker.log.replica.partition_log import PartitionLog
@@ -21,6 +22,8 @@ from millstream.broker.log.segments.segment import (
     Segment,
     build_indexes,
 )
+from millstream.broker.platform.page_cache import is_cached
+from millstream.broker.platform.volume_budget import Work
 from millstream.wal import File, StorageError, storage_error
 
 
@@ -85,8 +88,11 @@ class OpenSegment:
 
     def read(self, length: int, position: int) -> bytes:
         """Read `length` bytes of the segment file at `position`. Raises StorageError."""
+        descriptor = self._file.descriptor()
         try:
-            return self._file.pread(length, position)
+            if descriptor is None or is_cached(descriptor, position, length):
+                return self._file.pread(length, position)
+            return self._log.disk.volume.read(Work.UPLOAD, self._file.pread, length, position)
         except OSError as error:
             raise storage_error(error, "read", self._stem + LOG_SUFFIX) from error
 
@@ -95,7 +101,7 @@ class OpenSegment:
 
         The last one is empty if there are no producers. Usually it is a snapshot file. After a crash, the headers of
         some batches are read, too. Raises StorageError."""
-        with closing(Disk(self._log.disk.filesystem, 8)) as disk:
+        with closing(BackgroundDisk(self._log.disk, Work.UPLOAD, 8)) as disk:
             # Nothing checks the indexes of a remote segment against its batches, so they are not copied from the files.
             batches = scan_headers(disk, self._stem + LOG_SUFFIX, 0, self.size_bytes)
             offsets, times = build_indexes(batches, self._base_offset, self._log.config.index_interval_bytes)

@@ -28,6 +28,7 @@ from operator import itemgetter
 from typing import Protocol
 
 from millstream.broker.event_loop.background import in_worker
+from millstream.broker.log.files.background_disk import BackgroundDisk
 from millstream.broker.log.files.disk import Disk, LogDisk
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.segments.batch_files import checksum_of, header_at, is_unreadable, proven_size
@@ -35,6 +36,7 @@ from millstream.broker.log.segments.indexes import NO_TIMESTAMP, OFFSET_ENTRY, O
 from millstream.broker.log.segments.leader_epochs import LeaderEpochs
 from millstream.broker.log.segments.log_segments import LogSegments
 from millstream.broker.log.segments.segment import Damage, KnownDamage, Segment, newer, offsets_text
+from millstream.broker.platform.volume_budget import Work
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import (
     CHECKED_FROM,
@@ -371,7 +373,7 @@ async def check_segment(
     if not is_current():
         return False
     check = SegmentCheck(ExpectedSegment.of(log, segment))
-    with closing(Disk(log.disk.filesystem, 1)) as disk:
+    with closing(BackgroundDisk(log.disk, Work.CHECK, 1)) as disk:
         while not check.is_done and is_current():
             position = check.position
             try:

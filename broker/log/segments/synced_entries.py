@@ -1,4 +1,4 @@
-"""Large appends are written once: to the segment, but not to the journal.
+"""Many records of one log in a commit are written once: to the segment, but not to the journal.
 
 The journal gets a SYNCED entry instead, after the segments were synced. It says that the log has all its records on the
 disk, from its start to the given end. So it also replaces all earlier entries of the log, and replay begins with the
@@ -39,7 +39,8 @@ from millstream.broker.log.files.journal_entries import (
 )
 from millstream.broker.log.files.partition_directory import UNKNOWN_CREATION, LogIdentity
 from millstream.broker.log.segments.log_segments import LogSegments
-from millstream.wal import Entry, File, StorageError, SyncFailed
+from millstream.broker.platform.volume_budget import Work
+from millstream.wal import Entry, StorageError, SyncFailed
 
 # A SYNCED entry has the leader epochs since the last checkpoint, because no checksum covers those in the batches.
 SYNCED_EPOCHS_MAX = 64
@@ -48,8 +49,8 @@ SYNCED_EPOCHS_MAX = 64
 class SegmentSync:
     """Syncs what one log has written since its last SYNCED entry or checkpoint.
 
-    `run` and `run_part` may be called on any thread, and by several at once. Call the other methods only on the event
-    loop."""
+    Call `add` and `enter` on the event loop. The other methods may be called on any thread, and by several at once.
+    """
 
     __slots__ = (
         "_disk",
@@ -69,6 +70,7 @@ class SegmentSync:
         self._sync_failure = sync_failure
         self._sync_failed = sync_failed
         self._disk = Disk(disk.filesystem, 1)
+        self._disk.volume = disk.volume
         self._paths: deque[tuple[str, bool]] = deque()  # (path, whether it is a directory)
         # The end offset in this log's last SYNCED entry. -1: the journal has none.
         self._entry_end = -1
@@ -102,14 +104,21 @@ class SegmentSync:
         with self._running:
             self._sync()
 
-    def run_part(self, path: str, sync_part: Callable[[File], None]) -> None:
-        """Sync a byte range of a segment with `sync_part`, so that `run` has less to write. Raises StorageError."""
-        with self._running:
-            try:
-                self._disk.sync(path, sync_part)
-            except SyncFailed as error:
-                self._sync_failed(error)  # the kernel reports a failed sync only once, so `run` would miss it
-                raise
+    def run_in_steps(self, work: Work) -> None:
+        """Like `run`, for records that no producer waits for."""
+        for path, is_directory in dict.fromkeys(self._paths.copy()):
+            rest_bytes = 0 if is_directory else self._disk.unwritten_bytes(path)
+            while rest_bytes > 0 and (step_bytes := self.write_step(path, work)):
+                rest_bytes -= step_bytes
+        self.run()
+
+    def write_step(self, path: str, work: Work) -> int:
+        """See `Disk.write_step`."""
+        try:
+            return self._disk.write_step(path, work)
+        except SyncFailed as error:
+            self._sync_failed(error)  # from now on the journal gets all records, and keeps them
+            raise
 
     def _sync(self) -> None:
         paths: dict[tuple[str, bool], None] = {}

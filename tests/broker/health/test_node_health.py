@@ -10,11 +10,13 @@ import pytest
 from simulation.simulated_filesystem import SimulatedFilesystem
 
 from millstream.broker.cluster import Observation
+from millstream.broker.durability.commit_policy import CommitPolicy
+from millstream.broker.durability.commit_threads import CommitThreads
 from millstream.broker.health.disk import FULL_BYTES, Disk
 from millstream.broker.health.findings import Kind
 from millstream.broker.health.node import NodeHealth, NodeState
-from millstream.broker.platform.commit_threads import CommitThreads
 from millstream.broker.platform.platform import Platform
+from millstream.broker.platform.volume import Volume
 from millstream.broker.security.tls import UsedCertificate
 from millstream.wal import Journal
 
@@ -32,7 +34,17 @@ class Node:
         self.journal = Journal.open(journal_disk := SimulatedFilesystem(), "journal")
         self.journal_disk, clock = journal_disk, Platform(monotonic_s=lambda: self.monotonic_ms / 1000)
         loop = SimpleNamespace(add_reader=print, remove_reader=print, call_soon_threadsafe=print)  # it never runs
-        self.threads = CommitThreads(self.journal, clock, loop=loop, on_committed=int, on_failure=print, on_timed=None)
+        self.threads = CommitThreads(
+            self.journal,
+            clock,
+            CommitPolicy(),
+            Volume(),
+            loop=loop,
+            before_commit=int,
+            on_committed=int,
+            on_failure=print,
+            on_timed=None,
+        )
         self.disk = Disk(
             self.filesystem, "/data", monotonic_ms=lambda: self.monotonic_ms, commits=self.threads.activity, **options
         )

@@ -22,7 +22,7 @@ from millstream.broker.log.checkpoint.checkpointing import Checkpoint
 from millstream.broker.log.files.disk import Disk, LogDisk
 from millstream.broker.log.files.written_file import WrittenFile
 from millstream.protocol import KafkaError
-from millstream.wal import OsFilesystem, StorageError, SyncFailed, linux
+from millstream.wal import OsFile, OsFilesystem, StorageError, SyncFailed, linux
 
 only_linux = pytest.mark.skipif(not linux.IS_LINUX, reason="only Linux needs to watch closed files")
 
@@ -135,7 +135,7 @@ def test_stop_syncs_all_segments_when_the_previous_checkpoint(runs):
     assert node.disk.exists(f"{DIRECTORY}/.kafka_cleanshutdown")
 
 
-def test_descriptor_stays_open_when_it_is_evicted_during_the_sync_of_another_thread(tmp_path):
+def test_descriptor_stays_open_when_it_is_evicted_during_the_sync_of_another_thread(tmp_path, monkeypatch):
     disk, path = LogDisk(Disk(OsFilesystem(), 1), str(tmp_path)), f"{tmp_path}/file"
     disk.append(path, [b"data"])
     meeting, used = threading.Barrier(2), []
@@ -145,8 +145,9 @@ def test_descriptor_stays_open_when_it_is_evicted_during_the_sync_of_another_thr
         meeting.wait()
         used.append((file, file.pread(10, 0)))
 
+    monkeypatch.setattr(OsFile, "datasync", slow_sync)
     with ThreadPoolExecutor(1) as thread:
-        syncing = thread.submit(Disk(disk.filesystem).sync, path, slow_sync)
+        syncing = thread.submit(Disk(disk.filesystem).sync, path)
         meeting.wait()
         disk.append(f"{tmp_path}/other", [b"other"])
         meeting.wait()

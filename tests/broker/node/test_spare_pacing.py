@@ -1,15 +1,15 @@
-"""A node fills the spare segment of its journal slowly, unless the journal grows fast."""
+"""A node fills the spare segment of its journal slowly, and only until a checkpoint is due."""
 
 from __future__ import annotations
 
 from contextlib import closing
 from dataclasses import replace
 
-import pytest
 from support.groups.loop import VirtualTimeLoop
 from support.processes.data_node import data_node
 
-from millstream.broker.node.housekeeping import SPARE_PACED_BYTES_MAX, SPARE_PIECE_PERIOD_MS
+from millstream.broker.node import housekeeping as housekeeping_module
+from millstream.broker.node.housekeeping import SPARE_PIECE_PERIOD_MS
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.wal import Journal, JournalLimits
 from millstream.wal.directory import PIECE_BYTES
@@ -24,29 +24,31 @@ def grow(journal, size_bytes):
     journal.commit()
 
 
-@pytest.mark.parametrize(("grown_bytes", "pauses"), [(1000, PIECES), (LIMITS.segment_bytes // 3, 1)])
-def test_pauses_between_pieces_end_only_when_the_journal_has_grown_much(grown_bytes, pauses):
+def test_each_piece_is_followed_by_a_pause():
     with data_node() as node, closing(VirtualTimeLoop()) as loop:
         journal = Journal.open(node.disk, "data/other-journal", LIMITS)
         grow(journal, PIECE_BYTES)
-        loop.call_later(0.001, grow, journal, grown_bytes)
+        loop.call_later(0.001, grow, journal, LIMITS.segment_bytes // 3)
 
         loop.run(node.housekeeping(journal)._maintain_journal())
 
         assert node.disk.size(SPARE) == LIMITS.segment_bytes
-        assert loop.now_ms == pauses * SPARE_PIECE_PERIOD_MS
+        assert loop.now_ms == PIECES * SPARE_PIECE_PERIOD_MS
 
 
-def test_pauses_end_after_a_fixed_growth_when_segments_are_large():
+def test_checkpoint_does_not_wait_for_the_spare_and_replaces_it(monkeypatch):
+    monkeypatch.setattr(housekeeping_module, "JOURNAL_BYTES_PER_CHECKPOINT", LIMITS.segment_bytes)
     with data_node() as node, closing(VirtualTimeLoop()) as loop:
-        journal = Journal.open(node.disk, "data/other-journal", JournalLimits.named("high"))
+        journal = Journal.open(node.disk, "data/other-journal", LIMITS)
         grow(journal, PIECE_BYTES)
-        loop.call_later(0.001, grow, journal, SPARE_PACED_BYTES_MAX)
+        loop.call_later(0.001, grow, journal, LIMITS.segment_bytes)
 
-        loop.run(node.housekeeping(journal)._maintain_journal())
+        loop.run(node.housekeeping(journal)._prepare_spare())
+        assert node.disk.size(SPARE) == 2 * PIECE_BYTES
 
-        assert node.disk.size(SPARE) == 64 * 1024 * 1024
-        assert loop.now_ms == SPARE_PIECE_PERIOD_MS
+        journal.trim(journal.next_sequence)
+        assert not node.disk.exists(SPARE)
+        assert not journal.wants_spare
 
 
 def test_no_piece_is_written_while_the_disk_is_full(tmp_path):

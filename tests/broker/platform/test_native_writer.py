@@ -14,8 +14,8 @@ import pytest
 from support.waiting import wait_until
 
 from millstream.broker.durability import Committer
+from millstream.broker.durability.commit_threads import NATIVE_BYTES_MAX
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
-from millstream.broker.platform.commit_threads import NATIVE_BYTES_MAX
 from millstream.broker.platform.native_writer import NativeWriter
 from millstream.protocol import IS_COMPILED
 from millstream.wal import Journal, JournalLimits, OsFilesystem, StorageError

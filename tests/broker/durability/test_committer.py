@@ -11,14 +11,12 @@ from functools import partial
 import pytest
 from simulation import SimulatedFilesystem
 
-from millstream.broker.durability import (
+from millstream.broker.durability import SEGMENT_ONLY_BYTES_MIN, Committer, IntervalCommitter, PageCache, Reference
+from millstream.broker.durability.commit_policy import (
     BUSY_BYTES_MIN,
     DELAYED_ENTRIES_MIN,
     LARGE_COMMIT_BYTES_MIN,
     MANY_REQUESTS_MIN,
-    Committer,
-    IntervalCommitter,
-    PageCache,
 )
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.platform.platform import Platform, WorkerThread
@@ -70,7 +68,7 @@ def test_large_append_to_a_segment_is_not_delayed_when_the_loop_is_busy() -> Non
         has_begun, committer = threading.Event(), committer_on(SimulatedFilesystem(), [])
         committer.start()
         committer.append(1, [bytes(BUSY_BYTES_MIN)], lambda: None)
-        committer.append_reference(1, b"a", has_begun.set, LARGE_COMMIT_BYTES_MIN, lambda: None, is_optional=True)
+        commit_references(committer, [has_begun.set], [])
 
         committer.wake()
 
@@ -155,29 +153,6 @@ def test_internal_error_at_the_end_of_a_commit_is_reported_as_a_failure() -> Non
         committer.stop()
 
     asyncio.run(scenario())
-
-
-def test_large_append_is_synced_while_an_earlier_commit_is_running() -> None:
-    """The earlier commit ends only when the next sync has begun."""
-    first_began, second_began = threading.Event(), threading.Event()
-    found: list[bool] = []
-
-    def first() -> None:
-        first_began.set()
-        found.append(second_began.wait(10))
-
-    async def scenario() -> None:
-        committer = committer_on(SimulatedFilesystem(), [])
-        committer.start()
-        committer.append_reference(1, b"a", first, 1, lambda: None, is_optional=False)
-        committer.wake()
-        await asyncio.to_thread(first_began.wait)
-        committer.append_reference(1, b"b", second_began.set, 1, lambda: None, is_optional=False)
-        await committer.catch_up()
-        committer.stop()
-
-    asyncio.run(scenario())
-    assert found == [True]
 
 
 def test_flush_os_acknowledges_an_iteration_when_its_segments_are_written() -> None:
@@ -286,9 +261,14 @@ def test_flush_interval_waits_for_no_sync_when_the_journal_has_failed() -> None:
     asyncio.run(scenario())
 
 
+class Source:
+    def __init__(self, sync: Callable[[], None]) -> None:
+        self.reference = partial(Reference, 1, b"a", sync, is_optional=False)
+
+
 def commit_references(committer: Committer, syncs: list[Callable[[], None]], acknowledged: list[int]) -> None:
     for number, sync in enumerate(syncs):
-        committer.append_reference(1, b"a", sync, 1, partial(acknowledged.append, number), is_optional=False)
+        committer.append(1, [bytes(SEGMENT_ONLY_BYTES_MIN)], partial(acknowledged.append, number), source=Source(sync))
 
 
 def test_every_file_is_synced_when_the_system_starts_no_more_threads(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,7 +7,8 @@ import asyncio
 import pytest
 from simulation import SimulatedFilesystem
 
-from millstream.broker.durability import UNSYNCED_BYTES_MAX, Committer, IntervalCommitter
+from millstream.broker.durability import Committer, IntervalCommitter
+from millstream.broker.durability.modes import UNSYNCED_BYTES_MAX
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.wal import Journal, StorageError
 

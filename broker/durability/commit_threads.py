@@ -15,15 +15,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
+from millstream.broker.durability.commit_policy import CommitPolicy
+from millstream.broker.durability.sync_overlap import SPACING_S_MIN
 from millstream.broker.platform.native_writer import NativeWriter
 from millstream.broker.platform.platform import Platform, Worker, WorkerThread
-from millstream.broker.platform.sync_overlap import SPACING_S_MIN, SyncOverlap
+from millstream.broker.platform.volume import Volume
 from millstream.wal import Commit, Journal, StorageError
 
 logger = logging.getLogger(__name__)
 
-# The time of a larger commit shows the bandwidth of the disk, which overlapping syncs do not raise.
-MEASURED_BYTES_MAX = 256 * 1024
 # The `NativeWriter` needs a copy of the frame, which costs more than it saves from this size on.
 NATIVE_BYTES_MAX = 256 * 1024
 
@@ -54,14 +54,18 @@ class _Writer:
 class CommitThreads:
     """The public methods and the callbacks run on the event loop.
 
-    `on_committed` gets the last sequence that may be acknowledged. `on_timed` gets the seconds that a commit took."""
+    `before_commit` may enqueue further entries. `on_committed` gets the last sequence that may be acknowledged.
+    `on_timed` gets the seconds that a commit took."""
 
     def __init__(
         self,
         journal: Journal,
         platform: Platform,
+        policy: CommitPolicy,
+        volume: Volume,
         *,
         loop: asyncio.AbstractEventLoop,
+        before_commit: Callable[[], None],
         on_committed: Callable[[int], object],
         on_failure: Callable[[StorageError], object],
         on_timed: Callable[[float], None] | None,
@@ -69,6 +73,9 @@ class CommitThreads:
         self._journal = journal
         self._loop = loop
         self._now_s = platform.monotonic_s
+        self._policy = policy
+        self._volume = volume
+        self._before_commit = before_commit
         self._on_committed = on_committed
         self._on_failure = on_failure
         self._on_timed = on_timed
@@ -80,7 +87,7 @@ class CommitThreads:
         # The commit that it is writing, and the writer in whose place it does so.
         self._delegated: tuple[_Writer, Commit] | None = None
         self._running_count = 0
-        self._overlap = SyncOverlap()
+        self._overlap = policy.overlap
         self._timer: asyncio.TimerHandle | None = None
         # Whether a commit was requested that could not begin yet.
         self._is_wanted = False
@@ -140,6 +147,7 @@ class CommitThreads:
         if self._has_ended or (self._running_count and not self._prepare_overlap()):
             return
         try:
+            self._before_commit()
             if (commit := self._journal.begin_commit(self._overlap.running_max)) is not None:
                 self._begin_writing(commit)
         except Exception as error:  # noqa: BLE001 - see `_fail`
@@ -150,6 +158,7 @@ class CommitThreads:
         writer, native, is_alone = self._idle.pop(), self._native, not self._running_count
         writer.began_alone, writer.appended_bytes = is_alone, self.appended_bytes
         self._running_count += 1
+        self._volume.commit_began()
         if native and is_alone and commit.size_bytes < NATIVE_BYTES_MAX and (write := self._journal.plan_write(commit)):
             native.begin(*write)
             self._delegated = writer, commit
@@ -225,8 +234,7 @@ class CommitThreads:
 
     def _end(self, writer: _Writer, commit: Commit, took_s: float) -> None:
         try:
-            if commit.is_plain and (commit.size_bytes < MEASURED_BYTES_MAX or not writer.began_alone):
-                self._overlap.sync_ended(took_s, writer.began_alone)
+            self._policy.commit_ended(took_s, commit.size_bytes, commit.is_plain, writer.began_alone)
             if self._on_timed is not None:
                 self._on_timed(took_s)
             sequence = self._journal.end_commit(commit)
@@ -236,8 +244,9 @@ class CommitThreads:
         self._idle.append(writer)
         self._running_count -= 1
         self._ended_count += 1
-        if writer.appended_bytes > self._committed_bytes:
-            self._committed_bytes = writer.appended_bytes
+        new_bytes = max(writer.appended_bytes - self._committed_bytes, 0)
+        self._committed_bytes += new_bytes
+        self._volume.commit_ended(new_bytes, took_s)
         if not self._has_ended:
             if self._is_wanted:
                 self.wake()

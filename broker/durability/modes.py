@@ -1,46 +1,24 @@
-"""Durability of the journal: when a commit begins, and the callbacks that wait for it.
-
-Entries collect while one sync runs, and the next sync covers all of them. The event loop's thread enqueues entries, and
-`platform/commit_threads.py` writes and syncs them.
-"""
+"""The values of the setting `flush`: what an append waits for before it may be acknowledged."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from collections.abc import Callable, Hashable, Sequence
 from typing import Protocol
 
 from millstream.broker.config import BrokerConfig
+from millstream.broker.durability.committer import Committer, OnDurable, PrepareSync, RecordSource, resume, resume_all
+from millstream.broker.durability.write_back import WriteStep
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.event_loop.earliest_timer import EarliestTimer
-from millstream.broker.event_loop.loop_iteration import EndOfIteration, may_gather
-from millstream.broker.platform.commit_threads import CommitThreads
-from millstream.broker.platform.early_syncs import EarlySyncs
-from millstream.broker.platform.platform import Platform, WorkerThread
-from millstream.wal import Buffer, Journal, StorageError
+from millstream.wal import Buffer, StorageError
 
 logger = logging.getLogger(__name__)
 
-OnDurable = Callable[[], None]
-# Returns a function for a worker thread, which syncs what one log has written to its segments.
-PrepareSync = Callable[[], Callable[[], None]]
-
 # With flush=interval: unsynced bytes above which entries are synced at once, and acknowledged only afterwards.
 UNSYNCED_BYTES_MAX = 64 * 1024 * 1024
-
-# With this many entries waiting, or while the event loop is busy, a commit is delayed to collect more.
-DELAYED_ENTRIES_MIN = 8
-# A commit of at least this size is not delayed. Copying its bytes costs more than starting the commit.
-LARGE_COMMIT_BYTES_MIN = 64 * 1024
-# A commit begins when this many requests wait for it, so that the event loop has others to handle during its sync.
-MANY_REQUESTS_MIN = 40
-# An event-loop iteration that appends this much, about ten single records, shows that the loop is busy.
-# It counts as busy until this many iterations have appended less.
-BUSY_BYTES_MIN = 4 * 1024
-BUSY_ITERATIONS = 16
 
 
 class Durability(Protocol):
@@ -48,14 +26,26 @@ class Durability(Protocol):
 
     @property
     def references(self) -> Committer | None:
-        """The committer to call `append_reference` on, or None if this `flush` mode does not support references.
+        """The committer that may replace records by references, or None if this `flush` mode has none.
 
         A reference is a journal entry that describes records in a segment file, instead of containing them."""
         ...
 
-    def append(self, kind: int, parts: Sequence[Buffer], on_durable: OnDurable, *, record_count: int = 1) -> None:
+    def append(
+        self,
+        kind: int,
+        parts: Sequence[Buffer],
+        on_durable: OnDurable,
+        *,
+        record_count: int = 1,
+        source: RecordSource | None = None,
+    ) -> None:
         """Append an entry to the journal. `on_durable` runs on the event loop when the entry may be acknowledged, but
-        not before the next `wake`."""
+        not before the next `wake`. An entry with records names their `source`."""
+        ...
+
+    def write_back(self, log: Hashable, prepare_step: Callable[[], WriteStep]) -> None:
+        """Begin to write the records of a log to the disk, if checkpoints must soon do that for the journal."""
         ...
 
     def append_durably(self, kind: int, payload: Buffer, on_durable: OnDurable) -> None:
@@ -77,173 +67,6 @@ class Durability(Protocol):
         Callbacks that do not wait for the disk run before this returns.
         """
         ...
-
-
-class Committer:
-    """`flush=commit`: an entry may be acknowledged after the group commit that contains it.
-
-    A storage failure is final. `on_failure` is called, and the waiting callbacks never run. A sync is never repeated,
-    because the system may have dropped the data.
-    """
-
-    def __init__(
-        self,
-        journal: Journal,
-        *,
-        loop: asyncio.AbstractEventLoop,
-        end_of_iteration: EndOfIteration,
-        on_failure: Callable[[StorageError], None],
-        platform: Platform | None = None,
-        on_timed: Callable[[float], None] | None = None,
-    ) -> None:
-        """`on_timed` gets the seconds that each commit took."""
-        platform = platform or Platform()
-        self.journal = journal
-        self._loop = loop
-        self._on_failure = on_failure
-        self._waiting: deque[tuple[int, OnDurable]] = deque()
-        self._catch_up_waits: dict[asyncio.Future[None], None] = {}
-        self.has_failed = False
-        self._end_of_iteration = end_of_iteration
-        self._threads = CommitThreads(
-            journal,
-            platform,
-            loop=loop,
-            on_committed=partial(end_of_iteration.run, self._resume),
-            on_failure=self._fail,
-            on_timed=on_timed,
-        )
-        self.activity = self._threads.activity
-        # Size of the entries that were appended since the last `wake`, with the data that they refer to.
-        self._new_bytes = 0
-        # For how many more iterations with appends the event loop counts as busy, see BUSY_BYTES_MIN.
-        self._busy_iterations = 0
-        # For how many event-loop iterations the next commit has been delayed. None if no commit is being delayed.
-        self._delays: int | None = None
-        self._delayed_requests = 0
-        # None in a simulation, which has no threads.
-        self._early_syncs = EarlySyncs() if platform.new_worker is WorkerThread else None
-        # The sequence of the newest entry of `append_reference`.
-        self._last_reference = 0
-
-    @property
-    def references(self) -> Committer:
-        return self
-
-    def start(self) -> None:
-        self._threads.start()
-
-    def stop(self) -> None:
-        """Commit the remaining entries, then end the threads. Call it after the last append. Blocks."""
-        self._threads.stop()
-        if self._early_syncs is not None:
-            self._early_syncs.stop()
-        self._resume(self.journal.durable_sequence)
-
-    def append(self, kind: int, parts: Sequence[Buffer], on_durable: OnDurable, *, record_count: int = 1) -> None:
-        self._waiting.append((self.journal.enqueue(kind, parts), on_durable))
-        for part in parts:
-            self._new_bytes += len(part)
-
-    def use_salts(self, seed: bytes) -> None:
-        """See `Journal.use_salts`. The switch begins now, so that the first record does not wait for its syncs."""
-        self.journal.use_salts(seed)
-        self._threads.wake()
-
-    def append_reference(
-        self,
-        kind: int,
-        payload: Buffer,
-        sync: Callable[[], None],
-        size_bytes: int,
-        on_durable: OnDurable,
-        *,
-        is_optional: bool,
-    ) -> None:
-        """Append a journal entry that describes `size_bytes` of data in other files, instead of containing the data.
-
-        `sync` makes these files durable, and runs before the entry is written. It may run twice, on different threads.
-        If one call fails, the next must fail, too, or sync all the data.
-        `is_optional`: the data can be found without the entry, so the entry may be lost after it was acknowledged."""
-        sequence = self.journal.enqueue_reference(kind, [payload], sync, size_bytes, is_optional=is_optional)
-        self._waiting.append((sequence, on_durable))
-        self._new_bytes += size_bytes
-        # An idle committer syncs the first segment itself.
-        is_busy = self._threads.is_writing or self._last_reference > self.journal.begun_sequence
-        if self._early_syncs is not None and is_busy:
-            self._early_syncs.begin(sync)
-        self._last_reference = sequence
-
-    def append_durably(self, kind: int, payload: Buffer, on_durable: OnDurable) -> None:
-        self.append(kind, [payload], on_durable)
-        self._threads.wake()
-
-    def sync_within(self, delay_ms: int, prepare_sync: PrepareSync) -> None:
-        """Does nothing, because every entry is synced before it is acknowledged."""
-
-    def wake(self, request_count: int = 0) -> None:
-        """Commit soon: when the loop has no more requests to handle, and after a few iterations at the latest.
-
-        A commit costs as much processor time as many small requests, so fewer, larger commits raise the throughput."""
-        new_bytes, self._new_bytes = self._new_bytes, 0
-        self._threads.appended_bytes += new_bytes
-        if new_bytes >= BUSY_BYTES_MIN:
-            self._busy_iterations = BUSY_ITERATIONS
-        elif self._busy_iterations:
-            self._busy_iterations -= 1
-        is_busy = self._busy_iterations or len(self._waiting) >= DELAYED_ENTRIES_MIN
-        self._delayed_requests += request_count
-        if not is_busy or new_bytes >= LARGE_COMMIT_BYTES_MIN or self._delayed_requests >= MANY_REQUESTS_MIN:
-            self._delayed_requests = 0
-            self._threads.wake()
-        elif self._delays is None:
-            self._delays = 0
-            self._loop.call_soon(self._wake_or_delay, self._loop.time())
-
-    def _wake_or_delay(self, began_s: float) -> None:
-        assert self._delays is not None
-        if self._end_of_iteration.has_work and may_gather(self._delays, self._loop.time() - began_s):
-            self._delays += 1
-            self._loop.call_soon(self._wake_or_delay, began_s)
-        else:
-            self._delays, self._delayed_requests = None, 0
-            self._threads.wake()
-
-    def after_all(self, on_durable: OnDurable) -> None:
-        if self._waiting:
-            self._waiting.append((self._waiting[-1][0], on_durable))
-        else:
-            on_durable()
-
-    async def catch_up(self) -> None:
-        """Commit now, and wait until everything appended so far is durable. Raises StorageError if that fails."""
-        if self.has_failed:
-            raise StorageError("the journal failed; nothing more becomes durable until this node is restarted")
-        if not self._waiting:
-            return
-        caught_up: asyncio.Future[None] = self._loop.create_future()
-        self._catch_up_waits[caught_up] = None
-        self._waiting.append((self._waiting[-1][0], lambda: _complete(caught_up)))
-        self._threads.wake()
-        try:
-            await caught_up
-        finally:
-            self._catch_up_waits.pop(caught_up, None)
-
-    def _resume(self, durable_sequence: int) -> None:
-        waiting = self._waiting
-        while waiting and waiting[0][0] <= durable_sequence:
-            resume(waiting.popleft()[1])
-
-    def _fail(self, error: StorageError) -> None:
-        if self.has_failed:
-            return
-        self.has_failed = True
-        self._waiting.clear()
-        for caught_up in self._catch_up_waits:
-            if not caught_up.done():
-                caught_up.set_exception(error)
-        self._on_failure(error)
 
 
 class IntervalCommitter:
@@ -271,6 +94,7 @@ class IntervalCommitter:
         """Unsynced entries get half of `memory_bytes`, because as many again may arrive during their sync."""
         self._unsynced_bytes_max = min(UNSYNCED_BYTES_MAX, memory_bytes // 2) if memory_bytes else UNSYNCED_BYTES_MAX
         self._committer = committer
+        self.write_back = committer.write_back
         self._journal = committer.journal
         self._interval_ms = interval_ms
         self._interval_messages = interval_messages
@@ -301,7 +125,15 @@ class IntervalCommitter:
         else:
             self._required_count = self._appended_count
 
-    def append(self, kind: int, parts: Sequence[Buffer], on_durable: OnDurable, *, record_count: int = 1) -> None:
+    def append(
+        self,
+        kind: int,
+        parts: Sequence[Buffer],
+        on_durable: OnDurable,
+        *,
+        record_count: int = 1,
+        source: RecordSource | None = None,
+    ) -> None:
         if self._journal.next_sequence != self._next_sequence:
             self._last_removal = self._journal.next_sequence - 1
             self._journal.end_segment()
@@ -384,9 +216,20 @@ class PageCache:
         self._timer.cancel()
         await self._drainer.settled()
 
-    def append(self, kind: int, parts: Sequence[Buffer], on_durable: OnDurable, *, record_count: int = 1) -> None:
+    def append(
+        self,
+        kind: int,
+        parts: Sequence[Buffer],
+        on_durable: OnDurable,
+        *,
+        record_count: int = 1,
+        source: RecordSource | None = None,
+    ) -> None:
         if not self._has_failed:
             self._acknowledged.append(on_durable)
+
+    def write_back(self, log: Hashable, prepare_step: Callable[[], WriteStep]) -> None:
+        """Does nothing: as with Kafka, the system decides when it writes."""
 
     def sync_within(self, delay_ms: int, prepare_sync: PrepareSync) -> None:
         if self._has_failed:
@@ -452,24 +295,3 @@ def durability_of(
             memory_bytes=memory_bytes,
         )
     return committer
-
-
-def resume(waiter: Callable[[], None]) -> None:
-    try:
-        waiter()
-    except Exception:  # an error in one callback must not affect the others
-        logger.exception("a callback of the journal failed")
-
-
-def resume_all(waiters: Iterable[Callable[[], None]]) -> None:
-    """Like `resume`, without a call of it for each request. Hot path."""
-    for waiter in waiters:
-        try:
-            waiter()
-        except Exception:
-            logger.exception("a callback of the journal failed")
-
-
-def _complete(waiting: asyncio.Future[None]) -> None:
-    if not waiting.done():
-        waiting.set_result(None)

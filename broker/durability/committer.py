@@ -1,0 +1,268 @@
+"""Group commit: collects the entries of the next commit, and runs the callbacks that wait for it.
+
+Entries collect while one sync runs, and the next sync covers all of them. Records enter the journal only when their
+commit begins, because it is then known how many each log has. A log with many syncs its segment, and the journal gets a
+short reference in place of its records. Any other entry first passes the collected ones on, so the order is kept.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import NamedTuple, Protocol
+
+from millstream.broker.durability.commit_policy import SEGMENT_ONLY_BYTES_MIN, CommitPolicy
+from millstream.broker.durability.commit_threads import CommitThreads
+from millstream.broker.durability.segment_syncs import THREADS_MAX, SegmentSyncs
+from millstream.broker.durability.write_back import WriteBack, WriteStep
+from millstream.broker.event_loop.loop_iteration import EndOfIteration
+from millstream.broker.platform.platform import Platform, WorkerThread
+from millstream.broker.platform.volume import Volume
+from millstream.wal import Buffer, Journal, JournalPoisoned, StorageError
+
+logger = logging.getLogger(__name__)
+
+OnDurable = Callable[[], None]
+# Returns a function for a worker thread, which syncs what one log has written to its segments.
+PrepareSync = Callable[[], Callable[[], None]]
+
+
+class Reference(NamedTuple):
+    """A journal entry that describes data in other files, instead of containing the data.
+
+    `sync` makes these files durable, and runs before the entry is written. It may run twice, on different threads.
+    If one call fails, the next must fail, too, or sync all the data.
+    `is_optional`: the data can be found without the entry, so the entry may be lost after it was acknowledged."""
+
+    kind: int
+    payload: Buffer
+    sync: Callable[[], None]
+    is_optional: bool
+
+
+class RecordSource(Protocol):
+    """A log whose records are in its segments before they are appended to the journal."""
+
+    def reference(self) -> Reference | None:
+        """An entry that replaces all that were appended for this log. None if the journal must have the records."""
+        ...
+
+
+# Kind, parts, callback, source and size of an entry. One without a source is only a callback.
+_Collected = tuple[int, Sequence[Buffer], OnDurable, RecordSource | None, int]
+
+
+class Committer:
+    """`flush=commit`: an entry may be acknowledged after the group commit that contains it.
+
+    A storage failure is final. `on_failure` is called, and the waiting callbacks never run. A sync is never repeated,
+    because the system may have dropped the data.
+    """
+
+    def __init__(
+        self,
+        journal: Journal,
+        *,
+        loop: asyncio.AbstractEventLoop,
+        end_of_iteration: EndOfIteration,
+        on_failure: Callable[[StorageError], None],
+        platform: Platform | None = None,
+        volume: Volume | None = None,
+        on_timed: Callable[[float], None] | None = None,
+    ) -> None:
+        """`on_timed` gets the seconds that each commit took."""
+        platform = platform or Platform()
+        self.journal = journal
+        self._loop = loop
+        self._on_failure = on_failure
+        self._waiting: deque[tuple[int, OnDurable]] = deque()
+        # The entries with records that are not in the journal yet.
+        self._collected: list[_Collected] = []
+        self._collected_bytes = 0
+        self._catch_up_waits: dict[asyncio.Future[None], None] = {}
+        self.has_failed = False
+        self._end_of_iteration = end_of_iteration
+        self._policy = CommitPolicy()
+        self._threads = CommitThreads(
+            journal,
+            platform,
+            self._policy,
+            volume or Volume(),
+            loop=loop,
+            before_commit=self._enqueue_collected,
+            on_committed=partial(end_of_iteration.run, self._resume),
+            on_failure=self._fail,
+            on_timed=on_timed,
+        )
+        self.activity = self._threads.activity
+        # Size of the entries that were appended since the last `wake`, with the data that they refer to.
+        self._new_bytes = 0
+        self._is_delaying = False
+        has_threads = platform.new_worker is WorkerThread  # a simulation has none
+        self._segment_syncs = SegmentSyncs(THREADS_MAX if has_threads else 0)
+        self._write_back = WriteBack(WorkerThread("write-back")) if has_threads else None
+
+    @property
+    def references(self) -> Committer:
+        return self
+
+    def start(self) -> None:
+        self._threads.start()
+
+    def stop(self) -> None:
+        """Commit the remaining entries, then end the threads. Call it after the last append. Blocks."""
+        with suppress(JournalPoisoned):  # that failure is reported
+            self._enqueue_collected()
+        self._threads.stop()
+        self._segment_syncs.stop()
+        if self._write_back is not None:
+            self._write_back.stop()
+        self._resume(self.journal.durable_sequence)
+
+    def append(
+        self,
+        kind: int,
+        parts: Sequence[Buffer],
+        on_durable: OnDurable,
+        *,
+        record_count: int = 1,
+        source: RecordSource | None = None,
+    ) -> None:
+        size_bytes = 0
+        for part in parts:
+            size_bytes += len(part)
+        self._new_bytes += size_bytes
+        if source is None or self.has_failed:
+            self._enqueue_collected()
+            self._waiting.append((self.journal.enqueue(kind, parts), on_durable))
+        else:
+            self._collected.append((kind, parts, on_durable, source, size_bytes))
+            self._collected_bytes += size_bytes
+            if size_bytes >= SEGMENT_ONLY_BYTES_MIN:  # the choice is clear, so their memory can be freed now
+                self._enqueue_collected()
+
+    def _enqueue_collected(self) -> None:
+        """Pass the collected entries to the journal, or references in their place. Raises JournalPoisoned."""
+        collected = self._collected
+        if not collected:
+            return
+        may_refer = self._collected_bytes >= self._policy.segment_only_bytes_min
+        self._collected, self._collected_bytes = [], 0
+        referenced = self._enqueue_references(collected) if may_refer else ()
+        waiting, enqueue, sequence = self._waiting, self.journal.enqueue, self.journal.next_sequence - 1
+        for kind, parts, on_durable, source, _ in collected:
+            if source is not None and source not in referenced:
+                sequence = enqueue(kind, parts)
+            waiting.append((sequence, on_durable))
+
+    def _enqueue_references(self, collected: list[_Collected]) -> set[RecordSource]:
+        """Enqueue a reference for each log with many bytes. Returns these logs."""
+        sizes: dict[RecordSource, int] = {}
+        for _, _, _, source, size_bytes in collected:
+            if source is not None:
+                sizes[source] = sizes.get(source, 0) + size_bytes
+        referenced, syncs = set(), self._segment_syncs
+        for source, size_bytes in sizes.items():
+            if size_bytes >= self._policy.segment_only_bytes_min and (reference := source.reference()) is not None:
+                kind, payload, sync, is_optional = reference
+                syncs.add(sync)
+                self.journal.enqueue_reference(kind, [payload], syncs.run, size_bytes, is_optional=is_optional)
+                referenced.add(source)
+        return referenced
+
+    def write_back(self, log: Hashable, prepare_step: Callable[[], WriteStep]) -> None:
+        if self._write_back is not None:
+            self._write_back.add(log, prepare_step())
+
+    def use_salts(self, seed: bytes) -> None:
+        """See `Journal.use_salts`. The switch begins now, so that the first record does not wait for its syncs."""
+        self.journal.use_salts(seed)
+        self._threads.wake()
+
+    def append_durably(self, kind: int, payload: Buffer, on_durable: OnDurable) -> None:
+        self.append(kind, [payload], on_durable)
+        self._threads.wake()
+
+    def sync_within(self, delay_ms: int, prepare_sync: PrepareSync) -> None:
+        """Does nothing, because every entry is synced before it is acknowledged."""
+
+    def wake(self, request_count: int = 0) -> None:
+        """Commit soon, see `CommitPolicy`."""
+        new_bytes, self._new_bytes = self._new_bytes, 0
+        self._threads.appended_bytes += new_bytes
+        if self._policy.begins_at_once(new_bytes, len(self._waiting) + len(self._collected), request_count):
+            self._threads.wake()
+        elif not self._is_delaying:
+            self._is_delaying = True
+            self._loop.call_soon(self._wake_or_delay, self._loop.time())
+
+    def _wake_or_delay(self, began_s: float) -> None:
+        if self._policy.waits_longer(self._end_of_iteration.has_work, self._loop.time() - began_s):
+            self._loop.call_soon(self._wake_or_delay, began_s)
+        else:
+            self._is_delaying = False
+            self._threads.wake()
+
+    def after_all(self, on_durable: OnDurable) -> None:
+        if self._collected:
+            self._collected.append((0, (), on_durable, None, 0))
+        elif self._waiting:
+            self._waiting.append((self._waiting[-1][0], on_durable))
+        else:
+            on_durable()
+
+    async def catch_up(self) -> None:
+        """Commit now, and wait until everything appended so far is durable. Raises StorageError if that fails."""
+        if self.has_failed:
+            raise StorageError("the journal failed; nothing more becomes durable until this node is restarted")
+        if not self._waiting and not self._collected:
+            return
+        caught_up: asyncio.Future[None] = self._loop.create_future()
+        self._catch_up_waits[caught_up] = None
+        self.after_all(lambda: _complete(caught_up))
+        self._threads.wake()
+        try:
+            await caught_up
+        finally:
+            self._catch_up_waits.pop(caught_up, None)
+
+    def _resume(self, durable_sequence: int) -> None:
+        waiting = self._waiting
+        while waiting and waiting[0][0] <= durable_sequence:
+            resume(waiting.popleft()[1])
+
+    def _fail(self, error: StorageError) -> None:
+        if self.has_failed:
+            return
+        self.has_failed = True
+        self._waiting.clear()
+        self._collected.clear()
+        for caught_up in self._catch_up_waits:
+            if not caught_up.done():
+                caught_up.set_exception(error)
+        self._on_failure(error)
+
+
+def resume(waiter: Callable[[], None]) -> None:
+    try:
+        waiter()
+    except Exception:  # an error in one callback must not affect the others
+        logger.exception("a callback of the journal failed")
+
+
+def resume_all(waiters: Iterable[Callable[[], None]]) -> None:
+    """Like `resume`, without a call of it for each request. Hot path."""
+    for waiter in waiters:
+        try:
+            waiter()
+        except Exception:
+            logger.exception("a callback of the journal failed")
+
+
+def _complete(waiting: asyncio.Future[None]) -> None:
+    if not waiting.done():
+        waiting.set_result(None)

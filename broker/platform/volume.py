@@ -1,0 +1,89 @@
+"""The disk of a node, as all threads share it. It makes their steps wait for `VolumeBudget`, and counts them."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from millstream.broker.platform.volume_budget import VolumeBudget, Work
+
+# A step begins after this wait in any case. One file that cannot be read then does not stop the work on all others.
+STEP_WAIT_S_MAX = 1.0
+
+
+@dataclass(slots=True)
+class Usage:
+    """The bytes that a class of work has passed to the disk or got from it, and how long it has waited for that."""
+
+    size_bytes: int = 0
+    waited_s: float = 0.0
+
+
+class Volume:
+    """The event loop reports commits, and reads `usage`. Only other threads may take steps."""
+
+    def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
+        self.usage = {work: Usage() for work in Work}
+        self._commits = self.usage[Work.COMMIT]
+        self._now_s = monotonic_s
+        self._budget = VolumeBudget()
+        self._changed = threading.Condition()
+        # The steps that wait, in the order of their arrival.
+        self._waiting: dict[Work, deque[object]] = {work: deque() for work in Work}
+        self.commit_began = self._budget.commit_began
+
+    def commit_ended(self, size_bytes: int, took_s: float) -> None:
+        self._budget.commit_ended(self._now_s())
+        self._commits.size_bytes += size_bytes
+        self._commits.waited_s += took_s
+
+    @property
+    def step_bytes(self) -> int:
+        """The size that the next step should not exceed."""
+        return self._budget.step_bytes(self._now_s())
+
+    @contextmanager
+    def step(self, work: Work, size_bytes: int) -> Iterator[None]:
+        """Wait until `work` may read or write this much. The block must not take another step, nor wait for one."""
+        asked_s = self._now_s()
+        self._begin(work, size_bytes)
+        began_s = self._now_s()
+        try:
+            yield
+        finally:
+            ended_s, usage = self._now_s(), self.usage[work]
+            with self._changed:
+                self._budget.step_ended(work, size_bytes, ended_s - began_s)
+                usage.size_bytes += size_bytes
+                usage.waited_s += ended_s - asked_s
+                self._changed.notify_all()
+
+    def read(self, work: Work, pread: Callable[[int, int], bytes], length: int, position: int) -> bytes:
+        """Returns what `pread(length, position)` would, but reads it in steps."""
+        parts = []
+        while length > 0:
+            size = min(length, self.step_bytes)
+            with self.step(work, size):
+                parts.append(pread(size, position))
+            if len(parts[-1]) < size:
+                break
+            length, position = length - size, position + size
+        return b"".join(parts)
+
+    def _begin(self, work: Work, size_bytes: int) -> None:
+        ticket, waiting = object(), self._waiting[work]
+
+        def may_begin() -> bool:
+            return waiting[0] is ticket and self._budget.may_begin(work, size_bytes, self._now_s())
+
+        with self._changed:
+            waiting.append(ticket)
+            self._changed.wait_for(may_begin, STEP_WAIT_S_MAX)
+            waiting.remove(ticket)
+            self._budget.step_began(work, size_bytes)
+            if waiting:
+                self._changed.notify_all()

@@ -1,0 +1,77 @@
+"""Decides how much background work may be at the disk. It has no clock, no threads and no I/O.
+
+A disk serves its requests in order, so a commit waits for all bytes that were handed to it before. Commits are never
+held back. All other work comes in steps, and each class of work may have only a few bytes in running steps. So:
+
+- A commit waits behind a few steps, however much work there is. It then takes all records that arrived meanwhile.
+- No class waits for another one, so none starves, and together they get all that the commits leave.
+
+| the disk | bytes in a step |
+|---|---|
+| had no commit for `SHARED_S` | `STEP_BYTES_MAX` |
+| is shared with commits | from `STEP_BYTES_MIN` on: doubled after a quick step, halved after a slow one |
+"""
+
+from __future__ import annotations
+
+import math
+from enum import Enum
+
+STEP_BYTES_MIN = 256 * 1024
+SHARED_STEP_BYTES_MAX = 2 * 1024 * 1024
+STEP_BYTES_MAX = 8 * 1024 * 1024
+QUICK_STEP_S = 0.001
+SLOW_STEP_S = 0.003
+SHARED_S = 1.0
+
+
+class Work(Enum):
+    """The classes of work for the disk. The values are labels of metrics."""
+
+    COMMIT = "commit"
+    WRITE_BACK = "write_back"
+    CHECKPOINT = "checkpoint"
+    SPARE = "spare"
+    COMPACTION = "compaction"
+    CHECK = "check"
+    MIRROR = "mirror"
+    UPLOAD = "upload"
+    READ = "read"
+
+
+# How many whole steps of a class may run at once, if more than one. These classes have several threads.
+_RUNNING_STEPS_MAX = {Work.READ: 2, Work.CHECKPOINT: 2, Work.MIRROR: 2}
+
+
+class VolumeBudget:
+    """Every `step_began` is followed by a `step_ended` with the same class and size."""
+
+    def __init__(self) -> None:
+        self._shared_until_s = -math.inf
+        self._shared_step_bytes = STEP_BYTES_MIN
+        self._running_bytes = dict.fromkeys(Work, 0)
+
+    def commit_began(self) -> None:
+        self._shared_until_s = math.inf
+
+    def commit_ended(self, now_s: float) -> None:
+        self._shared_until_s = now_s + SHARED_S
+
+    def step_bytes(self, now_s: float) -> int:
+        return self._shared_step_bytes if now_s < self._shared_until_s else STEP_BYTES_MAX
+
+    def may_begin(self, work: Work, size_bytes: int, now_s: float) -> bool:
+        running_bytes = self._running_bytes[work]
+        bytes_max = _RUNNING_STEPS_MAX.get(work, 1) * self.step_bytes(now_s)
+        return not running_bytes or running_bytes + size_bytes <= bytes_max
+
+    def step_began(self, work: Work, size_bytes: int) -> None:
+        self._running_bytes[work] += size_bytes
+
+    def step_ended(self, work: Work, size_bytes: int, took_s: float) -> None:
+        self._running_bytes[work] -= size_bytes
+        step_bytes = self._shared_step_bytes
+        if took_s < QUICK_STEP_S and size_bytes >= step_bytes:
+            self._shared_step_bytes = min(2 * step_bytes, SHARED_STEP_BYTES_MAX)
+        elif took_s > SLOW_STEP_S and size_bytes <= step_bytes:
+            self._shared_step_bytes = max(step_bytes // 2, STEP_BYTES_MIN)
