@@ -7,9 +7,11 @@ clusters, with the metadata that their brokers report.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Set
 from dataclasses import dataclass, field
 from typing import NamedTuple
+
+import msgspec
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.health.findings import NAMED_MAX, NO_NODE, Finding, Kind, Severity
@@ -46,10 +48,11 @@ class PartitionRules:
 
 @dataclass(slots=True)
 class _Group:
-    """Partitions with the same problem."""
+    """Partitions with the same problem. `lacking` are their replicas that are not in sync, or cannot lead."""
 
     names: list[str] = field(default_factory=list)
     count: int = 0
+    lacking: set[int] = field(default_factory=set)
 
 
 class _Problem(NamedTuple):
@@ -99,21 +102,44 @@ def cluster_findings(image: MetadataImage, quorum: QuorumState | None, rules: Pa
             if problem is not None:
                 group = found.setdefault(problem, _Group())
                 group.count += 1
+                group.lacking.update(_lacking(partition, problem))
                 if is_named:
                     group.names.append(f"{topic.name}-{partition.partition}")
             yield
         yield
     missing = {broker.node_id for broker in image.brokers.values() if broker.fenced} | (assigned - image.brokers.keys())
     findings = [
-        *controller_findings(quorum, machine_count=len(image.machines_of(image.brokers))),
+        *(
+            _marked(each, _lacking_voters(each, quorum), missing)
+            for each in controller_findings(quorum, machine_count=len(image.machines_of(image.brokers)))
+        ),
         *(_unavailable(node_id, may_run) for node_id in sorted(missing)),
         *(_started_twice(*each) for each in (() if quorum is None else quorum.second_processes)),
     ]
     for problem in sorted(found):
-        findings.append(_of_partitions(problem, found[problem], may_run))
+        findings.append(_marked(_of_partitions(problem, found[problem], may_run), found[problem].lacking, missing))
         yield
     findings += _paused_groups(image, rules)
     return findings
+
+
+def _lacking(partition: PartitionImage, problem: _Problem) -> set[int]:
+    """The nodes that a partition has its problem from."""
+    if problem.kind is Kind.PARTITIONS_OFFLINE:
+        return {*problem.damaged, *(each.node_id for each in problem.awaited)}
+    return set(partition.replicas).difference(partition.isr, partition.adding_replicas)
+
+
+def _lacking_voters(finding: Finding, quorum: QuorumState | None) -> Set[int]:
+    """The nodes that the quorum has this problem from."""
+    if finding.kind == Kind.CONTROLLER_BEHIND:
+        return {finding.node_id}
+    return set() if quorum is None else quorum.voters - quorum.available
+
+
+def _marked(finding: Finding, lacking: Set[int], unavailable: Set[int]) -> Finding:
+    """The finding, marked as a result if all the nodes that it comes from are unavailable."""
+    return msgspec.structs.replace(finding, is_result=True) if lacking and lacking <= unavailable else finding
 
 
 def _paused_groups(image: MetadataImage, rules: PartitionRules) -> Iterator[Finding]:

@@ -73,7 +73,8 @@ class Finding(msgspec.Struct, frozen=True):
 
     `node_id` is the only node that needs attention, or NO_NODE. `partitions` are named like `orders-0`. `count` is the
     number of affected partitions, including those that the user may not see. `command` is a shell command that carries
-    out the last sentence of `advice`. `details` is empty, or has a few words about each of `partitions`."""
+    out the last sentence of `advice`. `details` is empty, or has a few words about each of `partitions`.
+    `is_result` is true if the problem exists only because of nodes that are reported as unavailable."""
 
     # A `Kind`. During an upgrade, other nodes may send kinds that this one does not know.
     kind: str
@@ -85,6 +86,7 @@ class Finding(msgspec.Struct, frozen=True):
     count: int = 0
     command: str = ""
     details: tuple[str, ...] = ()
+    is_result: bool = False
 
     @property
     def sentence(self) -> str:
@@ -115,8 +117,19 @@ def naming_only(finding: Finding, may_name: Callable[[str], bool]) -> Finding:
 
 
 def worst_first(findings: Iterable[Finding]) -> list[Finding]:
-    """Sort findings, the critical ones first. The same finding of several nodes appears once."""
-    return sorted(dict.fromkeys(findings), key=lambda finding: finding.severity != Severity.CRITICAL)
+    """Sort findings, the critical ones first. The same finding of several nodes appears once.
+
+    Unavailable nodes stand directly before their results, in the place of the worst of these."""
+    unique = dict.fromkeys(findings)
+    has_critical_result = any(each.is_result and each.severity == Severity.CRITICAL for each in unique)
+
+    def place(finding: Finding) -> tuple[bool, int, bool]:
+        is_minor = finding.severity != Severity.CRITICAL
+        if finding.is_result or finding.kind == Kind.NODE_UNAVAILABLE:
+            return not has_critical_result, int(finding.is_result), is_minor
+        return is_minor, 2, is_minor
+
+    return sorted(unique, key=place)
 
 
 def encode_findings(findings: Sequence[Finding]) -> bytes:

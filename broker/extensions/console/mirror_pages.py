@@ -21,7 +21,7 @@ from millstream.broker.client.mirrors import (
 )
 from millstream.broker.extensions.console.confirmation import require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     REFRESH_S,
     UNKNOWN,
@@ -130,7 +130,7 @@ async def _command(visitor: Visitor, command: Command) -> bytes:
 def mirrors_page(mirrors: Sequence[MirrorStatus]) -> Html:
     if mirrors:
         columns = ("Mirror", "Source", "State", "#Topics", "#Lag", "#Behind", "#Lost records")
-        content = table(columns, map(_mirror_row, mirrors[:ROWS_MAX]))
+        content = join(table(columns, map(_mirror_row, mirrors[:ROWS_MAX])), _rest(len(mirrors)))
     else:
         content = element(
             "div",
@@ -215,16 +215,25 @@ def mirror_page(mirror: MirrorStatus, *, can_change: bool, skip: int = 0) -> Htm
             table(("Topic", "#Partition", "What happened"), [(t, p, event.text) for t, p, event in events[:ROWS_MAX]])
             if events
             else None,
+            _rest(len(events)),
             element("h2", "Not copied") if mirror.skipped else None,
             table(("Kind", "Name", "Why"), [(each.kind, each.name, each.why) for each in mirror.skipped[:ROWS_MAX]])
             if mirror.skipped
             else None,
+            _rest(len(mirror.skipped)),
             id="live",
             data_refresh=REFRESH_S,
         ),
         _change_form(mirror) if can_change else None,
         section="mirrors",
     )
+
+
+def _rest(count: int) -> Html | None:
+    """Says that a table has only the first of its rows."""
+    if count <= ROWS_MAX:
+        return None
+    return element("p", f"The first {ROWS_MAX} of {count:,}. `millstream mirrors status` shows more.", class_="quiet")
 
 
 def _steps(name: str, skip: int, shown: int, total: int) -> Html | None:

@@ -9,7 +9,7 @@ from millstream.broker.config.group_configs import PAUSE
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.extensions.admin.safe_to_stop import nodes_that_stop_with, partitions_that_need, why_quorum_needs
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
-from millstream.broker.health.findings import HEALTH_TAG, Finding, Kind, encode_findings, findings_in
+from millstream.broker.health.findings import HEALTH_TAG, Finding, Kind, encode_findings, findings_in, worst_first
 from millstream.broker.health.quorum import QuorumState, may_run_field, quorum_state, unreadable_field
 from millstream.broker.metadata import (
     NO_LEADER,
@@ -253,3 +253,26 @@ def test_findings_of_a_newer_node_can_be_read():
     assert findings_in([(HEALTH_TAG, newer)]) == [Finding("new", "critical", "The sky falls")]
     assert findings_in([(HEALTH_TAG, encode_findings([]))]) == []
     assert findings_in(None) is None
+
+
+def test_unavailable_node_comes_before_its_results():
+    metadata = image(((1, 3), (1,), 1), ((1, 2, 3), (1, 2), 1), fenced=[3])
+    disk = Finding(Kind.DISK_SLOW, "warning", "Slow")
+
+    found = worst_first([disk, *found_in(metadata, quorum({1, 2, 3}, {1, 2}))])
+
+    assert [(each.kind, each.is_result) for each in found] == [
+        (Kind.NODE_UNAVAILABLE, False),
+        (Kind.PARTITIONS_UNDER_MIN_ISR, True),
+        (Kind.CONTROLLER_BEHIND, True),
+        (Kind.NO_SPARE_CONTROLLER, True),
+        (Kind.PARTITIONS_UNDER_REPLICATED, True),
+        (Kind.DISK_SLOW, False),
+    ]
+
+
+def test_problem_of_a_running_node_is_no_result_of_an_unavailable_one():
+    found = worst_first(found_in(image(((1, 2), (1,), 1), fenced=[3]), quorum({1, 2}, {1, 2})))
+
+    assert found[0].kind == Kind.PARTITIONS_UNDER_MIN_ISR
+    assert not any(each.is_result for each in found)

@@ -23,7 +23,7 @@ from millstream.broker.extensions.console.rendering.layout import (
 
 def overview_page(view: Overview, traffic: Sequence[Traffic], lags: HighestLags) -> Html:
     if view.problems:
-        attention = element("ul", *[element("li", problem) for problem in view.problems], class_="problem")
+        attention = _problems(view)
     else:
         attention = element("p", "All nodes are active, and all partitions are in sync.", class_="fine")
     # The partition count includes internal topics, but the topic count does not. This note explains the difference.
@@ -68,6 +68,18 @@ def overview_page(view: Overview, traffic: Sequence[Traffic], lags: HighestLags)
     )
     content = element("div", attention, first, totals, charts, _lagging(lags), nodes, id="live", data_refresh=REFRESH_S)
     return page("Overview", element("h1", "Overview"), content, section="")
+
+
+def _problems(view: Overview) -> Html:
+    """The causes in red, and below them what follows from unavailable nodes."""
+    causes = [element("li", problem) for problem in view.problems if problem not in view.results]
+    results = element(
+        "div",
+        element("p", "Because of unavailable nodes:"),
+        element("ul", *[element("li", result) for result in view.results]),
+        class_="results",
+    )
+    return join(element("ul", *causes, class_="problem"), results if view.results else None)
 
 
 def _lagging(lags: HighestLags) -> Html | None:

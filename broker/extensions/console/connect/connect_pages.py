@@ -44,7 +44,9 @@ def connect_page(view: ConnectView, *, can_change: bool) -> Html:
             class_="empty",
         )
         return page("Connect", element("h1", "Connect"), empty, section="connect")
-    shown = view.connectors[:CONNECTORS_SHOWN]
+    shown = view.connectors
+    if len(shown) > CONNECTORS_SHOWN:
+        shown = sorted(shown, key=lambda each: not each.failed)[:CONNECTORS_SHOWN]
     columns = ("Connector", "State", "Tasks", "Type", "Class", *(("Cluster",) if len(view.clusters) > 1 else ()))
     results: Html | None
     if shown:
@@ -53,7 +55,11 @@ def connect_page(view: ConnectView, *, can_change: bool) -> Html:
         results = None if view.notes else element("p", "There are no connectors yet.", class_="empty")
     rest = None
     if len(view.connectors) > len(shown):
-        rest = element("p", f"The first {len(shown)} of {len(view.connectors):,} connectors.", class_="quiet")
+        rest = element(
+            "p",
+            f"The first {len(shown)} of {len(view.connectors):,} connectors. Failed ones come first.",
+            class_="quiet",
+        )
     content = element(
         "div",
         *[element("p", note, class_="problem") for note in view.notes],

@@ -12,6 +12,7 @@ from millstream.broker.extensions.console.gateway.nodes import disks
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader, PartitionLogs
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.handler_support import Services
+from millstream.broker.health.findings import Finding
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration
 
 # With more topics than this, the overview does not measure write rates, because that would slow it down. It shows no
@@ -38,12 +39,14 @@ class NodeView:
 class Overview:
     """The numbers on the console's start page.
 
-    `problems` are sentences. `topics` and `records` leave out internal topics, and the other numbers include them."""
+    `problems` are sentences. `results` repeats those that only follow from the unavailable nodes listed before them.
+    `topics` and `records` leave out internal topics, and the other numbers include them."""
 
     cluster_id: str
     node_id: int
     nodes: list[NodeView]
     problems: list[str]
+    results: list[str]
     topics: int = 0
     partitions: int = 0
     internal_partitions: int = 0
@@ -71,7 +74,7 @@ class Totals:
         # Ask concurrently, so that a node that does not answer delays the page by only one timeout.
         logs, found, sizes = await asyncio.gather(read(topics), visitor.findings(self._slices), disks(visitor))
         nodes = [with_disk(node, *sizes.get(node.node_id, (None, None))) for node in await self.nodes()]
-        return await self._slices.run(_overview(self._services, logs, [finding.text for finding in found], nodes))
+        return await self._slices.run(_overview(self._services, logs, found, nodes))
 
 
 def _node_views(services: Services) -> Steps[list[NodeView]]:
@@ -92,9 +95,11 @@ def with_disk(node: NodeView, total_bytes: int | None, usable_bytes: int | None)
     return dataclasses.replace(node, disk_total_bytes=total_bytes, disk_usable_bytes=usable_bytes)
 
 
-def _overview(services: Services, logs: PartitionLogs, problems: list[str], nodes: list[NodeView]) -> Steps[Overview]:
+def _overview(services: Services, logs: PartitionLogs, found: list[Finding], nodes: list[NodeView]) -> Steps[Overview]:
     """Sum up the partitions of all topics. It builds no object per topic, so that it is fast in a large cluster."""
-    view = Overview(services.cluster_id, services.node_id, nodes, [*problems, *logs.notes])
+    texts = [(finding.text, finding.is_result) for finding in found]
+    problems, results = [text for text, _ in texts], [text for text, is_result in texts if is_result]
+    view = Overview(services.cluster_id, services.node_id, nodes, [*problems, *logs.notes], results)
     for topic in services.metadata.image.topics_by_name.values():
         view.topics += not topic.internal
         view.partitions += len(topic.partitions)

@@ -6,7 +6,8 @@
 | regex | its key, value or headers have a part that matches this regular expression |
 | field | its value has this field with this value: `customer.id=42`, `items[0].name=pen` |
 
-Text and regular expressions match the bytes as they are, and also without the escapes of JSON.
+Text and regular expressions match the bytes as they are, and also without the escapes of JSON. With `anywhere`, a text
+that is a comparison of fields also finds what it would find with `field`.
 
 Fields can also be compared with `!=`, `<`, `<=`, `>`, `>=`, and `~` for a regular expression. A field alone only has to
 exist. `items[].name` is that of any element. With `&&` between them, all comparisons must be true:
@@ -31,10 +32,13 @@ from millstream.broker.extensions.console.messages.expressions import Expression
 from millstream.broker.extensions.console.messages.json_escapes import readings
 from millstream.broker.extensions.schemas.value_decoding import Schemas
 from millstream.broker.extensions.schemas.value_framing import framed
+from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import Record
 
 _COMPARISON = re.compile(r"(!=|<=|>=|==?|<|>|~)")
 _STEP = re.compile(r"\[(\d{0,9})\]|\.?([^.\[\]]+)")
+# A part of a text that a person may have meant as a comparison: a path without spaces, a sign, and a value.
+_LIKE_COMPARISON = re.compile(r"\s*[\w$@][\w$@.\[\]-]*\s*(!=|[=<>~]).")
 _INTEGER = re.compile(r"0|-?[1-9][0-9]{0,19}")
 
 Selector = Callable[[Iterable[Record]], list[Record]]
@@ -56,6 +60,8 @@ class Condition:
 
     @property
     def needs_schemas(self) -> bool:
+        if self.place is Place.ANYWHERE:
+            return any(map(_LIKE_COMPARISON.match, self.text.split("&&")))
         return self.place is Place.FIELD
 
     def selector(self, schemas: Schemas) -> Selector:
@@ -64,13 +70,30 @@ class Condition:
         Call this method and the function on a worker thread. Both raise KafkaError if a regular expression is invalid
         or takes too long."""
         if self.place is Place.FIELD:
-            comparisons = [_Comparison.parse(part) for part in self.text.split("&&")]
-            return lambda records: _with_fields(records, comparisons, schemas)
+            return self._by_fields(schemas)
         if self.place is Place.REGEX:
             expression = Expression(self.text)
             return _with_part(_anywhere, lambda part: expression.is_in(part.decode("utf-8", "replace")))
         wanted = self.text.encode("utf-8", "surrogateescape").lower()
-        return _with_part(_PARTS[self.place], lambda part: wanted in part.lower())
+        by_text = _with_part(_PARTS[self.place], lambda part: wanted in part.lower())
+        if self.needs_schemas:
+            # If what follows a `~` is no regular expression, the text was not meant as a comparison.
+            with suppress(KafkaError):
+                return _either(by_text, self._by_fields(schemas))
+        return by_text
+
+    def _by_fields(self, schemas: Schemas) -> Selector:
+        comparisons = [_Comparison.parse(part) for part in self.text.split("&&")]
+        return lambda records: _with_fields(records, comparisons, schemas)
+
+
+def _either(first: Selector, second: Selector) -> Selector:
+    def select(records: Iterable[Record]) -> list[Record]:
+        searched = list(records)
+        found = {id(record) for record in (*first(searched), *second(searched))}
+        return [record for record in searched if id(record) in found]
+
+    return select
 
 
 def _with_part(parts: Callable[[Record], Iterable[bytes | None]], is_wanted: Callable[[bytes], bool]) -> Selector:

@@ -146,7 +146,7 @@ def _why_empty(view: TopicDetails, messages: Messages, query: MessageQuery) -> s
         return "The messages were not read."
     if query.condition is None:
         return "There are no messages here."
-    if query.condition.place is Place.FIELD and (prefix := _OF_OTHER_CONSOLES.match(query.condition.text)):
+    if query.condition.needs_schemas and (prefix := _OF_OTHER_CONSOLES.match(query.condition.text)):
         return f"Nothing was found here. Fields of the value are named without {prefix[0]}"
     return "Nothing was found here."
 

@@ -15,7 +15,12 @@ from support.processes.console_client import ConsoleClient
 
 from millstream.broker.config import ConfigError, load_config
 from millstream.broker.extensions.console.connect.connect_clusters import ConnectClusters
-from millstream.broker.extensions.console.connect.connect_pages import connect_page, connector_page, creation_page
+from millstream.broker.extensions.console.connect.connect_pages import (
+    CONNECTORS_SHOWN,
+    connect_page,
+    connector_page,
+    creation_page,
+)
 from millstream.broker.extensions.console.connect.connect_worker import Worker
 from millstream.broker.extensions.console.connect.connector_settings import read_settings, settings_text
 from millstream.broker.network.http import HttpError
@@ -313,3 +318,13 @@ def test_page_says_what_it_hides_while_the_declarations_are_missing(worker, stat
     assert note in str(connector_page(view, can_change=False))
     worker.plugin_status = 200
     assert asyncio.run(clusters.find(worker.address, "a")).secrets_note == "Passwords and keys are hidden."
+
+
+def test_failed_connector_is_shown_when_the_list_is_shortened(worker: ConnectWorker) -> None:
+    for number in range(CONNECTORS_SHOWN):
+        worker.add(f"a-{number}", "RUNNING")
+    worker.add("z-broken", "RUNNING", "FAILED")
+
+    view = asyncio.run(ConnectClusters(worker.url).read(timeout_s=60))
+
+    assert "z-broken" in connect_page(view, can_change=False)

@@ -172,3 +172,14 @@ def test_expression_that_needs_hours_ends_soon_while_other_threads_run() -> None
     assert result
     # With the interpreter's lock held for the whole search, there would be hardly any.
     assert turns > 100
+
+
+@pytest.mark.parametrize("text", ["customer.id=42", "items[].name=pen", "paid && customer.id > 41", "customer.name~^A"])
+def test_comparison_of_fields_needs_no_choice_of_a_place(text: str) -> None:
+    assert finds(text, Place.ANYWHERE)
+    assert not finds(text, Place.ANYWHERE, value=b'{"customer": {"id": 7, "name": "Bob"}}')
+
+
+@pytest.mark.parametrize("text", ["user=ada", "home~(", "a<b && c"])
+def test_text_that_looks_like_a_comparison_is_still_found_as_text(text: str) -> None:
+    assert finds(text, Place.ANYWHERE, value=f"log: {text}.".encode())

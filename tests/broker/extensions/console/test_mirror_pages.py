@@ -91,3 +91,11 @@ def test_mirror_is_shown_paused_and_resumed(tmp_path: Path) -> None:
         for action in ("promote", "failover", "recover"):
             assert "type its name: main" in console.refusal("/mirrors/main", {"action": action})[1]
         assert console.refusal("/mirrors/missing")[0] == 404
+
+
+def test_page_says_when_it_leaves_out_some_of_what_was_not_copied() -> None:
+    skipped = [Skipped("topic", f"topic-{number}", "It exists here.") for number in range(201)]
+
+    assert "The first 200 of 201." in mirror_page(
+        MirrorStatus("main", skipped=skipped, totals=Totals()), can_change=True
+    )
