@@ -18,6 +18,8 @@ INTERNAL_TOPICS = frozenset({CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_ST
 TOPIC_NAME_LENGTH_MAX = 249
 # How many topic names one error message lists at most. Clients cannot read a message of more than 32,767 bytes.
 NAMED_MAX = 20
+# How many partitions of internal topics a shortened list has at most.
+INTERNAL_NAMED_MAX = 3
 
 _LEGAL_NAME = re.compile(r"[a-zA-Z0-9._-]+")
 
@@ -48,8 +50,12 @@ def name_some(names: Sequence[str], limit: int = NAMED_MAX) -> str:
 
 def name_partitions(names: Sequence[str], limit: int = NAMED_MAX) -> str:
     """Join some partitions for a message, for example "orders-0, payments-0 and 3 more". See `some_partitions`."""
-    more = f" and {len(names) - limit} more" if len(names) > limit else ""
-    return ", ".join(some_partitions(names, limit)) + more
+    named = some_partitions(names, limit)
+    if len(named) == len(names):
+        return ", ".join(named)
+    of_users = sum(not is_internal(name.rpartition("-")[0]) for name in named)
+    named = named[: of_users + INTERNAL_NAMED_MAX]
+    return f"{', '.join(named)} and {len(names) - len(named)} more"
 
 
 def some_partitions(names: Iterable[str], limit: int) -> list[str]:

@@ -8,6 +8,7 @@ import re
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -15,10 +16,10 @@ import pytest
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.confluent import deliver, producer, read_partition
-from support.waiting import pause
+from support.waiting import pause, wait_until
 
 from millstream.broker.client.configs import describe_configs
-from millstream.broker.client.reassignments import reassign
+from millstream.broker.client.reassignments import reassign, running_moves
 from millstream.broker.extensions.backup.manifest import read_manifest
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
@@ -158,11 +159,28 @@ def test_replicas_are_added_and_a_throttled_move_is_cancelled(cluster: ClusterPr
     assert [len(one) for one in replicas(millstream, "slow")] == [3]
 
 
+@pytest.mark.exhaustive
+def test_move_fails_when_someone_else_cancels_it(cluster: ClusterProcess, millstream: Run) -> None:
+    millstream("topics", "create", "stopped", "--replica-assignment", "1")
+    deliver(producer(cluster.bootstrap), "stopped", [{"value": bytes(500_000)} for _ in range(10)])
+
+    def cancel() -> None:
+        with connected(cluster.bootstrap) as client:
+            wait_until(lambda: running_moves(client))
+            reassign(client, {("stopped", 0): None})
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(cancel)
+        said = millstream("partitions", "move", "stopped", "--to", "2", "--throttle", "1", "--execute", code=1)
+
+    assert "1 of 1 partition did not move as planned" in said
+
+
 def test_planned_replicas_are_applied_from_a_file(millstream: Run, tmp_path: Path) -> None:
     millstream("topics", "create", "planned", "--partitions", "4", "-r", "1")
     file = tmp_path / "plan.json"
     file.write_text(json.dumps(millstream("partitions", "plan", "planned", "--to", "1,2", "--json")))
-    millstream("partitions", "apply", str(file), "--throttle", "100000000")
+    assert f"partitions status {file}" in millstream("partitions", "apply", str(file), "--throttle", "100000000")
     while "in progress" in (status := millstream("partitions", "status", str(file))):
         pause()  # polls until the test's timeout
     assert status.count("is completed.") == 4

@@ -53,7 +53,8 @@ def copy_once(client: Client, name: str, created: Outcome) -> None:
     topics = send_command(client, ChangeTopics(name, "failover"), Outcome).topics
     wait_until_writable(client, name, [topic.name for topic in describe_mirror(client, name).topics])
     send_command(client, DeleteMirror(name), Outcome)
-    say(f"Copied {counted(len(topics), 'topic')}. To keep them for tests: millstream backup DIRECTORY")
+    refused = f", but not the {len(created.refusals)} named above" if created.refusals else ""
+    say(f"Copied {counted(len(topics), 'topic')}{refused}. To keep them for tests: millstream backup DIRECTORY")
 
 
 def _wait_for_ends(client: Client, name: str) -> Offsets:

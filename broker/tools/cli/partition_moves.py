@@ -11,13 +11,15 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.moves import THROTTLED_RATES, THROTTLED_REPLICAS, Move, moves_to, throttle_settings
 from millstream.broker.client.partition_plans import Plan
 from millstream.broker.client.reassignments import ReplicaSizes, elect_leaders, reassign, replica_sizes, running_moves
-from millstream.broker.metadata import machine_in
+from millstream.broker.metadata import machine_in, name_partitions
 from millstream.broker.tools.cli.output import counted, progress_bar, say
 from millstream.protocol import ApiKey, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse
 
 POLL_S = 0.5
+# How often to ask again whether partitions have their new replicas. A broker learns of that after the controller.
+ARRIVAL_CHECKS_MAX = 20
 
 
 def available_nodes(client: Client, wanted: Sequence[int] | None) -> Sequence[int]:
@@ -69,11 +71,30 @@ def moves_of(client: Client, plan: Plan) -> list[Move]:
 
 
 def make_moves(client: Client, moves: Sequence[Move], *, throttle: int | None) -> None:
-    """Start the moves, and wait until they are complete."""
+    """Start the moves, and wait until they are complete. Raises ClientError if some were cancelled or replaced."""
     start_moves(client, moves, throttle=throttle)
     wait_for_moves(client)
     # A move may have changed the preferred leader, so run a preferred leader election.
     elect_leaders(client, [(move.topic, move.partition) for move in moves], unclean=False)
+    for _ in range(ARRIVAL_CHECKS_MAX):
+        if not (elsewhere := _not_arrived(client, moves)):
+            return
+        time.sleep(POLL_S)
+    raise ClientError(
+        f"{len(elsewhere)} of {counted(len(moves), 'partition')} did not move as planned, because someone cancelled or "
+        f"changed the moves: {name_partitions(elsewhere)}"
+    )
+
+
+def _not_arrived(client: Client, moves: Sequence[Move]) -> list[str]:
+    """The partitions that are not on their planned nodes. Those of deleted topics are left out."""
+    planned = {(move.topic, move.partition): set(move.after) for move in moves}
+    return [
+        f"{topic.name}-{partition.partition_index}"
+        for topic in client.topics(None)
+        for partition in topic.partitions
+        if planned.get((topic.name or "", partition.partition_index)) not in (None, set(partition.replica_nodes))
+    ]
 
 
 def start_moves(client: Client, moves: Sequence[Move], *, throttle: int | None) -> None:

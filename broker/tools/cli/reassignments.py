@@ -7,6 +7,7 @@ These commands do not wait, and print what Kafka's tool prints, because scripts 
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Sequence
 from typing import Annotated
 
@@ -86,9 +87,10 @@ def apply(
     ]
     start_moves(client, moves, throttle=throttle)
     if throttle is not None:
+        command = shlex.join(["millstream", "partitions", "status", file])
         show(
-            "Warning: You must run --verify periodically, until the reassignment completes, to ensure the throttle is "
-            "removed."
+            f"Warning: You must run `{command}` periodically, until the reassignment completes, to ensure the throttle "
+            "is removed."
         )
         show(f"The inter-broker throttle limit was set to {throttle} B/s")
     show(f"Successfully started partition reassignment{'s' if len(wanted) > 1 else ''} for {_names(sorted(wanted))}")

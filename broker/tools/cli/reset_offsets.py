@@ -15,6 +15,7 @@ from millstream.broker.client.groups import describe_group, is_share_group
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.client.spreadsheets import harmless
+from millstream.broker.metadata import name_some
 from millstream.broker.text import plain_text
 from millstream.broker.tools.cli.group_selection import AllGroups, chosen_groups
 from millstream.broker.tools.cli.offset_files import GroupOffsets, line_of, offsets_of, read_group_offsets
@@ -154,8 +155,8 @@ def _report_missing_groups(stored: Iterable[str | None], chosen: Sequence[str]) 
     known = {name for group in chosen for name in (group, plain_text(group))}
     missing = [group for group in stored if group is not None and group not in known]
     if missing:
-        groups = counted(len(missing), "group")
-        say(f"Left out {groups} of the file that the cluster does not have. To create them, name them: {missing[0]}")
+        groups, names = counted(len(missing), "group"), name_some(missing)
+        say(f"Left out {groups} of the file that the cluster does not have. To create them, name them: {names}")
 
 
 def _by_rule(client: Client, group: str, target: Target, topics: list[str] | None, *, share: bool) -> Reset:
@@ -187,9 +188,14 @@ def _progress(client: Client, group: str, *, share: bool) -> Progress:
 def _commit(client: Client, resets: Sequence[Reset]) -> None:
     for reset in resets:
         _require_no_members(client, reset.group)
-    for reset in resets:
+    for done, reset in enumerate(resets):
         commit = set_start_offsets if reset.is_shared else commit_offsets
-        commit(client, reset.group, dict(reset.after))
+        try:
+            commit(client, reset.group, dict(reset.after))
+        except BaseException:
+            if finished := [each.group for each in resets[:done]]:
+                say(f"Stopped at group {reset.group}. Already reset: {', '.join(finished)}.")
+            raise
 
 
 def _export(resets: Sequence[Reset], *, is_one: bool, as_written: bool) -> None:

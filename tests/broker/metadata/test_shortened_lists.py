@@ -15,6 +15,7 @@ def test_each_topic_gets_a_place_before_any_gets_a_second():
 
 def test_internal_partitions_get_the_places_that_are_left():
     assert name_partitions([*OFFSETS, "orders-1"], 2) == "orders-1, __consumer_offsets-0 and 49 more"
+    assert name_partitions([*OFFSETS, "orders-1"]).endswith("__consumer_offsets-2 and 47 more")
     assert name_partitions(OFFSETS[:2], 2) == "__consumer_offsets-0, __consumer_offsets-1"
 
 
