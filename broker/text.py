@@ -43,6 +43,17 @@ def size_text(size_bytes: int) -> str:
     return f"{size:.1f} {unit}" if size < 10 else f"{size:,.0f} {unit}"
 
 
+def duration_text(seconds: float) -> str:
+    """For example "0.4 s", "12 s" or "5 min"."""
+    if seconds < 1:
+        return f"{seconds:.1f} s" if seconds else "0 s"
+    for length, unit in ((86_400, "days"), (3_600, "h"), (60, "min")):
+        # Use a unit only for two or more of it, because rounding would turn "90 min" into "2 h".
+        if seconds >= 2 * length:
+            return f"{seconds / length:,.0f} {unit}"
+    return f"{seconds:.0f} s"
+
+
 def marked_encoding(data: bytes) -> tuple[str, bytes]:
     """The encoding that the first bytes name, and its byte order mark. UTF-8 without a mark."""
     return next(((encoding, mark) for mark, encoding in _MARKS.items() if data.startswith(mark)), ("utf-8", b""))

@@ -12,6 +12,7 @@ from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import check
 from millstream.broker.client.group_members import NEWER_PROTOCOLS, Member, classic_members_of, members_of
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
+from millstream.broker.group_history import HISTORY_TAG, Recent, history_in
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteRequest,
@@ -39,7 +40,7 @@ class GroupDescription:
     """The state and members of a group.
 
     `coordinator` is the coordinator's address. Members have an empty `assignment` if the group does not consume
-    topics."""
+    topics. `recent` is None if the coordinator does not report the history of its groups."""
 
     group: str
     state: str
@@ -47,6 +48,7 @@ class GroupDescription:
     assignor: str
     coordinator: str
     members: list[Member]
+    recent: Recent | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,12 +100,14 @@ def is_share_group(client: Client, group: str) -> bool:
 
 def _describe_group(client: Client, group: str) -> GroupDescription:
     connection = client.coordinator(group)
-    classic = connection.send(DescribeGroupsRequest(groups=[group]), DescribeGroupsResponse).groups[0]
+    asked = DescribeGroupsRequest(groups=[group], unknown_tagged_fields=[(HISTORY_TAG, b"")])
+    classic = connection.send(asked, DescribeGroupsResponse).groups[0]
+    recent = history_in(classic.unknown_tagged_fields)
     # Before version 6, a group that does not exist has the state "Dead" and no error.
     if classic.error_code != ErrorCode.GROUP_ID_NOT_FOUND and classic.group_state != "Dead":
         check(classic.error_code, classic.error_message, about=f"group {group}")
         protocol, assignor, members = classic.protocol_type, classic.protocol_data, classic_members_of(classic)
-        return _description(connection, classic, protocol, assignor, members)
+        return _description(connection, classic, protocol, assignor, members, recent)
     for protocol, api, request, response_class in NEWER_PROTOCOLS:
         if api not in connection.api_versions:
             continue
@@ -113,15 +117,17 @@ def _describe_group(client: Client, group: str) -> GroupDescription:
         if found.error_code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION):
             continue
         check(found.error_code, found.error_message, about=f"group {group}")
-        return _description(connection, found, protocol, found.assignor_name or "", members_of(found, protocol))
+        return _description(connection, found, protocol, found.assignor_name or "", members_of(found, protocol), recent)
     raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"group {group} does not exist")
 
 
 def _description(
-    connection: Connection, group: Any, protocol_type: str, assignor: str, members: list[Member]
+    connection: Connection, group: Any, protocol_type: str, assignor: str, members: list[Member], recent: Recent | None
 ) -> GroupDescription:
     members.sort(key=lambda member: (member.client_id, member.member_id))
-    return GroupDescription(group.group_id, group.group_state, protocol_type, assignor, connection.address, members)
+    return GroupDescription(
+        group.group_id, group.group_state, protocol_type, assignor, connection.address, members, recent
+    )
 
 
 def group_lag(client: Client, group: str, members: list[Member]) -> list[PartitionLag]:
@@ -129,7 +135,7 @@ def group_lag(client: Client, group: str, members: list[Member]) -> list[Partiti
     committed = committed_offsets(client, group)
     holders = {partition: member for member in members for partition in member.assignment}
     # Committed offsets can remain after their topic was deleted.
-    partitions = _existing(client, committed.keys() | holders.keys())
+    partitions = existing_partitions(client, committed.keys() | holders.keys())
     ends = end_offsets(client, [one for one, has_leader in partitions.items() if has_leader])
     return [PartitionLag(*one, committed.get(one), ends.get(one), holders.get(one)) for one in sorted(partitions)]
 
@@ -151,7 +157,7 @@ def uncommitted_records(client: Client, lags: Collection[PartitionLag]) -> dict[
     return {one: ends[one] - first[one] for one in sorted(uncommitted) if ends[one] > first[one]}
 
 
-def _existing(client: Client, partitions: Collection[TopicPartition]) -> dict[TopicPartition, bool]:
+def existing_partitions(client: Client, partitions: Collection[TopicPartition]) -> dict[TopicPartition, bool]:
     """The partitions that exist, and whether they have a leader."""
     return {
         key: partition.leader_id >= 0

@@ -133,15 +133,15 @@ def _describe_producers(client: Client, partitions: list[TopicPartition]) -> dic
 
 
 def hanging_transactions(
-    client: Client, partitions: list[TopicPartition], *, max_timeout_ms: int
+    client: Client, still_open: Iterable[OpenTransaction], *, max_timeout_ms: int
 ) -> list[OpenTransaction]:
-    """The open transactions that no coordinator will end.
+    """Those of the open transactions that no coordinator will end.
 
     A transaction hangs if its producer has written nothing for `max_timeout_ms`, and its coordinator does not list this
     partition in a transaction of the producer.
     """
     oldest_ms = time.time() * 1000 - max_timeout_ms
-    late = [one for one in open_transactions(client, partitions) if one.producer.last_timestamp <= oldest_ms]
+    late = [one for one in still_open if one.producer.last_timestamp <= oldest_ms]
     if not late:
         return []
     coordinated: set[tuple[int, str, int]] = set()

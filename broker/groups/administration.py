@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence, Set
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from millstream.broker.coordination import Reply
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.group_history import Recent
 from millstream.broker.groups.classic.group import ClassicGroup, describe
 from millstream.broker.groups.common.group import AssignedGroup
 from millstream.broker.groups.consumer.assignment import preferred_assignor
@@ -61,6 +62,16 @@ class GroupAdministration:
             except KafkaError as error:
                 described += [DescribedGroup(group_id=group_id, error_code=error.code) for group_id in of_partition]
         return described
+
+    async def history_of(self, group_id: str) -> tuple[Recent, Set[str]] | None:
+        """The recent events of a group of any protocol. None if the group is not here.
+
+        Also returns the topics that a user must be allowed to describe in order to see its members."""
+        try:
+            found: tuple[Recent, Set[str]] | None = await self._runtime.ask_about(group_id, partial(_history, group_id))
+        except KafkaError:
+            return None
+        return found
 
     async def describe_consumer_groups(self, group_ids: Sequence[str]) -> list[ConsumerGroupDescription]:
         """Describe consumer groups (ConsumerGroupDescribe).
@@ -200,6 +211,16 @@ def _describe(group_ids: Sequence[str], shard: GroupShard, decision: GroupDecisi
         describe(group_id, group if isinstance(group, ClassicGroup) else None) for group_id, group in groups.items()
     ]
     decision.reply(reply, described)
+
+
+def _history(group_id: str, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+    group = shard.groups.get(group_id)
+    if group is None:
+        decision.reply(reply, None)
+    elif isinstance(group, ClassicGroup):
+        decision.reply(reply, (group.history.recent(decision.now_ms), frozenset()))
+    else:
+        decision.reply(reply, (group.history.recent(decision.now_ms, group.epoch), frozenset(group.topics_of_epoch())))
 
 
 def _copy(group_type: str, group_ids: Sequence[str], shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:

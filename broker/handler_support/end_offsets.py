@@ -87,7 +87,7 @@ def _ends_here(
 
 
 async def list_offsets(
-    peer: PeerConnection, partitions: Sequence[TopicPartition], timestamp: int
+    peer: PeerConnection, partitions: Sequence[TopicPartition], timestamp: int, *, read_committed: bool = False
 ) -> dict[TopicPartition, int]:
     """Offsets of partitions that the other node leads. Partitions with an error are missing.
 
@@ -98,7 +98,9 @@ async def list_offsets(
         for topic, index in partitions[start : start + PARTITIONS_PER_REQUEST]:
             entry = topics.setdefault(topic, ListOffsetsTopic(name=topic))
             entry.partitions.append(ListOffsetsPartition(partition_index=index, timestamp=timestamp))
-        request = ListOffsetsRequest(replica_id=CONSUMER, topics=list(topics.values()))
+        request = ListOffsetsRequest(
+            replica_id=CONSUMER, isolation_level=int(read_committed), topics=list(topics.values())
+        )
         response = await peer.send(request, ListOffsetsResponse, version=LIST_OFFSETS_VERSION, timeout_ms=TIMEOUT_MS)
         for answered in response.topics:
             for each in answered.partitions:

@@ -1,7 +1,8 @@
 """DescribeGroups (API key 15): the state and the members of groups.
 
 v3 adds authorized operations (KIP-430), v4 group instance ids (KIP-345), v5 is flexible. For an unknown group, v6
-returns GROUP_ID_NOT_FOUND (KIP-1043), and older versions the state Dead.
+returns GROUP_ID_NOT_FOUND (KIP-1043), and older versions the state Dead. A tagged field of this project adds the recent
+rebalances of a group (`group_history.py`).
 """
 
 from __future__ import annotations
@@ -10,16 +11,19 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, TypeVar
 
 from millstream.broker.event_loop.slices import Steps, collect
+from millstream.broker.group_history import HISTORY_TAG, history_field
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import authorized_operations, split
+from millstream.broker.handler_support.access import authorized_operations, split, visible
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.request import RequestContext
-from millstream.broker.security import Resource
+from millstream.broker.security import DESCRIBE_TOPIC, Resource
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import groups as messages
 
 NOT_FOUND_MIN_VERSION = 6
 DEAD = "Dead"
+# The most groups of one request that get their history.
+HISTORIES_MAX = 10
 
 
 async def handle(
@@ -31,6 +35,9 @@ async def handle(
             if group.group_state == DEAD:
                 group.error_code = ErrorCode.GROUP_ID_NOT_FOUND
                 group.error_message = f"Group {group.group_id} not found."
+        if HISTORY_TAG in dict(request.unknown_tagged_fields or ()):
+            for group in described[:HISTORIES_MAX]:
+                await _add_history(services, context, group)
         return described
 
     groups = await describe(
@@ -42,6 +49,15 @@ async def handle(
         include_authorized_operations=request.include_authorized_operations,
     )
     return messages.DescribeGroupsResponse(groups=groups)
+
+
+async def _add_history(services: Services, context: RequestContext, group: messages.DescribedGroup) -> None:
+    """Add the history, unless the group's protocol hides its members from the sender because of their topics."""
+    found = await services.groups.administration.history_of(group.group_id)
+    if found is not None:
+        recent, topics = found
+        if len(await services.slices.run(visible(services, context, DESCRIBE_TOPIC, [*topics], str))) == len(topics):
+            group.unknown_tagged_fields = history_field(recent)
 
 
 class DescribedGroup(Protocol):

@@ -6,12 +6,15 @@ from collections.abc import Iterator
 
 import pytest
 from confluent_kafka import Producer
-from support.processes.console_cluster import TIMEOUT_S, SecuredCluster
+from support.processes.console_cluster import PASSWORD, TIMEOUT_S, SecuredCluster
 from support.processes.raw_client import RawClient
 from support.waiting import wait_until
 
+from millstream.broker.group_history import HISTORY_TAG, history_in
+from millstream.broker.security.client import login_with
 from millstream.protocol import ErrorCode
 from millstream.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
+from millstream.protocol.messages.groups import DescribeGroupsRequest
 
 pytestmark = pytest.mark.slow
 
@@ -80,11 +83,21 @@ def test_group_of_the_consumer_protocol_is_hidden_if_one_of_its_topics_is(cluste
     cluster.allow("bob", "describe", "group", group)
     cluster.allow("bob", "describe", "topic", "shown")
 
+    def gets_history() -> bool:
+        """The history names members, so DescribeGroups must hide it, too."""
+        request = DescribeGroupsRequest(groups=[group], unknown_tagged_fields=[(HISTORY_TAG, b"")])
+        with RawClient(f"127.0.0.1:{cluster.login_ports[OTHER]}") as client:
+            client.log_in(login_with("PLAIN", "bob", PASSWORD)("127.0.0.1"))
+            return history_in(client.call(request, version=5).groups[0].unknown_tagged_fields) is not None
+
     bob = cluster.console("bob")
     assert bob.refusal(f"/groups/{group}") == (403, f"group {group} has topics that you may not describe")
     assert group not in [each["group"] for each in bob.view("/groups")["groups"]]
 
+    assert not gets_history()
+
     cluster.allow("bob", "describe", "topic", "unshown")
+    assert gets_history()
     shown = bob.view(f"/groups/{group}")
     assert (shown["group_type"], len(shown["members"])) == ("consumer", 1)
 

@@ -5,14 +5,16 @@ from __future__ import annotations
 import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
+from confluent_kafka import TopicPartition
 from support.manual import PAGES, Page, matches, settings_of
 from support.processes import confluent
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
+from support.processes.confluent import consumer
 from support.processes.former_version import former_version
 from support.processes.ports import free_ports
 from support.waiting import wait_until
@@ -313,3 +315,18 @@ def test_rolling_upgrade_keeps_the_records(tmp_path):
         wait_until(lambda: "upgrade" not in page.shell("millstream cluster health").stdout)
 
         assert orders(cluster.bootstrap) == ORDERS
+
+
+def test_lag_of_a_group_whose_member_keeps_leaving_is_explained(tmp_path):
+    settings = {"group.initial.rebalance.delay.ms": "0"}
+    with BrokerProcess(tmp_path, settings) as node, Page("group-lag.md", tmp_path, node.bootstrap) as page:
+        page.shell("seq 2 | millstream produce orders").check_returncode()
+        for is_last in (False, True):
+            with closing(
+                consumer(node.bootstrap, group_id="billing", client_id="billing", enable_auto_commit=False)
+            ) as member:
+                member.subscribe(["orders"])
+                wait_until(lambda member=member: member.poll(0.01) or member.assignment())
+                if is_last:
+                    member.commit(offsets=[TopicPartition("orders", 0, 1)], asynchronous=False)
+                    page.repeat("groups describe")

@@ -197,9 +197,11 @@ class Pages:
                 groups = await self.groups.read(visitor, text)
                 return Found([groups], partial(groups_page, groups, text=text))
             case [name]:
-                group, found = await self.groups.find(visitor, name)
+                group, found, causes = await self.groups.explain(visitor, name)
                 history = self.groups.history.of(visitor.principal, name)
-                return Found([group], partial(group_page, group, found, history, can_change=self.can_change))
+                return Found(
+                    [group, causes], partial(group_page, group, found, causes, history, can_change=self.can_change)
+                )
             case [name, "queue"]:
                 group, _ = await self.groups.find(visitor, name)
                 queue = await queue_view(visitor, group, self.redriver)

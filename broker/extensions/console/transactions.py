@@ -11,6 +11,7 @@ from millstream.broker.extensions.console.messages.message_section import time_t
 from millstream.broker.extensions.console.rendering.html import Html, element
 from millstream.broker.extensions.console.rendering.layout import UNKNOWN, filter_field, found_line, page, table
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
+from millstream.broker.metadata import name_partitions
 from millstream.broker.network import PeerConnection
 from millstream.protocol.messages.transaction_states import (
     DescribeTransactionsRequest,
@@ -57,10 +58,12 @@ async def transaction_list(visitor: Visitor, text: str) -> TransactionList:
         listed = await peer.send(
             ListTransactionsRequest(), ListTransactionsResponse, version=VERSION, timeout_ms=TIMEOUT_MS
         )
-        ids = [each.transactional_id for each in listed.transaction_states]
-        ids = sorted(each for each in ids if text.lower() in each.lower())
+        # Open transactions come first, because they are the ones that hold consumers back.
+        states = listed.transaction_states
+        ranked = [(each.transaction_state not in OPEN_STATES, each.transactional_id) for each in states]
+        ids = [each for _, each in sorted(ranked) if text.lower() in each.lower()]
         if len(ids) > IDS_MAX:
-            result.notes.append(f"Node {node_id} has {len(ids):,} such ids. The first {IDS_MAX} are shown.")
+            result.notes.append(f"Node {node_id} has {len(ids):,} such ids. {IDS_MAX} are shown, preferring open ones.")
         request = DescribeTransactionsRequest(transactional_ids=ids[:IDS_MAX])
         described = await peer.send(request, DescribeTransactionsResponse, version=VERSION, timeout_ms=TIMEOUT_MS)
         return [_view(each, node_id) for each in described.transaction_states if not each.error_code]
@@ -117,13 +120,11 @@ def transactions_page(view: TransactionList, text: str) -> Html:
 
 
 def _row(each: TransactionView) -> Sequence[object]:
-    shown = ", ".join(each.partitions[:PARTITIONS_SHOWN])
-    more = len(each.partitions) - PARTITIONS_SHOWN
     return (
         each.transactional_id,
         element("span", each.state, class_="state"),
         UNKNOWN if each.started_ms is None else time_text(each.started_ms),
-        f"{shown} and {more} more" if more > 0 else shown or UNKNOWN,
+        name_partitions(each.partitions, PARTITIONS_SHOWN) or UNKNOWN,
         each.producer_id,
         each.producer_epoch,
         f"Node {each.coordinator}",

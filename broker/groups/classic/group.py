@@ -19,6 +19,7 @@ from collections.abc import Iterable
 from enum import StrEnum
 
 from millstream.broker.coordination import Reply, TimerKey
+from millstream.broker.group_history import GroupHistory
 from millstream.broker.groups.classic.generations import check_generation
 from millstream.broker.groups.classic.member import CONSUMER_PROTOCOL_TYPE, Member, Protocols, subscribed_topics
 from millstream.broker.groups.records import GroupDecision, GroupLogRecord, GroupRecord
@@ -85,6 +86,7 @@ class ClassicGroup:
         self.new_member_added = False
         # Number of members that support each protocol.
         self._supporters: Counter[str] = Counter()
+        self.history = GroupHistory()
 
     # --- queries -----------------------------------------------------------------------------------------------
 

@@ -9,6 +9,7 @@ from millstream.broker.groups.classic.generations import check_generation
 from millstream.broker.groups.classic.group import ClassicGroup, GroupState, expect_heartbeat
 from millstream.broker.groups.classic.rebalance import (
     complete_join,
+    note_timeout,
     rebalance_or_complete_join,
     remove_member,
 )
@@ -51,9 +52,11 @@ def session_expired(group: ClassicGroup, member_id: str, decision: GroupDecision
         # The member is waiting for a response, so it sends no heartbeats. The response restarts the timer.
         return
     logger.info("group %s: the session of member %s expired", group.group_id, member_id)
+    silent = f"its session expired (session.timeout.ms={member.session_timeout_ms})"
+    note_timeout(group, member_id, decision, "its first rebalance took too long" if member.is_new else silent)
     remove_member(group, member_id, decision, ErrorCode.UNKNOWN_MEMBER_ID)
     if group.state in (GroupState.STABLE, GroupState.COMPLETING_REBALANCE):
         reason = f"the session of member {member_id} expired"
-        rebalance_or_complete_join(group, decision, reason)
+        rebalance_or_complete_join(group, decision, reason, is_departure=True)
     elif group.state is GroupState.PREPARING_REBALANCE and group.has_all_members_joined:
         complete_join(group, decision)

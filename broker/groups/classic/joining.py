@@ -68,7 +68,8 @@ class Joiner:
 
     @property
     def reason(self) -> str:
-        return self.request.reason or "not provided"
+        """The client's reason, as the end of a sentence."""
+        return f" (client reason: {self.request.reason})" if self.request.reason else ""
 
     def refuse(self, code: ErrorCode, member_id: str, decision: GroupDecision) -> None:
         decision.reply(self.reply, JoinGroupResponse(error_code=code, member_id=member_id))
@@ -158,7 +159,7 @@ def _add(group: ClassicGroup, joiner: Joiner, decision: GroupDecision, member_id
     # Remove the new member if its join is not answered in time. It sends no heartbeats while it waits, so nothing else
     # shows that its client has disconnected and joined again under a new id.
     decision.schedule(heartbeat_timer(group, member_id), NEW_MEMBER_JOIN_TIMEOUT_MS)
-    reason = f"{member_id} joins (client reason: {joiner.reason})"
+    reason = f"{member_id} joins{joiner.reason}"
     rebalance_or_complete_join(group, decision, reason)
 
 
@@ -190,7 +191,7 @@ def _rejoin(group: ClassicGroup, joiner: Joiner, decision: GroupDecision) -> Non
 def _update_and_rebalance(group: ClassicGroup, joiner: Joiner, decision: GroupDecision, member: Member) -> None:
     _update(group, joiner, decision, member)
     _wait_for_rebalance(group, joiner, decision, member.member_id)
-    reason = f"{member.member_id} joins again (client reason: {joiner.reason})"
+    reason = f"{member.member_id} joins again{joiner.reason}"
     rebalance_or_complete_join(group, decision, reason)
 
 

@@ -40,7 +40,8 @@ def leave(
         )
     left = [response.member_id or str(response.group_instance_id) for response in responses if not response.error_code]
     if left and group.can_rebalance and group.state is not GroupState.EMPTY:
-        rebalance_or_complete_join(group, decision, f"{', '.join(left)} left")
+        given = next((f" (client reason: {each.reason})" for each in request.members if each.reason), "")
+        rebalance_or_complete_join(group, decision, f"{', '.join(left)} left{given}", is_departure=True)
     elif left:
         maybe_complete_join(group, decision)
     decision.reply(reply, LeaveGroupResponse(members=responses))

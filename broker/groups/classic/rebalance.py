@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 
 from millstream.broker.coordination import TimerKey
+from millstream.broker.group_history import member_text
 from millstream.broker.groups.classic.group import ClassicGroup, GroupState, expect_heartbeat, heartbeat_timer
 from millstream.broker.groups.records import GroupDecision, GroupRecord
 from millstream.protocol.errors import ErrorCode
@@ -37,15 +38,19 @@ def sync_timer(group: ClassicGroup) -> TimerKey:
 # --- starting a rebalance --------------------------------------------------------------------------------------
 
 
-def rebalance_or_complete_join(group: ClassicGroup, decision: GroupDecision, reason: str) -> None:
+def rebalance_or_complete_join(
+    group: ClassicGroup, decision: GroupDecision, reason: str, *, is_departure: bool = False
+) -> None:
     """The members changed: start a rebalance, or check whether the current one is complete."""
     if group.can_rebalance:
-        prepare_rebalance(group, decision, reason)
+        prepare_rebalance(group, decision, reason, is_departure=is_departure)
     else:
         maybe_complete_join(group, decision)
 
 
-def prepare_rebalance(group: ClassicGroup, decision: GroupDecision, reason: str) -> None:
+def prepare_rebalance(group: ClassicGroup, decision: GroupDecision, reason: str, *, is_departure: bool = False) -> None:
+    """Start a rebalance. `reason` is for people, and so is `is_departure`: a member has left, or was removed."""
+    group.history.note_rebalance(decision.now_ms, reason, is_departure=is_departure)
     if group.state is GroupState.COMPLETING_REBALANCE:
         refuse_syncs(group, decision, ErrorCode.REBALANCE_IN_PROGRESS)
     group.pending_sync.clear()
@@ -126,6 +131,7 @@ def complete_join(group: ClassicGroup, decision: GroupDecision) -> None:
     group.is_initial_rebalance = False
     late = [m for m in group.members.values() if m.member_id not in group.joining and not m.group_instance_id]
     for member in late:
+        note_timeout(group, member.member_id, decision, "it did not join again in time (max.poll.interval.ms)")
         group.remove(member.member_id)
         decision.cancel(heartbeat_timer(group, member.member_id))
     if late:
@@ -213,8 +219,16 @@ def sync_phase_ended(group: ClassicGroup, decision: GroupDecision) -> None:
         return
     missing = sorted(group.pending_sync)
     for member_id in missing:
+        note_timeout(group, member_id, decision, "it did not ask for its assignment in time")
         remove_member(group, member_id, decision, ErrorCode.UNKNOWN_MEMBER_ID)
-    prepare_rebalance(group, decision, f"{', '.join(missing)} did not sync in time")
+    prepare_rebalance(group, decision, f"{', '.join(missing)} did not sync in time", is_departure=True)
+
+
+def note_timeout(group: ClassicGroup, member_id: str, decision: GroupDecision, reason: str) -> None:
+    """Add to the group's history that a member is about to be removed."""
+    member = group.members[member_id]
+    name = member_text(member.client_id, member.client_host)
+    group.history.note_timeout(decision.now_ms, f"{name} was removed, because {reason}")
 
 
 # --- records: one for each generation --------------------------------------------------------------------------------

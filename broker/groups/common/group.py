@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Generic, Self, TypeVar
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.coordination import TimerKey
+from millstream.broker.group_history import GroupHistory, member_text
 from millstream.broker.groups.common.member import LEAVE_FOR_NOW_EPOCH, AssignedMember, MemberState
 from millstream.broker.groups.common.records import Part, PartRecord, message_classes
 from millstream.broker.groups.group import Topics
@@ -78,6 +79,8 @@ class AssignedGroup(ABC, Generic[M, A]):
         # Not replicated: the cluster's topics when `metadata_hash` was last checked. While they stay the same object,
         # the hash need not be computed again.
         self.topics_seen: Mapping[str, TopicImage] | None = None
+        # Not replicated either. Copies of the group share it.
+        self.history = GroupHistory()
 
     def copy(self) -> Self:
         """An independent copy of the replicated state."""
@@ -316,6 +319,9 @@ class AssignedGroup(ABC, Generic[M, A]):
         reason = _REASONS[kind]
         logger.info("group %s removes member %s (epoch %d): %s", self.group_id, member_id, member.epoch, reason)
         self.remove([member_id], group_config, decision)
+        removed = f"{member_text(*member.client)} was removed, because {reason}"
+        self.history.note_rebalance(decision.now_ms, removed, is_departure=True, epoch=self.epoch + 1)
+        self.history.note_timeout(decision.now_ms, removed, epoch=self.epoch + 1)
         decision.schedule(key, RETRY_MS)
 
 
@@ -340,6 +346,16 @@ class Draft(Generic[G]):
             self.group.replay(record)
             self._decision.records.append(record)
 
+    def note_rebalance(self, otherwise: str) -> None:
+        """Add the new epoch to the history. `otherwise` is its reason if no member has joined or left."""
+        before, after = self._original.members, self.group.members
+        joined = [member_text(*after[each].client) for each in sorted(after.keys() - before.keys())]
+        left = [member_text(*before[each].client) for each in sorted(before.keys() - after.keys())]
+        reason = f"{', '.join(joined)} joins" if joined else f"{', '.join(left)} left" if left else otherwise
+        self.group.history.note_rebalance(
+            self._decision.now_ms, reason, is_departure=bool(left), epoch=self.group.epoch
+        )
+
 
 def update_epoch(draft: Draft[G], group_config: GroupConfig, *, is_changed: bool) -> None:
     """Begin a new group epoch if the caller changed the group (`is_changed`), or if a topic of the group changed."""
@@ -349,6 +365,7 @@ def update_epoch(draft: Draft[G], group_config: GroupConfig, *, is_changed: bool
     newest_hash = _metadata_hash(existing_topics(group.topics_of_epoch(), topics))
     if is_changed or newest_hash != group.metadata_hash:
         draft.write(*group.next_epoch(newest_hash, group_config))
+        draft.note_rebalance("a subscription or a setting changed" if is_changed else "a subscribed topic changed")
     else:
         group.topics_seen = topics
 

@@ -55,6 +55,11 @@ class AssignedMember(Generic[A]):
     revoking: Mapping[A, int] = field(default_factory=dict)
 
     @property
+    def client(self) -> tuple[str, str]:
+        """The client id and the host of the member."""
+        raise NotImplementedError
+
+    @property
     def instance_id(self) -> str | None:
         """The instance id of a static member, or None. Share groups have no static members."""
         return None

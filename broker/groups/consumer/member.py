@@ -49,6 +49,10 @@ class Member(AssignedMember[TopicIdPartition]):
     subscription: Subscription = Subscription()
 
     @property
+    def client(self) -> tuple[str, str]:
+        return self.subscription.client_id, self.subscription.client_host
+
+    @property
     def instance_id(self) -> str | None:
         return self.subscription.instance_id
 

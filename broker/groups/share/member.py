@@ -30,6 +30,10 @@ class Subscription:
 class Member(AssignedMember[TopicIdPartition]):
     subscription: Subscription = Subscription()
 
+    @property
+    def client(self) -> tuple[str, str]:
+        return self.subscription.client_id, self.subscription.client_host
+
     def with_target(self, epoch: int, target: Iterable[TopicIdPartition]) -> Member:
         """The member with the target assignment of `epoch`. It takes effect at once: members share partitions, so
         nobody has to give up a partition first."""

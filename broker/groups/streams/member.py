@@ -53,6 +53,10 @@ class Member(AssignedMember[AssignedTask]):
     metadata: StreamsGroupMemberMetadataValue = field(default_factory=StreamsGroupMemberMetadataValue)
 
     @property
+    def client(self) -> tuple[str, str]:
+        return self.metadata.client_id, self.metadata.client_host
+
+    @property
     def instance_id(self) -> str | None:
         return self.metadata.instance_id
 

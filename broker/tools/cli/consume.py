@@ -17,7 +17,13 @@ from millstream.broker.client.consumer import Batches, Progress, consume
 from millstream.broker.client.errors import Unreachable
 from millstream.broker.client.group_consumer import GroupConsumer
 from millstream.broker.client.record_objects import Decode, no_schema
-from millstream.broker.tools.cli.consume_positions import BEGINNING, begin, checked_start, start_positions
+from millstream.broker.tools.cli.consume_positions import (
+    BEGINNING,
+    begin,
+    checked_start,
+    say_if_held_back,
+    start_positions,
+)
 from millstream.broker.tools.cli.interrupts import Interrupts
 from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing
 from millstream.broker.tools.cli.output import progress_bar
@@ -126,6 +132,8 @@ def consume_topic(
         partitions = [
             (name, number) for name in topics for number in dict.fromkeys(partition or client.partitions(name))
         ]
+        if read_committed:
+            say_if_held_back(client, partitions)
         member = None
         if group is not None:
             member = GroupConsumer(

@@ -36,7 +36,7 @@ def begin(
     """The offsets to read: from the `--from` value `start` to the present end, or without an end if `follow`."""
     # Get the end offsets before the start offsets. Otherwise, records that arrive in between would be printed in
     # addition to the last N.
-    ends = None if follow else _present_ends(client, partitions, read_committed=read_committed)
+    ends = None if follow else end_offsets(client, partitions, read_committed=read_committed)
     positions = start_positions(client, partitions, start, read_committed=read_committed, ends=ends)
     return Progress(positions, ends or {}, read_committed=read_committed)
 
@@ -94,18 +94,14 @@ def _time_ms(start: str) -> int:
         ) from None
 
 
-def _present_ends(client: Client, partitions: list[TopicPartition], *, read_committed: bool) -> Offsets:
-    """The present end of each partition. With `read_committed`, report those that end early at an open transaction."""
-    ends = end_offsets(client, partitions)
-    if not read_committed:
-        return ends
+def say_if_held_back(client: Client, partitions: list[TopicPartition]) -> None:
+    """Say if an open transaction hides the last records of partitions from a read_committed consumer."""
     # Get the last stable offsets after the end offsets, or records written in between would seem to be held back
     # by an open transaction.
+    ends = end_offsets(client, partitions)
     stable = end_offsets(client, partitions, read_committed=True)
-    hidden = [one for one in partitions if stable[one] < ends[one]]
-    if hidden:
+    if hidden := [one for one in partitions if stable[one] < ends[one]]:
         say(
             f"An open transaction hides the last records of {counted(len(hidden), 'partition')} until it ends: see "
             "`millstream transactions list` and `millstream transactions find-hanging`."
         )
-    return stable

@@ -9,6 +9,8 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import list_groups
+from millstream.broker.metadata import CONSUMER_OFFSETS
+from millstream.broker.tools.cli.coordinators import warn_if_incomplete
 
 AllGroups = Annotated[bool, typer.Option("--all-groups", help="All consumer groups.")]
 
@@ -29,6 +31,7 @@ def chosen_groups(client: Client, names: list[str] | None, *, all_groups: bool) 
         for group in list_groups(client)
         if (group.group_type or "").lower() in _TYPES and group.protocol_type in _PROTOCOLS
     ]
+    warn_if_incomplete(client, CONSUMER_OFFSETS, "groups may be left out")
     if not found:
         raise ClientError("there are no consumer groups")
     return found

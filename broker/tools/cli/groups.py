@@ -22,6 +22,9 @@ from millstream.broker.client.groups import (
     uncommitted_records,
 )
 from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue, forget_topics
+from millstream.broker.metadata import CONSUMER_OFFSETS
+from millstream.broker.tools.cli.coordinators import warn_if_incomplete
+from millstream.broker.tools.cli.group_causes import Explanation, explain
 from millstream.broker.tools.cli.group_selection import AllGroups, chosen_groups
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, NamesOnly, parse_partitions
@@ -111,6 +114,7 @@ def list_all(
         }
         for group in list_groups(client)
     ]
+    warn_if_incomplete(client, CONSUMER_OFFSETS, "groups may be missing")
     rows = [row for row in rows if all(row[key].lower() in words for key, words in wanted.items() if words)]
     if names:
         show(*(row["group"] for row in rows))
@@ -144,6 +148,9 @@ def describe(
     first record that it has not finished. Its lag is the number of unfinished records.
     A streams group shows the topics that its application reads.
 
+    Below the table are the causes of a lag that brokers can know, such as an open transaction or members that time out,
+    and the rebalances of the last 30 minutes. They are printed to standard error.
+
     \b
     Examples:
       millstream groups describe billing
@@ -152,7 +159,7 @@ def describe(
     """
     described = [_described(client, group) for group in chosen_groups(client, groups, all_groups=all_groups)]
     if as_json:
-        show_json([_as_object(*each) for each in described])
+        show_json([_as_object(*each) | _explained(client, each[0], each[1], each[3]).as_json() for each in described])
         return
     for description, rows, queue, uncommitted in described:
         _show_state(description, rows, queue, uncommitted)
@@ -161,6 +168,8 @@ def describe(
         elif not state:
             _show_offsets(description, rows, queue)
             _show_uncommitted(uncommitted)
+        if members or not state:
+            _explained(client, description, rows, uncommitted).say()
 
 
 def _described(client: Client, group: str) -> tuple[GroupDescription, list[Row], Queue | None, Uncommitted]:
@@ -171,6 +180,17 @@ def _described(client: Client, group: str) -> tuple[GroupDescription, list[Row],
         return description, _share_rows(description, queue.partitions), queue, {}
     lags = group_lag(client, group, description.members)
     return description, [_lag_row(lag) for lag in lags], None, uncommitted_records(client, lags)
+
+
+def _explained(client: Client, description: GroupDescription, rows: list[Row], uncommitted: Uncommitted) -> Explanation:
+    positions: dict[TopicPartition, int | None] = dict.fromkeys(uncommitted)
+    lagging = list(uncommitted)
+    for row in rows:
+        key, position = (str(row["topic"]), int(str(row["partition"]))), row.get("committed", row.get("start"))
+        positions[key] = position if isinstance(position, int) else None
+        if row["lag"]:
+            lagging.append(key)
+    return explain(client, description, positions, sorted(lagging))
 
 
 def _show_state(description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted) -> None:

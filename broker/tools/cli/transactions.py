@@ -15,7 +15,10 @@ from millstream.broker.client.transactions import (
     describe_transaction,
     hanging_transactions,
     list_transactions,
+    open_transactions,
 )
+from millstream.broker.metadata import TRANSACTION_STATE, name_partitions
+from millstream.broker.tools.cli.coordinators import warn_if_incomplete
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import counted, partition_names, say, show_json, show_result, show_rows
@@ -64,6 +67,7 @@ def list_all(
         "coordinator": "COORDINATOR",
     }
     show_rows(rows, columns=columns, as_json=as_json, empty="There are no transactional ids.")
+    warn_if_incomplete(client, TRANSACTION_STATE, "transactional ids may be missing")
 
 
 @app.command("describe", cls=KafkaCommand)
@@ -133,7 +137,8 @@ def find_hanging(
     if topic is None and partition is not None:
         raise typer.BadParameter("name the topic too", param_hint="--partition")
     partitions = _partitions(client, topic, partition)
-    found = hanging_transactions(client, partitions, max_timeout_ms=max_timeout * 60_000)
+    still_open = open_transactions(client, partitions)
+    found = hanging_transactions(client, still_open, max_timeout_ms=max_timeout * 60_000)
     columns = {
         "topic": "TOPIC",
         "partition": "PARTITION",
@@ -144,6 +149,14 @@ def find_hanging(
     }
     rows = [_hanging_row(one) for one in found]
     show_rows(rows, columns=columns, as_json=as_json, empty="There are no hanging transactions.")
+    if found:
+        # Without its coordinator, a transaction seems to hang, and an operator might abort one that is committed.
+        warn_if_incomplete(client, TRANSACTION_STATE, "these transactions may only wait for their coordinator")
+    elif names := partition_names(dict.fromkeys((one.topic, one.partition) for one in still_open)):
+        say(
+            f"Transactions are open in {name_partitions(names)}. They hold back read_committed consumers too, until "
+            "their producer or their timeout ends them: see `millstream transactions list`."
+        )
 
 
 def _partitions(client: Client, topic: str | None, partition: int | None) -> list[TopicPartition]:

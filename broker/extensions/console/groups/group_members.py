@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from millstream.broker.client.group_members import NEWER_PROTOCOLS, Member, classic_members_of, members_of
+from millstream.broker.group_history import HISTORY_TAG, Recent, history_in
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.protocol import TopicPartition
@@ -36,11 +37,13 @@ class MemberView:
 class GroupMembers:
     """The state and members of a group.
 
-    `group_type` has the same values as `MemberView.protocol`. `members` has each member with its partitions."""
+    `group_type` has the same values as `MemberView.protocol`. `members` has each member with its partitions.
+    `recent` is None if the history of the group was not asked for, or not reported."""
 
     group_type: str
     state: str
     members: Sequence[tuple[MemberView, Sequence[TopicPartition]]]
+    recent: Recent | None = None
 
 
 # Stands for a group with topics that the visitor may not describe. The protocol hides its state and its members.
@@ -48,9 +51,10 @@ HIDDEN = GroupMembers("", "", ())
 
 
 async def describe_groups(peer: PeerConnection, names: Sequence[str]) -> Mapping[str, GroupMembers]:
-    """The groups that this node coordinates. Raises PeerUnreachable."""
+    """The groups that this node coordinates. A single one comes with its history. Raises PeerUnreachable."""
+    tags = [(HISTORY_TAG, b"")] if len(names) == 1 else None
     classic = await peer.send(
-        DescribeGroupsRequest(groups=list(names)),
+        DescribeGroupsRequest(groups=list(names), unknown_tagged_fields=tags),
         DescribeGroupsResponse,
         version=DESCRIBE_GROUPS_VERSION,
         timeout_ms=TIMEOUT_MS,
@@ -69,6 +73,9 @@ async def describe_groups(peer: PeerConnection, names: Sequence[str]) -> Mapping
     if not found and any(group.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS for group in classic.groups):
         # Report the loading coordinator. An empty result would make the page say that there is no such group.
         raise PeerUnreachable("it has just started, and still loads them. Try again in a moment")
+    for group in classic.groups:
+        if (recent := history_in(group.unknown_tagged_fields)) and found.get(group.group_id, HIDDEN) is not HIDDEN:
+            found[group.group_id] = replace(found[group.group_id], recent=recent)
     return found
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from heapq import nlargest
 
 from millstream.broker.extensions.console.groups.group_actions import NewOffset, ResetPlan, Target
+from millstream.broker.extensions.console.groups.group_causes import GroupCauses
 from millstream.broker.extensions.console.groups.group_members import MemberView
 from millstream.broker.extensions.console.groups.group_views import (
     GROUPS_MAX,
@@ -97,7 +98,9 @@ def group_lags(groups: Sequence[GroupSummary]) -> Html:
     return table(("Group", "#Members", "#Lag", "#Lag in time"), rows)
 
 
-def group_page(group: GroupView, view: GroupList, history: Sequence[LagSample], *, can_change: bool) -> Html:
+def group_page(
+    group: GroupView, view: GroupList, causes: GroupCauses, history: Sequence[LagSample], *, can_change: bool
+) -> Html:
     times_s = [each.time_s for each in history]
     return page(
         group.group,
@@ -117,6 +120,7 @@ def group_page(group: GroupView, view: GroupList, history: Sequence[LagSample], 
                     else []
                 ),
             ),
+            _causes(causes),
             element(
                 "div",
                 chart("Lag", times_s, [each.lag for each in history], lambda lag: f"{lag:,.0f}"),
@@ -137,12 +141,27 @@ def group_page(group: GroupView, view: GroupList, history: Sequence[LagSample], 
                 if group.members
                 else element("p", "No consumer is connected.", class_="empty"),
             ),
+            _rebalances(causes),
             id="live",
             data_refresh=REFRESH_S,
         ),
         *_changes(group) if can_change else (),
         section="groups",
     )
+
+
+def _causes(found: GroupCauses) -> Html | None:
+    if not found.causes:
+        return None
+    items = [element("li", cause.text) for cause in found.causes]
+    return element("section", element("h2", "What holds this group back"), element("ul", *items))
+
+
+def _rebalances(found: GroupCauses) -> Html | None:
+    if not found.rebalances:
+        return None
+    rows = [(f"{duration(each.age_ms / 1000)} ago", each.reason) for each in found.rebalances]
+    return element("section", element("h2", "Recent rebalances"), table(("When", "Reason"), rows))
 
 
 def _lag_table(partitions: Sequence[LagView]) -> Html:

@@ -13,6 +13,7 @@ from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.group_metrics import GroupLag, LagReader
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
+from millstream.broker.extensions.console.groups.group_causes import GroupCauses, group_causes
 from millstream.broker.extensions.console.groups.group_members import HIDDEN, GroupMembers, MemberView, describe_groups
 from millstream.broker.extensions.console.groups.lag_history import LagHistory
 from millstream.broker.extensions.console.groups.share_offsets import share_offsets
@@ -153,13 +154,25 @@ class GroupReader:
 
     async def find(self, visitor: Visitor, name: str) -> tuple[GroupView, GroupList]:
         """One group, with the notes about it. Raises HttpError if it does not exist."""
-        visitor.require(DESCRIBE_GROUP, name)
         notes: list[str] = []
+        group, _ = await self._one(visitor, name, notes)
+        return group, GroupList([group], notes)
+
+    async def explain(self, visitor: Visitor, name: str) -> tuple[GroupView, GroupList, GroupCauses]:
+        """Like `find`, with the causes of the group's lag."""
+        notes: list[str] = []
+        group, members = await self._one(visitor, name, notes)
+        positions = {(each.topic, each.partition): each.committed_offset for each in group.partitions}
+        ends = {(each.topic, each.partition): each.end_offset or 0 for each in group.partitions if each.lag}
+        return group, GroupList([group], notes), await group_causes(visitor, members, positions, ends, notes)
+
+    async def _one(self, visitor: Visitor, name: str, notes: list[str]) -> tuple[GroupView, GroupMembers]:
+        visitor.require(DESCRIBE_GROUP, name)
         found = await self._find(visitor, "", name, notes)
         if not found:
             raise HttpError(HTTPStatus.NOT_FOUND, ". ".join([f"there is no group {name}", *notes]))
         [group] = await self._views(visitor, *await self._complete(found[:1]))
-        return group, GroupList([group], notes)
+        return group, found[0].described
 
     async def _find(self, visitor: Visitor, text: str, name: str | None, notes: list[str]) -> list[_Found]:
         """The groups of all nodes, or only the group `name`. Raises HttpError if that one is hidden."""

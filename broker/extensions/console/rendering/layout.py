@@ -7,7 +7,7 @@ from http import HTTPStatus
 
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.topics.retention import UNLIMITED
-from millstream.broker.text import plain_text, size_text
+from millstream.broker.text import duration_text, plain_text, size_text
 
 NAVIGATION = (
     ("Overview", ""),
@@ -265,16 +265,7 @@ def number(value: int | None) -> str:
 
 
 def duration(seconds: float | None) -> str:
-    """For example "0.4 s", "12 s" or "5 min"."""
-    if seconds is None:
-        return UNKNOWN
-    if seconds < 1:
-        return f"{seconds:.1f} s" if seconds else "0 s"
-    for length, unit in ((86_400, "days"), (3_600, "h"), (60, "min")):
-        # Use a unit only for two or more of it, because rounding would turn "90 min" into "2 h".
-        if seconds >= 2 * length:
-            return f"{seconds / length:,.0f} {unit}"
-    return f"{seconds:.0f} s"
+    return UNKNOWN if seconds is None else duration_text(seconds)
 
 
 def size(size_bytes: int | None) -> str:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
-from support.waiting import pause
+from support.processes.console_client import ConsoleClient, console_url
+from support.waiting import pause, wait_until
 
 import millstream
 from millstream.broker.client.offsets import commit_offsets
@@ -34,6 +36,27 @@ def test_other_partitions_are_shown_when_one_has_no_leader(capfd: pytest.Capture
             (0, None, None),
             (0, 0, 0),
         ]
+        assert [each["kind"] for each in described["causes"]] == ["no_leader"]
 
         assert run(["transactions", "find-hanging", "orders", *address]) == 0
         assert "Left out 1 partition without a leader" in capfd.readouterr().err
+
+
+def test_lists_warn_and_the_overview_names_the_cause_when_a_coordinator_is_dead(capfd):
+    with millstream.Cluster(nodes=3, settings={"admin.port": 0}) as cluster:
+        address = ["-b", cluster.bootstrap]
+        for topic in ("__consumer_offsets", "__transaction_state"):
+            assert run(["topics", "create", topic, "--replica-assignment", "1,3", *address]) == 0
+        assert run(["groups", "list", *address]) == 0
+        assert "may be missing" not in capfd.readouterr().err
+        cluster.kill(3)
+        console = ConsoleClient(console_url(cluster.directory / "node-1" / "node.log"))
+        wait_until(lambda: "Without a leader" in console.page("/"))
+        address = ["-b", console.view("/")["nodes"][0]["address"]]
+
+        for command in ("groups", "transactions"):
+            assert run([command, "list", *address]) == 0
+            assert "may be missing" in capfd.readouterr().err
+        [red] = re.findall('<ul class="problem">(.*?)</ul>', console.page("/"))
+        assert red.startswith("<li>Node 3 is not available")
+        assert "Without a leader" not in red

@@ -92,6 +92,19 @@ def test_consume_omits_aborted_and_open_transactions_when_reading_committed(
     assert millstream(command) == "committed\n"
 
 
+def test_find_hanging_mentions_transactions_that_are_only_open(broker, producer, topic, capfd):
+    assert run(["transactions", "find-hanging", topic, "-b", broker.bootstrap]) == 0
+
+    assert f"Transactions are open in {topic}-0." in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("option", [["--group", "behind-a-transaction"], ["--timeout-ms", "1"]])
+def test_consume_reports_an_open_transaction_in_a_group_and_while_it_waits(broker, producer, topic, capfd, option):
+    assert run(["consume", topic, "--isolation-level", "read_committed", *option, "-b", broker.bootstrap]) == 0
+
+    assert "hides the last records of 1 partition" in capfd.readouterr().err
+
+
 def test_consume_reports_that_an_open_transaction_hides_records(
     broker: BrokerProcess, producer: Producer, topic: str, capfd: pytest.CaptureFixture[str]
 ) -> None:

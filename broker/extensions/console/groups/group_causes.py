@@ -1,0 +1,83 @@
+"""Collects the causes of a group's lag for its page."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+
+from millstream.broker.extensions.console.gateway.nodes import ask_nodes
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.groups.group_members import GroupMembers
+from millstream.broker.extensions.console.transactions import transaction_list
+from millstream.broker.group_history import Event, Recent
+from millstream.broker.handler_support.end_offsets import list_offsets
+from millstream.broker.health.groups import Cause, GroupFacts, Holder, held_back, lag_causes
+from millstream.broker.metadata import NO_LEADER
+from millstream.broker.network import PeerConnection
+from millstream.protocol import TopicPartition
+from millstream.protocol.messages.groups import SHARE_PROTOCOL
+from millstream.protocol.messages.list_offsets import LATEST
+
+
+@dataclass(frozen=True, slots=True)
+class GroupCauses:
+    """Why a group lags. Its recent `rebalances` and `timeouts` begin with the newest."""
+
+    causes: list[Cause]
+    rebalances: Sequence[Event]
+    timeouts: Sequence[Event]
+
+
+async def group_causes(
+    visitor: Visitor,
+    group: GroupMembers,
+    positions: Mapping[TopicPartition, int | None],
+    lagging_ends: Mapping[TopicPartition, int],
+    notes: list[str],
+) -> GroupCauses:
+    """Find the causes. Adds to `notes` what is missing.
+
+    `positions` has the committed offset of each partition of the group, or None. `lagging_ends` has the end offsets of
+    those with a lag."""
+    topics = {name: visitor.view.topic(name) for name in {name for name, _ in positions}}
+    of_leader: dict[int, list[TopicPartition]] = {}
+    for key in positions:
+        if (topic := topics[key[0]]) is not None and key[1] < len(topic.partitions):
+            leader = topic.partitions[key[1]].leader
+            if leader == NO_LEADER or key in lagging_ends:
+                of_leader.setdefault(leader, []).append(key)
+    leaderless = of_leader.pop(NO_LEADER, [])
+
+    async def ask(node_id: int, peer: PeerConnection) -> dict[TopicPartition, int]:
+        return await list_offsets(peer, of_leader[node_id], LATEST, read_committed=True)
+
+    answers = await ask_nodes(of_leader, visitor.connect, ask, "The open transactions", notes)
+    held = held_back(positions, {key: offset for each in answers for key, offset in each.items()}, lagging_ends)
+    recent = group.recent or Recent()
+    facts = GroupFacts(
+        state=group.state,
+        is_shared=group.group_type == SHARE_PROTOCOL,
+        assignments=[assigned for _, assigned in group.members],
+        lagging=list(lagging_ends),
+        leaderless=leaderless,
+        held_back=held,
+        holders=await _holders(visitor, held) if held else {},
+        recent=recent,
+    )
+    return GroupCauses(lag_causes(facts), recent.rebalances, recent.timeouts)
+
+
+async def _holders(visitor: Visitor, partitions: Collection[TopicPartition]) -> dict[TopicPartition, Holder]:
+    """The oldest open transaction in each of these partitions."""
+    wanted = {f"{topic}-{index}": (topic, index) for topic, index in partitions}
+    holders: dict[TopicPartition, Holder] = {}
+    now_ms = round(time.time() * 1000)
+    for each in (await transaction_list(visitor, "")).transactions:
+        if each.started_ms is None:
+            continue
+        holder = Holder(each.transactional_id, max(0, now_ms - each.started_ms), each.timeout_ms)
+        for key in [wanted[name] for name in each.partitions if name in wanted]:
+            if key not in holders or holder.open_ms > holders[key].open_ms:
+                holders[key] = holder
+    return holders

@@ -1,0 +1,182 @@
+"""Why a group lags, as far as brokers can know. `millstream groups describe` and the console show these causes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from millstream.broker.group_history import EVENTS_MAX, Event, Recent
+from millstream.broker.metadata import name_partitions
+from millstream.broker.text import count_text, duration_text
+from millstream.protocol import TopicPartition
+
+# The most partitions that a cause lists by name, and the most open transactions that are explained.
+NAMED_MAX = 5
+STABLE = "Stable"
+# In these states of a classic group, members wait for each other.
+REBALANCING = ("PreparingRebalance", "CompletingRebalance")
+
+
+class CauseKind(StrEnum):
+    """The kind of a cause. Programs use these names, so they never change."""
+
+    NO_LEADER = "no_leader"
+    OPEN_TRANSACTION = "open_transaction"
+    MEMBER_TIMEOUTS = "member_timeouts"
+    REBALANCES = "rebalances"
+    REBALANCING = "rebalancing"
+    NO_MEMBERS = "no_members"
+    UNASSIGNED = "unassigned"
+    IDLE_MEMBERS = "idle_members"
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    kind: CauseKind
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class Holder:
+    """The open transaction that holds a partition back, as its coordinator describes it."""
+
+    transactional_id: str
+    open_ms: int
+    timeout_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class HeldBack:
+    """A partition whose last stable offset is before its end."""
+
+    stable_offset: int
+    end_offset: int
+
+
+@dataclass(frozen=True, slots=True)
+class GroupFacts:
+    """What is known about a group.
+
+    `assignments` has the partitions of each member, and `lagging` those with a lag. `holders` lacks the transactions
+    that the reader may not see, and those that no coordinator knows."""
+
+    state: str
+    is_shared: bool
+    assignments: Sequence[Sequence[TopicPartition]]
+    lagging: Sequence[TopicPartition]
+    leaderless: Sequence[TopicPartition]
+    held_back: Mapping[TopicPartition, HeldBack]
+    holders: Mapping[TopicPartition, Holder]
+    recent: Recent
+
+
+def held_back(
+    positions: Mapping[TopicPartition, int | None],
+    stable_offsets: Mapping[TopicPartition, int],
+    end_offsets: Mapping[TopicPartition, int],
+) -> dict[TopicPartition, HeldBack]:
+    """The partitions in which an open transaction hides records from the group, with those to explain first.
+
+    `positions` are the committed offsets. A group that has committed past the transaction does not wait for it."""
+    found = {
+        key: HeldBack(stable, end_offsets[key])
+        for key, stable in stable_offsets.items()
+        if key in end_offsets and (positions.get(key) or 0) <= stable < end_offsets[key]
+    }
+    return dict(sorted(found.items(), key=lambda item: (item[1].stable_offset - item[1].end_offset, item[0])))
+
+
+def lag_causes(group: GroupFacts) -> list[Cause]:
+    """The causes, with those first that stop the group."""
+    return [*_of_partitions(group), *_of_history(group.recent), *_of_members(group)]
+
+
+def event_text(event: Event) -> str:
+    return f"{duration_text(event.age_ms / 1000)} ago: {event.reason}"
+
+
+def _of_partitions(group: GroupFacts) -> Iterator[Cause]:
+    if group.leaderless:
+        yield Cause(
+            CauseKind.NO_LEADER,
+            f"Without a leader, so that nobody can read them and the lag leaves them out: {_some(group.leaderless)}. "
+            "See `millstream cluster health`.",
+        )
+    keys = list(group.held_back)
+    for key in keys[:NAMED_MAX]:
+        yield Cause(CauseKind.OPEN_TRANSACTION, _of_transaction(key, group.held_back[key], group.holders.get(key)))
+    if others := keys[NAMED_MAX:]:
+        yield Cause(CauseKind.OPEN_TRANSACTION, f"Open transactions also hold back {_some(others)}.")
+
+
+def _of_transaction(key: TopicPartition, held: HeldBack, holder: Holder | None) -> str:
+    problem = (
+        f"An open transaction holds back {key[0]}-{key[1]} at offset {held.stable_offset}, which is "
+        f"{held.end_offset - held.stable_offset:,} before its end. Consumers with read_committed wait for it."
+    )
+    if holder is None:
+        return f"{problem} See `millstream transactions list`, and `find-hanging` if it is not there."
+    return (
+        f"{problem} The producer {holder.transactional_id} began it {duration_text(holder.open_ms / 1000)} ago, and "
+        f"its timeout is {duration_text(holder.timeout_ms / 1000)}."
+    )
+
+
+def _of_history(recent: Recent) -> Iterator[Cause]:
+    if recent.timeouts:
+        yield Cause(
+            CauseKind.MEMBER_TIMEOUTS,
+            f"A member was removed by a timeout {_how_often(recent.timeouts)}. Nobody reads its partitions until then. "
+            f"The last one was {event_text(recent.timeouts[0])}.",
+        )
+    # A group that only grows is starting, and one whose last change alone was a departure has been made smaller.
+    if any(each.is_departure for each in recent.rebalances[1:]):
+        yield Cause(
+            CauseKind.REBALANCES,
+            f"The group rebalanced {_how_often(recent.rebalances)}, and members left. If they were not restarted, they "
+            "probably took longer than max.poll.interval.ms between two polls, or sent no heartbeats.",
+        )
+
+
+def _how_often(events: Sequence[Event]) -> str:
+    times = "once" if len(events) == 1 else f"{'at least ' if len(events) >= EVENTS_MAX else ''}{len(events)} times"
+    return f"{times} in the last {duration_text(max(1, events[-1].age_ms / 1000))}"
+
+
+def _of_members(group: GroupFacts) -> Iterator[Cause]:
+    if not group.assignments:
+        if group.lagging:
+            yield Cause(
+                CauseKind.NO_MEMBERS,
+                "The group has no members. Nothing reads for it, unless a consumer assigns partitions to itself.",
+            )
+        return
+    if group.state in REBALANCING:
+        yield Cause(
+            CauseKind.REBALANCING,
+            "The group is rebalancing. It waits for its slowest member, for up to max.poll.interval.ms.",
+        )
+    if group.state != STABLE:
+        return
+    assigned = {key for assignment in group.assignments for key in assignment}
+    if unassigned := [key for key in group.lagging if key not in assigned]:
+        yield Cause(
+            CauseKind.UNASSIGNED,
+            f"No member reads {_some(unassigned)}. Check the subscriptions, or delete offsets that are no longer used.",
+        )
+    # The members of a share group share partitions, so their number does not limit it.
+    idle = sum(not assignment for assignment in group.assignments)
+    if idle and assigned and not group.is_shared:
+        members, partitions = len(group.assignments), len(assigned)
+        reason = (
+            f"there are more members than partitions ({partitions:,}). Only more partitions let them help"
+            if members > partitions
+            else f"their subscriptions or the assignor give all {count_text(partitions, 'partition')} to the others"
+        )
+        verb = "reads" if idle == 1 else "read"
+        yield Cause(CauseKind.IDLE_MEMBERS, f"{idle:,} of {members:,} members {verb} nothing, because {reason}.")
+
+
+def _some(partitions: Iterable[TopicPartition]) -> str:
+    return name_partitions([f"{topic}-{index}" for topic, index in partitions], NAMED_MAX)

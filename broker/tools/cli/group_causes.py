@@ -1,0 +1,86 @@
+"""What `millstream groups describe` says about the causes of a lag."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from itertools import islice
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.groups import GroupDescription, existing_partitions
+from millstream.broker.client.offsets import end_offsets
+from millstream.broker.client.transactions import describe_transaction, list_transactions, open_transactions
+from millstream.broker.group_history import Recent
+from millstream.broker.health.groups import NAMED_MAX, Cause, GroupFacts, Holder, event_text, held_back, lag_causes
+from millstream.broker.tools.cli.output import say
+from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol.messages.groups import SHARE_PROTOCOL
+
+
+@dataclass(frozen=True, slots=True)
+class Explanation:
+    """`recent` is None if the coordinator does not report the history of its groups."""
+
+    causes: list[Cause]
+    recent: Recent | None
+    has_lag: bool
+
+    def as_json(self) -> dict[str, object]:
+        history = {"rebalances": None, "timeouts": None} if self.recent is None else asdict(self.recent)
+        return {"causes": [asdict(cause) for cause in self.causes], **history}
+
+    def say(self) -> None:
+        """Print to stderr, so that the table on stdout stays one. A group that keeps up needs no explanation."""
+        for cause in self.causes:
+            say(cause.text)
+        if self.recent is not None and self.recent.rebalances and (self.causes or self.has_lag):
+            say("Recent rebalances:")
+            for event in self.recent.rebalances:
+                say(f"  {event_text(event)}")
+
+
+def explain(
+    client: Client,
+    group: GroupDescription,
+    positions: Mapping[TopicPartition, int | None],
+    lagging: Sequence[TopicPartition],
+) -> Explanation:
+    """Find the causes. `positions` has the committed offset of each partition of the group, or None."""
+    has_leader = existing_partitions(client, positions)
+    readable = [key for key in lagging if has_leader.get(key)]
+    # The ends come first. Otherwise records that arrive in between would seem to be held back.
+    ends = end_offsets(client, readable)
+    held = held_back(positions, end_offsets(client, readable, read_committed=True), ends)
+    facts = GroupFacts(
+        state=group.state,
+        is_shared=group.protocol_type == SHARE_PROTOCOL,
+        assignments=[member.assignment for member in group.members],
+        lagging=lagging,
+        leaderless=sorted(key for key, is_led in has_leader.items() if not is_led),
+        held_back=held,
+        holders=_holders(client, {key: each.stable_offset for key, each in islice(held.items(), NAMED_MAX)}),
+        recent=group.recent or Recent(),
+    )
+    return Explanation(lag_causes(facts), group.recent, bool(lagging))
+
+
+def _holders(client: Client, stable_offsets: Mapping[TopicPartition, int]) -> dict[TopicPartition, Holder]:
+    """The transactions that begin at these offsets."""
+    holders: dict[TopicPartition, Holder] = {}
+    # These requests need more permissions than a group, and brokers before Kafka 3.0 lack them. The cause is then named
+    # without its producer.
+    with suppress(KafkaError, ClientError):
+        producer_ids = {
+            (each.topic, each.partition): each.producer.producer_id
+            for each in open_transactions(client, list(stable_offsets))
+            if each.producer.current_txn_start_offset == stable_offsets[each.topic, each.partition]
+        }
+        for listed in list_transactions(client, producer_ids={*producer_ids.values()}) if producer_ids else ():
+            described = describe_transaction(client, listed.transactional_id)
+            open_ms = max(0, round(time.time() * 1000) - described.state.transaction_start_time_ms)
+            holder = Holder(listed.transactional_id, open_ms, described.state.transaction_timeout_ms)
+            holders |= {key: holder for key in described.partitions if producer_ids.get(key) == listed.producer_id}
+    return holders

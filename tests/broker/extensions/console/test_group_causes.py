@@ -1,0 +1,66 @@
+"""The command and the console name the same causes of a lag, with real clients."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+
+import pytest
+from confluent_kafka import TopicPartition
+from support.processes.confluent import DEADLINE_S, consumer, deliver, producer
+from support.waiting import wait_until
+
+from millstream.broker.tools.cli.app import run
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def causes(cluster, console, capfd):
+    """Returns the kinds of the causes of a group, what the command says about them, and the page."""
+
+    def describe(group):
+        capfd.readouterr()
+        assert run(["groups", "describe", group, "--json", "-b", cluster.bootstrap]) == 0
+        kinds = [each["kind"] for each in json.loads(capfd.readouterr().out)[0]["causes"]]
+        assert [each["kind"] for each in console.view(f"/groups/{group}")["causes"]] == kinds
+        assert run(["groups", "describe", group, "-b", cluster.bootstrap]) == 0
+        return kinds, capfd.readouterr().err, console.page(f"/groups/{group}")
+
+    return describe
+
+
+def test_open_transaction_is_named_with_its_producer(cluster, causes):
+    cluster.create_topic("held", partitions=1)
+    writer = producer(cluster.bootstrap, transactional_id="<import>", transaction_timeout_ms=300_000)
+    writer.init_transactions(DEADLINE_S)
+    writer.begin_transaction()
+    deliver(writer, "held", [{"value": b"open"}])
+    with closing(consumer(cluster.bootstrap, group_id="held")) as reader:
+        reader.commit(offsets=[TopicPartition("held", 0, 0)], asynchronous=False)
+
+    kinds, said, page = causes("held")
+    writer.abort_transaction(DEADLINE_S)
+
+    assert kinds == ["open_transaction", "no_members"]
+    assert "holds back held-0 at offset 0" in said
+    assert "The producer <import> began it" in said
+    assert "The producer &lt;import&gt; began it" in page
+
+
+def test_member_that_keeps_leaving_is_noticed_while_the_group_is_stable(cluster, causes):
+    cluster.create_topic("evicted", partitions=1)
+    deliver(producer(cluster.bootstrap), "evicted", [{"value": b"slow"}])
+
+    for is_last in (False, True):
+        with closing(consumer(cluster.bootstrap, group_id="evicted", enable_auto_commit=False)) as member:
+            member.subscribe(["evicted"])
+            wait_until(lambda member=member: member.poll(0.01) or member.assignment())
+            if is_last:
+                kinds, said, page = causes("evicted")
+
+    assert kinds == ["rebalances"]
+    for text in (said, page):
+        assert "max.poll.interval.ms" in text
+        assert "Recent rebalances" in text
+        assert " left" in text.partition("Recent rebalances")[2]
