@@ -196,6 +196,7 @@ class Node:
         self._security.close()
         self._partition_services.close()
         self._lock.release()
+        await asyncio.sleep(0)  # the journal's last commit reports a failure in the next event-loop iteration
 
     # --- steps of the start ------------------------------------------------------------------------------------
 
@@ -424,6 +425,11 @@ class Node:
         self._optional.add_admin_port(apis, self._dispatcher, self._services, self._listeners)
 
     # --- state -------------------------------------------------------------------------------------------------
+
+    @property
+    def has_storage_failed(self) -> bool:
+        """Whether a commit of the journal or the metadata log has failed in this run, also during `stop`."""
+        return bool(self._state.storage_failure)
 
     @property
     def console_url(self) -> str:

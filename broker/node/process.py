@@ -152,7 +152,7 @@ async def _serve(
         )
         return 1
     await node.stop()
-    return 0
+    return 1 if node.has_storage_failed else 0
 
 
 async def _wait_for_others(
