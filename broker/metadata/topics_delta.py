@@ -33,12 +33,13 @@ class PartitionChange:
 class _TopicInProgress:
     """A topic while the delta changes it. Its partitions are a list until the delta is complete."""
 
-    __slots__ = ("name", "partitions", "topic_id")
+    __slots__ = ("changed", "name", "partitions", "topic_id")
 
     def __init__(self, name: str, topic_id: bytes, partitions: Iterable[PartitionImage] = ()) -> None:
         self.name = name
         self.topic_id = topic_id
         self.partitions = list(partitions)
+        self.changed: set[int] = set()
 
     def image(self) -> TopicImage:
         return TopicImage(self.name, self.topic_id, tuple(self.partitions), is_internal(self.name))
@@ -74,7 +75,7 @@ class TopicsDelta:
         return name
 
     def add_partition(self, record: PartitionRecord) -> None:
-        partitions = self._partitions_of(record.topic_id)
+        partitions = self._partitions_to_change(record.topic_id, record.partition)
         assert record.partition == len(partitions), "partitions are created in order"
         partitions.append(
             PartitionImage(
@@ -93,7 +94,7 @@ class TopicsDelta:
         )
 
     def change_partition(self, record: PartitionChangeRecord) -> None:
-        partitions = self._partitions_of(record.topic_id)
+        partitions = self._partitions_to_change(record.topic_id, record.partition)
         old = partitions[record.partition]
         new_leader = record.leader is not None
         last_directory = old.last_directory if record.last_directory is None else record.last_directory
@@ -119,7 +120,7 @@ class TopicsDelta:
         partitions[record.partition] = changed
 
     def raise_leader_epoch(self, record: LeaderEpochRecord) -> None:
-        partitions = self._partitions_of(record.topic_id)
+        partitions = self._partitions_to_change(record.topic_id, record.partition)
         old = partitions[record.partition]
         assert record.leader_epoch > old.leader_epoch, "leader epochs only grow"
         partitions[record.partition] = msgspec.structs.replace(
@@ -129,12 +130,13 @@ class TopicsDelta:
             unclean_leader_epoch=record.leader_epoch if record.is_unclean else old.unclean_leader_epoch,
         )
 
-    def _partitions_of(self, topic_id: bytes) -> list[PartitionImage]:
+    def _partitions_to_change(self, topic_id: bytes, index: int) -> list[PartitionImage]:
         topic = self._topics.get(topic_id)
         if topic is None:
             assert topic_id not in self._removed_ids, "a removed topic has no partitions to change"
             base = self._base.topics_by_id[topic_id]
             topic = self._topics[topic_id] = _TopicInProgress(base.name, topic_id, base.partitions)
+        topic.changed.add(index)
         return topic.partitions
 
     # --- the result --------------------------------------------------------------------------------------------
@@ -167,7 +169,7 @@ class TopicsDelta:
                 if key is not None:
                     by_collision_key[key] = topic.name
             else:
-                self._list_partition_changes(topic, previous)
+                self._list_partition_changes(topic, previous, sorted(in_progress.changed))
         return by_name, by_id, by_collision_key
 
     def compare(self, image: MetadataImage) -> None:
@@ -179,11 +181,11 @@ class TopicsDelta:
             if previous is None:
                 self.created.append(topic)
             elif previous != topic:
-                self._list_partition_changes(topic, previous)
+                self._list_partition_changes(topic, previous, range(len(topic.partitions)))
 
-    def _list_partition_changes(self, topic: TopicImage, previous: TopicImage) -> None:
+    def _list_partition_changes(self, topic: TopicImage, previous: TopicImage, indexes: Iterable[int]) -> None:
         before = previous.partitions
-        for partition in topic.partitions:
-            old = before[partition.partition] if partition.partition < len(before) else None
+        for index in indexes:
+            partition, old = topic.partitions[index], before[index] if index < len(before) else None
             if old is not partition and old != partition:
                 self.partition_changes.append(PartitionChange(topic, partition, old))
