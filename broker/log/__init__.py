@@ -28,6 +28,7 @@ from millstream.broker.log.checkpoint.checkpoint_files import (
     RECOVERY_POINTS,
     RESTORED,
     find_partitions,
+    has_damaged_checkpoint_version,
     read_recovery_points,
 )
 from millstream.broker.log.checkpoint.checkpointing import Checkpoint
@@ -53,7 +54,7 @@ from millstream.broker.log.files.own_files import (
     parse_directory_name,
     partition_files,
 )
-from millstream.broker.log.files.partition_directory import decode_metadata, remove_paths
+from millstream.broker.log.files.partition_directory import decode_metadata, has_damaged_metadata_version, remove_paths
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_manager import LogManager
 from millstream.broker.log.producers.producer_entry import ActiveProducer
@@ -63,7 +64,13 @@ from millstream.broker.log.replica.appending import AppendResult
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.replica.pending_batches import NOT_PLAIN
 from millstream.broker.log.replica.segment_source import OpenSegment, SegmentSource, closed_segments
-from millstream.broker.log.replica.truncation import EarlierRecords, FullTruncation, Truncation
+from millstream.broker.log.replica.truncation import (
+    EarlierRecords,
+    FullTruncation,
+    Truncation,
+    prepare_together,
+    sync_together,
+)
 from millstream.broker.log.segments.batch_files import verified_batches
 from millstream.broker.log.segments.compaction_swap import swapping_all
 from millstream.broker.log.segments.indexes import (
@@ -150,6 +157,8 @@ __all__ = [
     "dump_journal_entry",
     "encode_aborted",
     "find_partitions",
+    "has_damaged_checkpoint_version",
+    "has_damaged_metadata_version",
     "is_damaged_at",
     "is_deleted_partition",
     "is_log_file",
@@ -162,6 +171,7 @@ __all__ = [
     "offsets_text",
     "parse_directory_name",
     "partition_files",
+    "prepare_together",
     "read_by_topic_id",
     "read_recovery_points",
     "read_retention_timestamps",
@@ -170,6 +180,7 @@ __all__ = [
     "rescue_segments",
     "stored_outlines",
     "swapping_all",
+    "sync_together",
     "until_cached",
     "validate",
     "verified_batches",

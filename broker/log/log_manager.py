@@ -18,7 +18,7 @@ worker thread.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.log.checkpoint.checkpoint_files import BOOT_ID, MAY_LACK_RECORDS, CheckpointFiles
@@ -43,6 +43,7 @@ from millstream.broker.log.producers.idle_producers import PRODUCERS_MAX, Produc
 from millstream.broker.log.recovery.opening import LogOpening
 from millstream.broker.log.recovery.recovery import create_log, has_records
 from millstream.broker.log.recovery.replay import LogReplay
+from millstream.broker.log.recovery.replayed_truncations import TRUNCATING
 from millstream.broker.log.recovery.unsynced_tail import LaterSegments
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.newest_writes import WriteMemory
@@ -190,7 +191,18 @@ class LogManager:
         self._decide_later_segments()
         if self._opening.has_returned:
             self._opening.find_entries_of_returned(journal.replay())
-        return self.replay(journal.replay(), now_ms=now_ms)
+        return self.replay(self._entries_to_apply(journal), now_ms=now_ms)
+
+    def _entries_to_apply(self, journal: Journal) -> Iterator[Entry]:
+        """Yield the journal's entries. It is read a second time only if it has a truncation."""
+        entries = journal.replay()
+        for entry in entries:
+            if entry.kind in TRUNCATING:
+                self._opening.prepare_truncations(journal.replay())
+                yield entry
+                break
+            yield entry
+        yield from entries
 
     @property
     def has_cut_unjournalled(self) -> bool:

@@ -348,7 +348,7 @@ class Housekeeping:
             await self._sync_now(
                 self._cleaner.waiting_for_checkpoint(self._clock.earliest_ms(), self._high_watermark_of)
             )
-            while (work := self._cleaner.choose(self._clock.earliest_ms(), self._high_watermark_of)) is not None:
+            for work in self._cleaner.due_work(self._clock.earliest_ms, self._high_watermark_of):
                 with self._changing_files() as is_allowed:
                     if not is_allowed or not await self._compact_one(work):
                         return

@@ -3,15 +3,26 @@
 The check runs before recovery, which would treat such data as damaged. Recovery would replace checkpoint files and skip
 journal entries, and the newer release could not use the directory afterwards. The metadata log and the segments of the
 journal have checks of their own.
+
+A flipped bit can also raise a version. If a checksum proves that, the file is left to recovery like any damaged one.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 
-from millstream.broker.log import CHECKPOINT_VERSION, METADATA_FILE, Disk, is_node_file, journal_entries
+from millstream.broker.log import (
+    CHECKPOINT_VERSION,
+    METADATA_FILE,
+    Disk,
+    has_damaged_checkpoint_version,
+    has_damaged_metadata_version,
+    is_node_file,
+    journal_entries,
+)
 from millstream.broker.metadata_log import WrongDirectory
 from millstream.wal import Filesystem, StorageError, committed_kinds
 
@@ -29,17 +40,22 @@ def refuse_newer_files(filesystem: Filesystem, data: str, names: Sequence[str], 
     try:
         for name in names:
             if name.endswith(CHECKPOINT_SUFFIX) and is_node_file(name):
-                _check_version(disk, f"{data}/{name}", _OF_CHECKPOINT, CHECKPOINT_VERSION)
+                is_damaged = partial(has_damaged_checkpoint_version, disk, data, name)
+                _check_version(disk, f"{data}/{name}", _OF_CHECKPOINT, CHECKPOINT_VERSION, is_damaged)
         for name in partitions:
-            _check_version(disk, f"{data}/{name}/{METADATA_FILE}", _OF_PARTITION, PARTITION_VERSION)
+            path = f"{data}/{name}/{METADATA_FILE}"
+            _check_version(disk, path, _OF_PARTITION, PARTITION_VERSION, has_damaged_metadata_version)
     finally:
         disk.close()
 
 
-def _check_version(disk: Disk, path: str, first_line: re.Pattern[bytes], version_max: int) -> None:
+def _check_version(
+    disk: Disk, path: str, first_line: re.Pattern[bytes], version_max: int, is_damaged: Callable[[bytes], bool]
+) -> None:
     with suppress(StorageError):  # recovery deals with files that cannot be read
-        found = first_line.match(disk.read_if_exists(path) or b"")
-        if found is not None and int(found[1]) > version_max:
+        content = disk.read_if_exists(path) or b""
+        found = first_line.match(content)
+        if found is not None and int(found[1]) > version_max and not is_damaged(content):
             raise _newer(f"{path} has format {int(found[1])}")
 
 

@@ -63,6 +63,7 @@ class ReplicaLogs:
         self._unfinished: set[TopicIdPartition] = set()
         # Replicas whose directory was missing, and whose new directory's id must be written to the checkpoint files.
         self._to_name: list[TopicIdPartition] = []
+        self._to_name_after_start: list[TopicIdPartition] = []
 
     def open(
         self, topic: TopicImage, assigned: PartitionImage, config: LogConfig, remote_log: RemoteLog | None
@@ -156,7 +157,12 @@ class ReplicaLogs:
         """Write the creation id of this replica's new directory to the checkpoint files, at the end of this iteration.
 
         The creation id is a random number that distinguishes the directory from earlier ones of the same replica. The
-        journal already has that id, if there is a journal."""
+        journal already has that id, if there is a journal.
+
+        The ids of a new disk replace no others, so they wait for the end of the start, which writes the files once."""
+        if self._is_starting and key not in self._logs.files.creation_ids:
+            self._to_name_after_start.append(key)
+            return
         if not self._to_name:
             self._end_of_iteration.add(self._name_directories)
         self._to_name.append(key)
@@ -202,6 +208,9 @@ class ReplicaLogs:
         self._logs.set_aside_strays(assigned)
         self._files.forget_all_but(assigned)
         self._is_starting = False
+        keys, self._to_name_after_start = self._to_name_after_start, []
+        if keys:
+            self._logs.name_directories(keys)
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,8 @@ After an election, hundreds of followers may have a tail that their leaders do n
 more syncs, which would block the event loop for half a second in total. So a worker thread does the syncs, for
 several logs together. Only the truncation itself runs on the event loop, because readers must never see it half done.
 
+The checkpoint files have lines for all logs, so they are written once for all truncations that wait.
+
 `Partition.is_truncating` is true until the truncation is durable. Until then the partition does not append and cannot
 become the leader.
 """
@@ -11,11 +13,11 @@ become the leader.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
 
 from millstream.broker.event_loop.background import Drainer, in_worker
-from millstream.broker.log import Disk
+from millstream.broker.log import Disk, prepare_together, sync_together
 from millstream.broker.partition.follower import TruncationSteps
 from millstream.broker.partition.partition import Partition
 from millstream.wal import Filesystem, StorageError
@@ -23,13 +25,15 @@ from millstream.wal import Filesystem, StorageError
 # How many logs are truncated in one event-loop iteration.
 TOGETHER_MAX = 20
 
+_Queued = list[tuple[Partition, TruncationSteps]]
+
 
 class TruncationQueue:
     """The truncations that wait for the worker thread. Call `add` and `stop` on the event loop's thread."""
 
     def __init__(self, filesystem: Filesystem, *, loop: asyncio.AbstractEventLoop) -> None:
         self._filesystem = filesystem
-        self._waiting: list[tuple[Partition, TruncationSteps]] = []
+        self._waiting: _Queued = []
         self._drainer = Drainer("truncations", self._drain, loop=loop)
         self._is_stopped = False
 
@@ -52,19 +56,38 @@ class TruncationQueue:
 
     async def _drain(self) -> None:
         while self._waiting:
-            batch, self._waiting = self._waiting[:TOGETHER_MAX], self._waiting[TOGETHER_MAX:]
-            errors = await in_worker(self._run_each, [steps.prepare for _, steps in batch])
-            batch = [item for item, error in zip(batch, errors, strict=True) if _may_continue(item[0], error)]
-            batch = [item for item in batch if _truncate(*item)]
-            errors = await in_worker(_sync_each, batch)
-            for (partition, _), error in zip(batch, errors, strict=True):
-                if _may_continue(partition, error):
-                    partition.truncation_synced()
+            waiting, self._waiting = self._waiting, []
+            made: _Queued = []
+            for batch, together in _batches(waiting):
+                errors = await in_worker(self._prepare, batch, together)
+                batch = [item for item, error in zip(batch, errors, strict=True) if _may_continue(item[0], error)]
+                made += [item for item in batch if _truncate(*item)]
+            for batch, together in _batches(made):
+                errors = await in_worker(self._sync, batch, together)
+                for (partition, _), error in zip(batch, errors, strict=True):
+                    if _may_continue(partition, error):
+                        partition.truncation_synced()
 
-    def _run_each(self, steps: list[Callable[[Disk], None]]) -> list[StorageError | None]:
-        """Run one step of each truncation, on the worker thread. Returns the error of each step, or None."""
+    def _prepare(self, batch: _Queued, together: _Queued) -> list[StorageError | None]:
+        """Runs on the worker thread. Returns the error of each truncation in `batch`, or None."""
         with closing(Disk(self._filesystem, 4)) as disk:
-            return [_run(step, disk) for step in steps]
+            prepare_together(disk, [steps for _, steps in together])
+            return [_run(steps.prepare, disk) for _, steps in batch]
+
+    def _sync(self, batch: _Queued, together: _Queued) -> list[StorageError | None]:
+        """Like `_prepare`. A sync needs the file system of its log, which knows its unsynced writes."""
+        with closing(Disk(self._filesystem, 4)) as disk:
+            sync_together(disk, [steps for _, steps in together])
+        return [_run(steps.sync, Disk(partition.log.disk.filesystem, 1)) for partition, steps in batch]
+
+
+def _batches(queued: _Queued) -> Iterator[tuple[_Queued, _Queued]]:
+    """Yield each batch, and the truncations for which it writes the checkpoint files.
+
+    The first batch writes them for all. The others find work only after an error or a checkpoint."""
+    for first in range(0, len(queued), TOGETHER_MAX):
+        batch = queued[first : first + TOGETHER_MAX]
+        yield batch, batch if first else queued
 
 
 def truncate_now(partition: Partition, steps: TruncationSteps) -> None:
@@ -76,11 +99,6 @@ def truncate_now(partition: Partition, steps: TruncationSteps) -> None:
         and _may_continue(partition, _run(steps.sync, disk))
     ):
         partition.truncation_synced()
-
-
-def _sync_each(batch: list[tuple[Partition, TruncationSteps]]) -> list[StorageError | None]:
-    """Like `_run_each` for the syncs. They need the file system of their log, which knows its unsynced writes."""
-    return [_run(steps.sync, Disk(partition.log.disk.filesystem, 1)) for partition, steps in batch]
 
 
 def _run(step: Callable[[Disk], None], disk: Disk) -> StorageError | None:

@@ -85,7 +85,9 @@ def add_metadata(record: MetadataRecord, record_format: int = FORMAT_VERSION) ->
 def raise_version(name: str) -> Callable[[Path], None]:
     def prepare(data: Path) -> None:
         path = data / name
-        path.write_bytes((path.read_bytes() if path.exists() else b"0\n0\n").replace(b"0\n", b"1\n", 1))
+        content = path.read_bytes() if path.exists() else b"0\n0\n"
+        # Only another version in the first line would be a flipped bit.
+        path.write_bytes(content.replace(b"0\n", b"1\nnew: line\n", 1))
 
     return prepare
 

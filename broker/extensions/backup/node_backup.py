@@ -216,7 +216,7 @@ class NodeBackup:
         names = sorted(filter(is_partition_file, os.listdir(f"{self.data}/{directory}")))
         logs = [name for name in names if name.endswith(".log")]
         for name in names:
-            if name in logs:
+            if name.endswith(".log"):
                 file = self._log(f"{directory}/{name}", first_offset=int(name[:20]))
                 if recovery_point is None or file is None:
                     continue

@@ -9,16 +9,19 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from millstream.broker.log.checkpoint.log_checkpoint import LogCheckpoint
 from millstream.broker.log.files.checkpoint_format import (
+    FORMAT_VERSION,
     Table,
     by_hex_id,
     by_topic_id,
+    decode_checkpoint,
     decode_tables,
     encode_tables,
+    has_valid_checksum,
     read_by_topic_id,
     read_checkpoint,
     write_by_topic_id,
@@ -27,8 +30,9 @@ from millstream.broker.log.files.checkpoint_format import (
 from millstream.broker.log.files.disk import Disk
 from millstream.broker.log.files.own_files import classify_names, partition_files
 from millstream.broker.log.files.partition_directory import UNKNOWN_CREATION, LogIdentity
-from millstream.broker.log.files.recovery_point import RecoverableLog
+from millstream.broker.log.files.recovery_point import Lowering, RecoverableLog
 from millstream.broker.log.replica.partition_log import PartitionLog
+from millstream.broker.log.segments.leader_epochs import stored_start_offset
 from millstream.broker.log.segments.segment import LOG_SUFFIX
 from millstream.protocol import TopicIdPartition, TopicPartition
 from millstream.wal import CorruptionError, Filesystem, StorageError
@@ -69,6 +73,19 @@ def read_recovery_points(disk: Disk, data_directory: str) -> Table:
     with suppress(CorruptionError):
         return decode_tables(disk.read_if_exists(path) or b"", path)[RECOVERY_POINTS]
     return read_checkpoint(disk, f"{data_directory}/{RECOVERY_POINTS}")
+
+
+def has_damaged_checkpoint_version(disk: Disk, data_directory: str, name: str, data: bytes) -> bool:
+    """Whether the checkpoint file with this content was written in the known format, and only its first line differs.
+
+    Its checksum proves that, or else the copy of its table in `logs-checkpoint`. Raises StorageError."""
+    path, original = f"{data_directory}/{ALL_TABLES}", b"%d\n" % FORMAT_VERSION + data.partition(b"\n")[2]
+    if has_valid_checksum(original):
+        return True
+    try:
+        return decode_checkpoint(original, name) == decode_tables(disk.read_if_exists(path) or b"", path).get(name)
+    except CorruptionError:
+        return False
 
 
 def find_partitions(filesystem: Filesystem, data_directory: str) -> dict[str, TopicPartition]:
@@ -173,15 +190,20 @@ class CheckpointFiles:
                     table[key] = self._separate[name].pop(key)
 
     def _is_outdated(self, disk: Disk, identity: LogIdentity) -> bool:
-        """Whether only the separate files know this directory, or know that its first segments were deleted."""
+        """Whether only the separate files know this directory, or know that its first records were deleted."""
         creation_id = self._separate[CREATION_IDS].get((identity.topic_id.hex(), identity.partition))
         if creation_id == identity.creation_id and (identity.topic_id, identity.partition) not in self.creation_ids:
             return True
         key = (identity.topic, identity.partition)
         checked_start, separate_start = self.log_starts.get(key, 0), self._separate[LOG_START_OFFSETS].get(key, 0)
-        names = partition_files(disk, identity.directory) if checked_start < separate_start else []
+        if checked_start >= separate_start:
+            return False
+        names = partition_files(disk, identity.directory)
         first_offset = min((int(name[:20]) for name in names if name.endswith(LOG_SUFFIX)), default=0)
-        return checked_start < first_offset <= separate_start
+        # A deletion inside of a segment leaves its trace only in the leader epochs, which a checkpoint writes first.
+        return checked_start < first_offset <= separate_start or (
+            stored_start_offset(disk, identity.directory) == separate_start
+        )
 
     def _read_one(self, disk: Disk, name: str) -> Table:
         path = f"{self.directory}/{name}"
@@ -278,9 +300,12 @@ class CheckpointFiles:
             self._forget(key)
 
     def _forget(self, key: TopicPartition) -> None:
-        self._outdated.add(key)
+        # Before its first checkpoint, the files have nothing about a log that would not apply to any new one.
+        is_listed = self._unwritten or key in self.recovery_points
         for offsets in self._tables().values():
-            offsets.pop(key, None)
+            is_listed |= bool(offsets.pop(key, 0))
+        if is_listed:
+            self._outdated.add(key)
 
     def forget_all_but(self, known: set[TopicPartition]) -> None:
         for key in {key for _, offsets in self._files() for key in offsets} - known:
@@ -310,61 +335,63 @@ class CheckpointFiles:
                 self.write(disk)
             self.empty_until[key] = 0
 
-    def lower(self, disk: Disk, log: RecoverableLog, *, recovery_point: int, log_start: int) -> None:
-        """Lower the recovery point and the log start offset before a truncation. Both are durable when this returns.
+    def lower(self, disk: Disk, lowerings: Sequence[Lowering]) -> None:
+        """Lower recovery points and log start offsets before truncations. Both are durable when this returns.
 
         If the log start offset stayed above the truncation, records appended below it later would count as deleted. The
         recovery point is written first: a recovery point above the log start offset states that all segments from there
         on exist, but the truncation may remove them.
 
         The records that replace the truncated ones are not compacted yet, so the cleaner's offset is lowered, too."""
-        key = (log.topic, log.partition)
         with self.lock:
-            if log.is_closed:
-                return  # the entries under this name may belong to a new log by now
-            self._lower(
-                disk,
-                key,
-                {CLEANER_OFFSETS: recovery_point, RECOVERY_POINTS: recovery_point, LOG_START_OFFSETS: log_start},
-            )
+            points, starts = {}, {}
+            for point, recovery_point, log_start in lowerings:
+                if not point.log.is_closed:  # otherwise the entries under this name may belong to a new log by now
+                    key = (point.log.topic, point.log.partition)
+                    points[key], starts[key] = recovery_point, log_start
+            self._lower(disk, {CLEANER_OFFSETS: points, RECOVERY_POINTS: points, LOG_START_OFFSETS: starts})
 
-    def restarted(self, disk: Disk, log: RecoverableLog) -> None:
-        """Durably record the new start offset of a log that has deleted all its records.
+    def restarted(self, disk: Disk, logs: Sequence[RecoverableLog]) -> None:
+        """Durably record the new start offsets of logs that have deleted all their records.
 
         Without it, a start after a crash would consider the earlier records lost. With `flush=os`, the journal does not
         have this information."""
-        key = (log.topic, log.partition)
         with self.lock:
-            if not log.is_closed and self.log_starts.get(key, 0) < log.log_start_offset:
-                self._set(disk, key, {LOG_START_OFFSETS: log.log_start_offset})
+            starts = {(log.topic, log.partition): log.log_start_offset for log in logs if not log.is_closed}
+            if raised := {key: start for key, start in starts.items() if self.log_starts.get(key, 0) < start}:
+                self._set(disk, {LOG_START_OFFSETS: raised})
 
     def forget_cleaned(self, disk: Disk, log: PartitionLog) -> None:
         """Durably set the cleaner's offset of a log to 0."""
         with self.lock:
             if not log.is_closed:
-                self._lower(disk, (log.topic, log.partition), {CLEANER_OFFSETS: 0})
+                self._lower(disk, {CLEANER_OFFSETS: {(log.topic, log.partition): 0}})
 
-    def _lower(self, disk: Disk, key: TopicPartition, limits: Mapping[str, int]) -> None:
-        tables = self._tables()
-        if lowered := {name: limit for name, limit in limits.items() if tables[name].get(key, 0) > limit}:
-            self._set(disk, key, lowered)
+    def _lower(self, disk: Disk, limits: Mapping[str, Table]) -> None:
+        tables, changes = self._tables(), {}
+        for name, of_table in limits.items():
+            if lowered := {key: limit for key, limit in of_table.items() if tables[name].get(key, 0) > limit}:
+                changes[name] = lowered
+        if changes:
+            self._set(disk, changes)
 
-    def _set(self, disk: Disk, key: TopicPartition, offsets: Mapping[str, int]) -> None:
-        """Durably change offsets of one log. The files of their tables are written in this order."""
+    def _set(self, disk: Disk, changes: Mapping[str, Table]) -> None:
+        """Durably change some offsets of these tables. Their files are written in this order."""
         if self._unwritten:
             self.write(disk)
         tables = self._tables()
-        before = {name: tables[name].get(key, 0) for name in offsets}
-        self.epoch_checksums.pop(key, None)
+        before = {name: {key: tables[name].get(key, 0) for key in offsets} for name, offsets in changes.items()}
+        for key in {key for offsets in changes.values() for key in offsets}:
+            self.epoch_checksums.pop(key, None)
         try:
-            for name, offset in offsets.items():
-                tables[name][key] = offset
+            for name, offsets in changes.items():
+                tables[name].update(offsets)
                 write_checkpoint(disk, f"{self.directory}/{name}", tables[name])
             self._write_all(disk)
         except StorageError:
             # Undo the change in memory. Otherwise a retry would find the value already set, and skip the write.
-            for name, offset in before.items():
-                tables[name][key] = offset
+            for name, offsets in before.items():
+                tables[name].update(offsets)
             self._unwritten = True
             raise
 

@@ -1,6 +1,6 @@
 """The log cleaner: chooses the next log to compact and records the result.
 
-    work = cleaner.choose(now_ms, high_watermark_of)     event loop: the dirtiest log that is due, or None
+    work = next(cleaner.due_work(...))                   event loop: the dirtiest log that is due
     compaction = cleaner.begin(work, now_ms, ...)        event loop
     compaction.run()                                     worker thread
     cleaner.finish(compaction)                           event loop: replaces segments, records the clean offset
@@ -13,7 +13,7 @@ repeated until the next start. If the cleaned segments cannot be put in place, t
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 
@@ -67,7 +67,7 @@ class LogCleaner:
                     logger.error("cannot begin a new segment of %s: %s", log, error)
 
     def read_timestamps(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Steps[None]:
-        """Read the timestamps that decide which logs are due, so that `choose` need not wait for the disk."""
+        """Read the timestamps that decide which logs are due, so that `due_work` need not wait for the disk."""
 
         def read(log: PartitionLog) -> None:
             if not log.failure:
@@ -78,14 +78,24 @@ class LogCleaner:
             yield from log.without_blocking(partial(read, log))
             yield
 
-    def choose(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Cleanable | None:
-        """Returns the log with the largest share of uncompacted bytes among those that are due."""
-        due = [work for work in self.candidates(now_ms, high_watermark_of) if work.is_due]
-        return max(due, key=lambda work: (work.is_overdue, work.dirty_ratio), default=None)
+    def due_work(self, now: Callable[[], int], high_watermark_of: Callable[[PartitionLog], int]) -> Iterator[Cleanable]:
+        """Yield the logs that are due, until none is. The caller compacts each one before it takes the next.
 
-    def candidates(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Iterator[Cleanable]:
-        """All logs that can be compacted."""
-        for log in self._compactable(now_ms):
+        All logs are compared once for each round, which begins with the largest share of uncompacted bytes."""
+        while due := [work for work in self.candidates(now(), high_watermark_of) if work.is_due]:
+            for chosen in sorted(due, key=lambda work: (work.is_overdue, work.dirty_ratio), reverse=True):
+                # The log may have changed during the compaction of the others.
+                yield from (work for work in self.candidates(now(), high_watermark_of, [chosen.log]) if work.is_due)
+
+    def choose(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Cleanable | None:
+        """Returns the first log of `due_work`, if any."""
+        return next(self.due_work(lambda: now_ms, high_watermark_of), None)
+
+    def candidates(
+        self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int], among: Iterable[PartitionLog] | None = None
+    ) -> Iterator[Cleanable]:
+        """The logs that can be compacted, of all logs or `among` some."""
+        for log in self._compactable(now_ms, among):
             work = cleanable(log, self._first_dirty_offset(log), now_ms, high_watermark_of(log), log.recovery_point)
             yield replace(work, is_unfinished=True) if log in self._unfinished else work
 
@@ -104,10 +114,10 @@ class LogCleaner:
             and work.end_offset > log.recovery_point
         ]
 
-    def _compactable(self, now_ms: int) -> list[PartitionLog]:
+    def _compactable(self, now_ms: int, among: Iterable[PartitionLog] | None = None) -> list[PartitionLog]:
         return [
             log
-            for log in self._logs.logs.values()
+            for log in (self._logs.logs.values() if among is None else among)
             # The active segment is never compacted, so a log needs at least two segments.
             if log.config.compact and len(log.segments) >= 2 and not log.failure and log not in self._uncleanable
             if log is not self.repairing and not log.segments.damaged
@@ -131,7 +141,7 @@ class LogCleaner:
     def begin(
         self, work: Cleanable, now_ms: int, *, expiry_ms: int, is_replicated: bool, dated: Dated = as_written
     ) -> Compaction:
-        """Begin the compaction of the log that `choose` returned.
+        """Begin the compaction of the log that `due_work` has yielded.
 
         `expiry_ms` and `dated` decide which tombstones have expired, see `ExpiryClock`.
         `is_replicated`: whether all replicas are in sync."""

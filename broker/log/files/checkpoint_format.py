@@ -102,8 +102,11 @@ def _with_checksum(data: bytes) -> bytes:
     return data + _CHECKSUM_LINE % crc32c(data)
 
 
+def has_valid_checksum(data: bytes) -> bool:
+    return _with_checksum(data[:-_CHECKSUM_BYTES]) == data
+
+
 def _verified(data: bytes, path: str) -> bytes:
-    content = data[:-_CHECKSUM_BYTES]
-    if _with_checksum(content) != data:
+    if not has_valid_checksum(data):
         raise CorruptionError(f"{path} has a wrong checksum")
-    return content
+    return data[:-_CHECKSUM_BYTES]

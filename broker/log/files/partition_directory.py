@@ -78,6 +78,8 @@ def decode_metadata(data: bytes, path: str) -> bytes:
         topic_id = urlsafe_b64decode(lines["topic_id"] + "==")
     except (ValueError, KeyError) as error:
         raise CorruptionError(f"{path} has no valid topic id") from error
+    if lines.get("version") != "0" and has_damaged_metadata_version(data):
+        raise CorruptionError(f"{path} is damaged (its first line must be `version: 0`)")
     if lines.get("version") != "0" or len(topic_id) != 16:
         raise CorruptionError(f"{path} has version {lines.get('version')} and a topic id of {len(topic_id)} bytes")
     if data.rpartition(b"\n")[2].startswith(b"creation_id"):
@@ -91,6 +93,12 @@ def decode_metadata(data: bytes, path: str) -> bytes:
 def _has_checksums(data: bytes, checksums: list[bytes]) -> bool:
     found = [_checksum(line) for line in data.splitlines() if line and not line.startswith(b"checksums")]
     return data.endswith(b"\n") and found in (checksums, checksums[:2]) and all(len(each) == 8 for each in checksums)
+
+
+def has_damaged_metadata_version(data: bytes) -> bool:
+    """Whether the checksums in `partition.metadata` prove that it was written with version 0, whatever it says now."""
+    original = b"version: 0\n" + data.partition(b"\n")[2]
+    return _has_checksums(original, original.rpartition(b"checksums: ")[2].split())
 
 
 def decode_creation_id(data: bytes) -> int:

@@ -12,11 +12,15 @@ for the other. Each first writes its own value, and then reads that of the other
 | checkpoint | the recovery point | the lowest log end offset |
 
 So one of the two always notices the other.
+
+The checkpoint files have lines for all logs, and each change rewrites them. So code that truncates many logs calls
+`lower_together` before and `record_starts` after the truncations, which then find nothing left to write.
 """
 
 from __future__ import annotations
 
-from typing import Protocol
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple, Protocol
 
 from millstream.broker.log.files.disk import Disk
 from millstream.wal import StorageError
@@ -36,6 +40,14 @@ class RecoverableLog(Protocol):
     def is_closed(self) -> bool: ...
 
 
+class Lowering(NamedTuple):
+    """The highest offsets that the checkpoint files may have for a log while it is being truncated."""
+
+    point: RecoveryPoint
+    recovery_point: int
+    log_start: int
+
+
 class OffsetFiles(Protocol):
     """The checkpoint files of the node, which `CheckpointFiles` implements. Their changes are durable on return."""
 
@@ -44,18 +56,18 @@ class OffsetFiles(Protocol):
 
     def sync_failed(self, error: BaseException) -> None: ...
 
-    def lower(self, disk: Disk, log: RecoverableLog, *, recovery_point: int, log_start: int) -> None: ...
+    def lower(self, disk: Disk, lowerings: Sequence[Lowering]) -> None: ...
 
-    def restarted(self, disk: Disk, log: RecoverableLog) -> None: ...
+    def restarted(self, disk: Disk, logs: Sequence[RecoverableLog]) -> None: ...
 
 
 class RecoveryPoint:
     """The recovery point of one log: all records below `offset` are synced to its segment files."""
 
-    __slots__ = ("_has_restarted", "_log", "_lowest_end_offset", "files", "has_new_start", "offset")
+    __slots__ = ("_has_restarted", "_lowest_end_offset", "files", "has_new_start", "log", "offset")
 
     def __init__(self, log: RecoverableLog, offset: int) -> None:
-        self._log = log
+        self.log = log
         self.offset = offset
         # The lowest log end offset since the current checkpoint began. The recovery point must not be above it.
         self._lowest_end_offset: int | None = None
@@ -76,48 +88,51 @@ class RecoveryPoint:
 
     # --- truncation --------------------------------------------------------------------------------------------
 
-    def prepare(self, end_offset: int, disk: Disk) -> None:
-        """Before a truncation, durably lower the recovery point and log start offset in the checkpoint files.
+    def for_truncation(self, end_offset: int) -> Lowering | None:
+        """Returns what must be lowered before a truncation to `end_offset`, if anything. Any thread may call this."""
+        if end_offset >= self.offset and end_offset >= self.log.log_start_offset:
+            return None
+        return Lowering(self, min(self.offset, end_offset), min(self.log.log_start_offset, end_offset))
 
-        Any thread may call this, with a `Disk` that only this thread uses."""
-        if self._is_above(end_offset):
-            self._lower_files(end_offset, disk)
+    def for_restart(self, start_offset: int) -> Lowering:
+        """Returns what must be lowered before the log drops all records, and continues at `start_offset`."""
+        return Lowering(self, 0, start_offset)
 
     def lower(self, end_offset: int) -> None:
         """Lower the recovery point before a truncation to `end_offset`.
 
         Durable when this returns. Raises StorageError."""
+        self._note_end(end_offset)
+        if (lowering := self.for_truncation(end_offset)) is not None:
+            self._lower(lowering)
+
+    def lower_for_restart(self, start_offset: int) -> None:
+        """Like `lower`, before the log drops all records."""
+        self._note_end(0)
+        self._lower(self.for_restart(start_offset))
+
+    def _note_end(self, end_offset: int) -> None:
         lowest = self._lowest_end_offset
         self._lowest_end_offset = end_offset if lowest is None else min(lowest, end_offset)
-        if not self._is_above(end_offset):
-            return
+
+    def _lower(self, lowering: Lowering) -> None:
         before = self.offset
         # Lower the value in memory first, so that a checkpoint that ends meanwhile does not write the old one.
-        self.offset = min(before, end_offset)
+        self.offset = min(before, lowering.recovery_point)
         try:
-            self._lower_files(end_offset, self._log.disk)
+            lower_together(self.log.disk, [lowering])
         except StorageError:
             self.offset = before  # undo the change, so that a retry still lowers the offsets in the files
             raise
 
     def restarted(self) -> None:
-        """Durably record the new start offset of a log that has dropped all its records.
+        """Note that the log has dropped all its records. `record_starts` must follow before the next append.
 
-        A checkpoint that is running may record the offset, too."""
+        A checkpoint that is running may record the new start offset, too."""
         self._has_restarted = True
-        self._lowest_end_offset = self._log.log_start_offset
-        if self.files is not None:
-            self.files.restarted(self._log.disk, self._log)
-        # Set this flag last, because a checkpoint that ends during the lines above would clear it.
+        self._lowest_end_offset = self.log.log_start_offset
+        # A checkpoint cannot clear this flag any more: `lower_for_restart` has waited for one that was ending.
         self.has_new_start = True
-
-    def _is_above(self, end_offset: int) -> bool:
-        return end_offset < self.offset or end_offset < self._log.log_start_offset
-
-    def _lower_files(self, end_offset: int, disk: Disk) -> None:
-        if self.files is not None:
-            recovery_point, log_start = min(self.offset, end_offset), min(self._log.log_start_offset, end_offset)
-            self.files.lower(disk, self._log, recovery_point=recovery_point, log_start=log_start)
 
     # --- checkpoints -------------------------------------------------------------------------------------------
 
@@ -134,7 +149,22 @@ class RecoveryPoint:
         lowest = self._lowest_end_offset
         if lowest is not None:
             self.offset = min(self.offset, lowest)
-            return min(self._log.log_start_offset if self._has_restarted else log_start_offset, lowest)
+            return min(self.log.log_start_offset if self._has_restarted else log_start_offset, lowest)
         if has_new_start:
             self.has_new_start = False
         return log_start_offset
+
+
+def lower_together(disk: Disk, lowerings: Iterable[Lowering | None]) -> None:
+    """Durably lower offsets of logs of one node in the checkpoint files. Each of these logs must be truncated next.
+
+    Any thread may call this, with a `Disk` that only this thread uses. Raises StorageError."""
+    needed = [lowering for lowering in lowerings if lowering is not None]
+    if needed and (files := needed[0].point.files) is not None:
+        files.lower(disk, needed)
+
+
+def record_starts(disk: Disk, points: Sequence[RecoveryPoint]) -> None:
+    """Durably record the start offsets of logs of one node that have dropped all records. Like `lower_together`."""
+    if points and (files := points[0].files) is not None:
+        files.restarted(disk, [point.log for point in points])

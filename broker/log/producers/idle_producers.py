@@ -13,9 +13,10 @@ from __future__ import annotations
 import itertools
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import NamedTuple
-from weakref import WeakValueDictionary
+
+from sortedcontainers import SortedList
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.producers.producer_entry import ProducerEntry
@@ -60,7 +61,7 @@ class IdleProducers:
     When a producer writes again, `take` removes it and returns its state. When a block of producers is dropped,
     `on_forgotten` is called with their largest producer id."""
 
-    __slots__ = ("__weakref__", "_block_of", "_blocks", "_count", "_limit", "_on_forgotten")
+    __slots__ = ("_block_of", "_blocks", "_count", "_limit", "_on_forgotten")
 
     def __init__(self, on_forgotten: Callable[[int], None]) -> None:
         self._on_forgotten = on_forgotten
@@ -80,11 +81,21 @@ class IdleProducers:
         """All idle producers. Other threads may read them."""
         return [block.producers for block in self._blocks]
 
-    def share(self, limit: ProducerLimit) -> None:
-        """Count these producers towards the limit of the node, which may remove the oldest ones."""
+    def share(self, limit: ProducerLimit | None) -> None:
+        """Count these producers towards the limit of the node, which may remove the oldest ones.
+
+        Call it with None when they are no longer used. Until then, the limit keeps them in memory."""
+        if self._limit is not None:
+            self._limit.set_count(self, 0)
         self._limit = limit
-        if self._count:
-            limit.count(self)
+        self._count_changed(0)
+        if limit is not None:
+            limit.enforce()
+
+    def _count_changed(self, difference: int) -> None:
+        self._count += difference
+        if self._limit is not None:
+            self._limit.set_count(self, self._count)
 
     def add(self, producers: EncodedProducers) -> None:
         """Add producers that have just become idle, as one block. None of them may be stored here already."""
@@ -92,9 +103,9 @@ class IdleProducers:
         self._blocks[block] = None
         for producer_id in producers.ids():
             self._block_of[producer_id % INDEXES][producer_id] = block
-        self._count += len(producers)
+        self._count_changed(len(producers))
         if self._limit is not None:
-            self._limit.count(self)
+            self._limit.enforce()
 
     def take(self, producer_id: int) -> ProducerEntry | None:
         """Remove a producer. Returns None if it is unknown."""
@@ -102,7 +113,7 @@ class IdleProducers:
         block = None if index is None else index.pop(producer_id, None)
         if block is None:
             return None
-        self._count -= 1
+        self._count_changed(-1)
         entry, block.producers = block.producers.split(block.producers.ids().index(producer_id))
         if not block.producers:
             del self._blocks[block]
@@ -143,7 +154,7 @@ class IdleProducers:
         del self._blocks[block]
         for producer_id in block.producers.ids():
             del self._block_of[producer_id % INDEXES][producer_id]
-        self._count -= len(block.producers)
+        self._count_changed(-len(block.producers))
         self._on_forgotten(max(block.producers.ids()))
 
 
@@ -158,21 +169,25 @@ class ProducerLimit:
         self._reported = 0
         self._producers_max = producers_max
         self._numbers = itertools.count()
-        # The idle producers of each partition. The references are weak, because a log loads its producers again after a
-        # truncation. They are ordered, so that tests are deterministic.
-        self._members: WeakValueDictionary[int, IdleProducers] = WeakValueDictionary()
+        self._total = 0
+        # The partitions that have idle producers, those with the most first: (-count, number, producers). The numbers
+        # decide between equal counts, so that tests are deterministic.
+        self._largest_first: SortedList[tuple[int, int, IdleProducers]] = SortedList()
+        self._entries: dict[IdleProducers, tuple[int, int, IdleProducers]] = {}
 
-    def count(self, changed: IdleProducers) -> None:
-        """Drop idle producers until the node is within its limit. Call it after producers were added to `changed`."""
-        members: Sequence[IdleProducers] = list(self._members.values())
-        if changed not in members:
-            self._members[next(self._numbers)] = changed
-            members = [*members, changed]
-        excess = sum(map(len, members)) - self._producers_max
-        while excess > 0:
-            removed = max(members, key=len).forget_oldest()
-            self.forgotten += removed
-            excess -= removed
+    def set_count(self, producers: IdleProducers, count: int) -> None:
+        if (former := self._entries.pop(producers, None)) is not None:
+            self._largest_first.remove(former)
+            self._total += former[0]
+        if count:
+            entry = self._entries[producers] = (-count, next(self._numbers), producers)
+            self._largest_first.add(entry)
+            self._total += count
+
+    def enforce(self) -> None:
+        """Drop idle producers until the node is within its limit."""
+        while self._total > self._producers_max:
+            self.forgotten += self._largest_first[0][2].forget_oldest()
 
     def report(self) -> None:
         """Log how many producers were forgotten since the last call."""

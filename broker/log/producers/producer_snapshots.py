@@ -20,6 +20,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
+from itertools import pairwise
 
 from sortedcontainers import SortedList
 
@@ -46,6 +47,10 @@ SNAPSHOT_SUFFIX = ".snapshot"
 # Index of the batch attributes in a `HeaderFields` tuple.
 _ATTRIBUTES = 5
 LOADED_LATER_BYTES_MAX = 64 * 1024
+# The newest snapshots are always kept: the last one may not be synced yet, so a crash could damage it.
+NEWEST_KEPT = 2
+# A new snapshot can supersede only so many of those before them. The older ones were checked earlier.
+RECENT_CHECKED = 4
 
 
 class ProducerSnapshots:
@@ -58,6 +63,7 @@ class ProducerSnapshots:
         "_is_closing",
         "_limit",
         "_may_change_files",
+        "_replacements",
         "_snapshots",
         "empty_until",
         "loaded_at",
@@ -77,6 +83,8 @@ class ProducerSnapshots:
         self._in_progress: LargeSnapshot | None = None
         self._limit: ProducerLimit | None = None
         self._is_closing = False
+        # `LogSegments.replacements` at the last search for superseded snapshots.
+        self._replacements = 0
 
     def share(self, limit: ProducerLimit) -> None:
         """Count this log's idle producers (those kept in encoded form) towards the limit that all logs share."""
@@ -84,7 +92,19 @@ class ProducerSnapshots:
         if self.states is not None:
             self.use(self.states)
 
+    def close(self) -> None:
+        """Stop counting this log's idle producers towards the limit."""
+        self._limit = None
+        if self.states is not None:
+            self.states.idle.share(None)
+
+    def _unload(self) -> None:
+        if self.states is not None:
+            self.states.idle.share(None)
+        self.states = None
+
     def use(self, states: ProducerStates) -> None:
+        self._unload()
         self.states = states
         self.loaded_at = states.restored_until if states else 0
         if self._limit is not None:
@@ -187,7 +207,7 @@ class ProducerSnapshots:
         states.changed = False
         self._add(end_offset)
         segments.file_changed(path)
-        self._drop_superseded([segment.base_offset for segment in segments])
+        self._drop_superseded(segments)
 
     def shrink(self) -> Iterator[None]:
         """Encode producers in advance and move them to `states.idle`, so that `begin_large_snapshot` is fast.
@@ -211,7 +231,7 @@ class ProducerSnapshots:
         is_recent = newest >= start_offset and end_offset - newest < len(states)
         if is_recent and not self._is_closing:
             return None
-        self._drop_superseded([segment.base_offset for segment in segments])
+        self._drop_superseded(segments)
         self._in_progress = LargeSnapshot(self._path(end_offset), end_offset, states.encoded())
         states.changed = False
         return self._in_progress
@@ -243,29 +263,27 @@ class ProducerSnapshots:
     def _path(self, offset: int) -> str:
         return f"{self._directory}/{offset:020d}{SNAPSHOT_SUFFIX}"
 
-    def _drop_superseded(self, segment_starts: Sequence[int]) -> None:
-        # Keep the two newest snapshots: the newest may not be synced yet, so a crash could damage it.
-        kept = set(self._snapshots[-2:])
-        for start in segment_starts:
-            kept.update(self._up_to(start)[-1:])
-        for offset in set(self._snapshots) - kept:
-            self._disk.remove(self._path(offset))
-            self._snapshots.remove(offset)
-
-    def _up_to(self, offset: int) -> list[int]:
-        return self._snapshots[: self._snapshots.bisect_right(offset)]
+    def _drop_superseded(self, segments: LogSegments) -> None:
+        """Remove the snapshots that are not the newest one at or below the start of any segment."""
+        # Only a compaction removes the starts of old segments.
+        first = -(NEWEST_KEPT + RECENT_CHECKED) if segments.replacements == self._replacements else 0
+        for offset, following in pairwise(self._snapshots[first : 1 - NEWEST_KEPT]):
+            if not offset <= segments[segments.index_of(following - 1)].base_offset < following:
+                self._disk.remove(self._path(offset))
+                self._snapshots.remove(offset)
+        self._replacements = segments.replacements
 
     def truncate_to(self, offset: int) -> None:
         """Drop the snapshots above `offset` after a truncation. The state is loaded again when it is needed."""
         self._drop_snapshots_above(offset)
         self.empty_until = min(self.empty_until, offset)
-        self.states = None
+        self._unload()
 
     def restart_at(self, offset: int) -> None:
         """Drop all snapshots and the state: the log has dropped all records, and continues at `offset`."""
         self._drop_snapshots_above(-1)
         self.empty_until = offset
-        self.states = None
+        self._unload()
 
     def adopt(self, states: ProducerStates, segments: LogSegments, end_offset: int) -> None:
         """Give an empty log the producer state of earlier records that it never had, and write a snapshot of it.
@@ -306,7 +324,8 @@ class ProducerSnapshots:
     def _newest(self, log_start: int, end_offset: int) -> tuple[ProducerStates, int]:
         """Returns the newest known state at or below `end_offset`, and its offset."""
         self._collect()
-        for offset in reversed(self._up_to(end_offset)):
+        for index in reversed(range(self._snapshots.bisect_right(end_offset))):
+            offset = self._snapshots[index]
             if offset < self.empty_until <= end_offset:
                 break
             path = self._path(offset)

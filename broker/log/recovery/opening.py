@@ -22,10 +22,12 @@ from millstream.broker.log.files.partition_directory import (
     directory_name,
     encode_metadata,
 )
+from millstream.broker.log.files.recovery_point import record_starts
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.recovery.recovery import has_records, open_log
 from millstream.broker.log.recovery.replaced_directories import ReplacedDirectories
 from millstream.broker.log.recovery.replay import LogReplay
+from millstream.broker.log.recovery.replayed_truncations import prepare_truncations
 from millstream.broker.log.recovery.unsynced_tail import GIVE_UP, GIVE_UP_OR_KEEP, LaterSegments, MissingRecords
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.leader_epochs import StoredEpochs
@@ -291,6 +293,11 @@ class LogOpening:
     def is_under_way(self) -> bool:
         return bool(self._replays)
 
+    def prepare_truncations(self, entries: Iterable[Entry]) -> None:
+        """Call it with the whole journal, before `apply` gets the first truncation. See replayed_truncations.py."""
+        refuses_gaps = self.later_segments is not LaterSegments.REMOVE
+        prepare_truncations(self._disk, self._replays, entries, refuses_gaps=refuses_gaps)
+
     def apply(self, entry: Entry) -> bool:
         """Apply one journal entry. Returns whether it belonged to a loaded log. Entries of deleted logs are skipped."""
         if entry.kind not in KINDS:
@@ -379,7 +386,20 @@ class LogOpening:
             else:
                 self._check_end(replay)
                 whole.append(replay)
+        self._record_new_starts(whole)
         return self._without_closed_sizes(whole)
+
+    def _record_new_starts(self, whole: list[LogReplay]) -> None:
+        """Without a journal, only its empty segment shows that a log had just dropped all records before a crash."""
+        if self.later_segments is LaterSegments.REMOVE:
+            return
+        emptied = [each.log for each in whole if each.log.segments[0].base_offset == each.log.log_end_offset]
+        try:
+            record_starts(self._disk, [log.recovery for log in emptied])
+        except StorageError as error:
+            logger.warning("%s; the next checkpoint tries again", error)
+            for log in emptied:
+                log.mark_dirty()
 
     def _check_end(self, replay: LogReplay) -> None:
         """Warn if the replay has removed records that may have been acknowledged.

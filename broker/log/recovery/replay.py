@@ -39,6 +39,7 @@ from millstream.broker.log.files.journal_entries import (
     LogEntry,
 )
 from millstream.broker.log.files.partition_directory import UNKNOWN_CREATION
+from millstream.broker.log.files.recovery_point import record_starts
 from millstream.broker.log.recovery.unsynced_tail import VerifiedBatches
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.replica.truncation import EarlierRecords
@@ -107,11 +108,24 @@ class LogReplay:
         if self.refused is None:
             try:
                 self._apply(entry)
+                if entry.kind in (RESTARTED, CONTINUED):
+                    record_starts(self.log.disk, [self.log.recovery])
                 return True
             except StorageError as error:
                 self.refused = error
         self.unapplied_bytes += len(entry.records)
         return True
+
+    def skip_to(self, restart: LogEntry, sequence: int) -> bool:
+        """Apply an entry that drops all records, ahead of its turn. The entries up to its `sequence` are then skipped.
+
+        Returns whether that succeeded. If so, `record_starts` must follow."""
+        self.first_sequence = sequence + 1
+        try:
+            self._apply(restart)
+        except StorageError as error:
+            self.refused = error
+        return self.refused is None
 
     def _apply(self, entry: LogEntry) -> None:
         self.is_removed = entry.kind == REMOVED
@@ -147,7 +161,7 @@ class LogReplay:
 
     def _restart(self, offset: int) -> None:
         self.freed_bytes += self.log.size_bytes
-        self.log.truncate_fully_and_start_at(offset)
+        self.log.restart_unrecorded(offset)
         self.verified = VerifiedBatches(offset)
         self.journalled_end = self.start_offset = offset
         self.deleted_end = 0

@@ -36,7 +36,7 @@ from millstream.broker.log.files.cold_reads import until_cached
 from millstream.broker.log.files.disk import Buffer, LogDisk
 from millstream.broker.log.files.journal_entries import encode_append_header, encode_synced
 from millstream.broker.log.files.partition_directory import UNKNOWN_CREATION, CatchUpSource, LogIdentity, NewFiles
-from millstream.broker.log.files.recovery_point import OffsetFiles, RecoveryPoint
+from millstream.broker.log.files.recovery_point import OffsetFiles, RecoveryPoint, record_starts
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.producers.producer_entry import ActiveProducer
 from millstream.broker.log.producers.producer_snapshots import ProducerSnapshots
@@ -216,6 +216,7 @@ class PartitionLog:
         """Stop using the directory and drop pending batches. Later calls neither read nor write files."""
         self.appender.close(reason)
         self.segments.forget_reads()
+        self.producer_snapshots.close()
         self.disk.close()
 
     # --- writing ---------------------------------------------------------------------------------------------------
@@ -338,6 +339,7 @@ class PartitionLog:
         self._segment_sync = None
         if offset < self.segments[0].base_offset:
             self._restart_at(offset)
+            record_starts(self.disk, [self.recovery])
             return None
         point = self.segments.truncation_point(offset)
         # Check these files while their checksums still apply.
@@ -355,13 +357,18 @@ class PartitionLog:
         """Drop all records. The log is empty and continues at `offset`.
 
         If there is a journal, first make `new_files` durable, then the RESTARTED entry."""
+        self.restart_unrecorded(offset)
+        record_starts(self.disk, [self.recovery])
+
+    def restart_unrecorded(self, offset: int) -> None:
+        """Do `truncate_fully_and_start_at` without `record_starts`, which must follow before the next append."""
         assert not self.has_pending, f"{self}: write_out before truncate_fully_and_start_at"
         self._restart_at(offset)
 
     def _restart_at(self, offset: int) -> None:
         self._segment_sync = None
         self.new_files.make_durable()
-        self.recovery.lower(0)
+        self.recovery.lower_for_restart(offset)
         self.mark_dirty()
         self.segments.restart_at(offset)
         self.log_start_offset = offset

@@ -2,15 +2,19 @@
 
 `prepare` and `sync` run on any thread with its own disk. `make` runs between them on the event loop. Nothing may be
 appended between `make` and the end of `sync`. The journal's TRUNCATE or RESTARTED entry must be durable before `make`.
+
+`prepare` and `sync` may write the checkpoint files. `prepare_together` and `sync_together` do it once for many logs.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from struct import Struct
 
 from millstream.broker.log.files.disk import Disk
+from millstream.broker.log.files.recovery_point import Lowering, lower_together, record_starts
 from millstream.broker.log.producers.producer_state import ProducerStates
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.leader_epochs import LeaderEpochs
@@ -30,11 +34,15 @@ class Truncation:
         self._restore_producers = snapshots.restorer(log.segments, offset) if is_slow else None
         self._producers: ProducerStates | None = None
 
+    @property
+    def lowering(self) -> Lowering | None:
+        return self._log.recovery.for_truncation(self._offset)
+
     def prepare(self, disk: Disk) -> None:
         """Durably lower the recovery point and the log start offset.
 
         If a checkpoint raises them before the truncation itself (`make`), that step lowers them again."""
-        self._log.recovery.prepare(self._offset, disk)
+        lower_together(disk, [self.lowering])
         if self._restore_producers is not None:
             with suppress(StorageError):  # after a failure, the log loads its producers when it needs them
                 self._producers = self._restore_producers(disk)
@@ -76,20 +84,39 @@ class EarlierRecords:
 
 
 class FullTruncation:
-    """`PartitionLog.truncate_fully_and_start_at` in steps. It is rare, so `make` does everything."""
+    """`PartitionLog.truncate_fully_and_start_at` in steps."""
 
     def __init__(self, log: PartitionLog, offset: int, earlier: EarlierRecords | None = None) -> None:
-        self._log = log
+        self.log = log
         self._offset = offset
         self._earlier = earlier
 
+    @property
+    def lowering(self) -> Lowering | None:
+        point = self.log.recovery
+        return point.for_restart(self._offset) if point.offset or self._offset < self.log.log_start_offset else None
+
     def prepare(self, disk: Disk) -> None:
-        """Does nothing: `make` does all the work. Exists so that callers can use this like a `Truncation`."""
+        """Like `Truncation.prepare`."""
+        lower_together(disk, [self.lowering])
 
     def make(self) -> None:
-        self._log.truncate_fully_and_start_at(self._offset)
+        self.log.restart_unrecorded(self._offset)
         if self._earlier is not None:
-            self._log.continue_after(self._earlier.leader_epochs, self._earlier.producers)
+            self.log.continue_after(self._earlier.leader_epochs, self._earlier.producers)
 
     def sync(self, disk: Disk) -> None:
-        """Does nothing: `make` does all the work. Exists so that callers can use this like a `Truncation`."""
+        """Durably record the new start offset."""
+        record_starts(disk, [self.log.recovery])
+
+
+def prepare_together(disk: Disk, truncations: Sequence[Truncation | FullTruncation]) -> None:
+    """Write what `prepare` of each truncation would write. After an error, these calls try again and report it."""
+    with suppress(StorageError):
+        lower_together(disk, [truncation.lowering for truncation in truncations])
+
+
+def sync_together(disk: Disk, truncations: Sequence[Truncation | FullTruncation]) -> None:
+    """Like `prepare_together`, before the calls of `sync`."""
+    with suppress(StorageError):
+        record_starts(disk, [each.log.recovery for each in truncations if isinstance(each, FullTruncation)])

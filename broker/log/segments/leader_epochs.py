@@ -18,6 +18,7 @@ from itertools import zip_longest
 from operator import itemgetter
 from typing import final
 
+from millstream.broker.log.files.disk import Disk
 from millstream.broker.log.segments.batch_files import header_at
 from millstream.broker.log.segments.log_segments import LogSegments
 from millstream.checksum import crc32c
@@ -172,6 +173,16 @@ class StoredEpochs:
         if self.crc not in (None, epochs.checksum(self.start_offset, self.end_offset)):
             raise CorruptionError(f"{path} is damaged or outdated")
         return epochs
+
+
+def stored_start_offset(disk: Disk, directory: str) -> int:
+    """Returns the offset at which the file's first epoch starts, or UNDEFINED_OFFSET. Raises StorageError."""
+    path = f"{directory}/{FILE_NAME}"
+    try:
+        entries = LeaderEpochs.decode(disk.read_if_exists(path) or b"", path).entries
+    except CorruptionError:
+        return UNDEFINED_OFFSET
+    return entries[0][1] if entries else UNDEFINED_OFFSET
 
 
 def _of_batches(segments: LogSegments, start_offset: int, end_offset: int) -> LeaderEpochs:

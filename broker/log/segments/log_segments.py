@@ -377,7 +377,10 @@ class LogSegments(Sequence[Segment]):
         """Returns the paths that no segment uses. After `restart_at`, a new segment may have the name of a deleted one.
 
         Can be called from any thread."""
-        used = {path for segment in tuple(self._segments) for path in segment.paths}
+        last_offset = max((int(path.rpartition("/")[2][:20]) for path in paths), default=-1)
+        segments = self._segments.copy()
+        candidates = segments[: bisect_right(segments, last_offset, key=_base_offset)]
+        used = {path for segment in candidates for path in segment.paths}
         return [path for path in paths if path not in used]
 
 

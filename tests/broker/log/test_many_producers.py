@@ -6,7 +6,7 @@ import random
 import pytest
 from support.exhaustive import mostly_exhaustive
 from support.log import batch
-from support.log.batches import NOW_MS
+from support.log.batches import NOW_MS, keyed_batch
 from support.log.logs import DIRECTORY, TOPIC, LogOnDisk
 
 from millstream.broker.log import Disk, LogConfig, Truncation
@@ -189,3 +189,51 @@ def answer(on_disk, producer_id, choice):
     except KafkaError as error:
         return error.code
     return result.base_offset, result.is_duplicate
+
+
+@pytest.mark.parametrize("end", ["deleted", "truncated", "restarted"])
+def test_idle_producers_stop_counting_towards_the_limit_when_their_log_drops_them(end):
+    on_disk = LogOnDisk()
+    on_disk.logs.producer_limit = limit = ProducerLimit(10)
+    kept, dropped = (on_disk.logs.get_or_create("other", bytes(16), index) for index in range(2))
+
+    def add_idle_producers(log):
+        on_disk.log = log
+        write_many(on_disk, range(10))
+        assert log.producer_states.set_aside()
+
+    add_idle_producers(dropped)
+    still_referenced = dropped.producer_states
+    if end == "deleted":
+        on_disk.logs.delete(dropped)
+    elif end == "truncated":
+        dropped.truncate_to(0)
+    else:
+        dropped.truncate_fully_and_start_at(50)
+    add_idle_producers(kept)
+
+    assert (limit.forgotten, len(kept.producer_states), len(still_referenced)) == (0, 10, 10)
+
+
+def snapshot_offsets(on_disk):
+    return [int(name[:20]) for name in on_disk.disk.list(on_disk.log.directory) if name.endswith(".snapshot")]
+
+
+def test_snapshots_of_segment_starts_and_the_two_newest_are_kept():
+    on_disk = LogOnDisk()
+    for sequence in range(33):
+        on_disk.append(produced(5, sequence))
+        on_disk.log.roll() if sequence % 3 == 2 and sequence < 28 else on_disk.logs.checkpoint(0)
+
+    assert snapshot_offsets(on_disk) == [*range(3, 28, 3), 32, 33]
+
+
+def test_snapshots_of_old_segments_are_removed_when_a_compaction_has_merged_them():
+    on_disk = LogOnDisk(LogConfig(cleanup_policy=("compact",)))
+    for sequence in range(21):
+        on_disk.append(keyed_batch([(b"key", b"v")], producer_id=5, producer_epoch=0, base_sequence=sequence))
+        on_disk.log.roll()
+        if sequence == 19:
+            assert on_disk.compact(NOW_MS)
+
+    assert snapshot_offsets(on_disk) == [20, 21]

@@ -200,3 +200,16 @@ def test_replica_that_came_back_is_opened_after_a_power_failure(tmp_path: Path, 
 
     assert not logs.offline
     assert offsets(logs.get_or_create(TOPIC, TOPIC_ID, 0)) == (0, 0)
+
+
+def test_log_is_served_after_a_second_kill_when_the_first_came_before_its_new_start_was_recorded(
+    tmp_path: Path,
+) -> None:
+    log = opened(tmp_path).logs.get_or_create(TOPIC, TOPIC_ID, 0, config=SMALL)
+    log.restart_unrecorded(500)
+    (log,) = opened(tmp_path).logs.logs.values()
+    append(log)
+
+    (log,) = opened(tmp_path).logs.logs.values()
+
+    assert offsets(log) == (500, 500 + RECORDS)

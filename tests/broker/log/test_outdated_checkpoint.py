@@ -69,3 +69,25 @@ def test_higher_log_start_offset_without_a_checksum_is_ignored_while_the_first_s
     node.log.delete_oldest_segments(1)
 
     assert offsets_after_start_with(node, "log-start-offset-checkpoint", b"0\n1\norders 0 6\n", is_clean) == (2, 12)
+
+
+@after_stop_and_crash
+@pytest.mark.parametrize("name", [ALL_TABLES, "log-start-offset-checkpoint"])
+@pytest.mark.parametrize("start_offset", [5, 8], ids=["some", "all"])
+def test_records_that_were_deleted_inside_of_a_segment_do_not_return(start_offset, name, is_clean):
+    node = LogOnDisk()
+    fill(node, 8)
+    node.log.advance_log_start(2)
+    old = checkpointed(node, name)
+    node.log.advance_log_start(start_offset)
+
+    assert offsets_after_start_with(node, name, old, is_clean) == (start_offset, 8)
+
+
+@after_stop_and_crash
+def test_higher_log_start_offset_without_a_checksum_is_ignored_when_the_leader_epochs_start_earlier(is_clean):
+    node = LogOnDisk()
+    fill(node, 12)
+    node.log.advance_log_start(2)
+
+    assert offsets_after_start_with(node, "log-start-offset-checkpoint", b"0\n1\norders 0 6\n", is_clean) == (2, 12)
