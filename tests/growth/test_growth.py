@@ -5,10 +5,12 @@ from __future__ import annotations
 
 import pytest
 
-from growth import rows_of_logs
+from growth import rows_of_backups, rows_of_logs, rows_of_partitions
 
 TABLE = [
     *rows_of_logs.ROWS,
+    *rows_of_partitions.ROWS,
+    *rows_of_backups.ROWS,
 ]
 
 

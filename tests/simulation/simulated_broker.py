@@ -122,6 +122,8 @@ class SimulatedBroker:
         self.metadata_log = 0
         # An operator has changed files since the broker ran. Until it has joined, the in-sync sets do not show that.
         self.has_changed_files = False
+        # Replaces the `WorkingClock`, which ends slices of long work at random.
+        self.working_ms: Callable[[], int] | None = None
         # Called directly before the process is killed, also when it has stopped by itself.
         self.before_exit: Callable[[SimulatedBroker], None] | None = None
         # Called when the process has ended, for any reason.
@@ -151,7 +153,7 @@ class SimulatedBroker:
                 reserve_bytes_max=0,
                 new_worker=lambda name: SimulatedWorker(process.loop),
                 look_up=process.world.network.look_up,
-                working_ms=WorkingClock(process.rng).now_ms,
+                working_ms=self.working_ms or WorkingClock(process.rng).now_ms,
                 open_object_store=partial(open_object_store, process),
                 read_boot_id=lambda: str(machine.boot),
             ),
