@@ -206,7 +206,8 @@ class OsFile:
     def plan_durable_write(self, buffers: Sequence[Buffer], position: int) -> DurableWrite | None:
         """Like `write_durably`, but the caller makes the system call. None unless one call is known to be enough.
 
-        If that call writes only a part, pass the same arguments to `write_durably`. If it fails, close this file."""
+        If that call writes only a part or lacks space, pass the same arguments to `write_durably`. After any other
+        error, close this file."""
         if not self._durably_flag:
             return None
         repeated = self._start_of_block(position)

@@ -1,4 +1,4 @@
-"""The one definition of a disk that hangs or is slow. It is a part of `NodeStatus`, and has no clock either.
+"""The one definition of a sick disk. It is a part of `NodeStatus`, and has no clock either.
 
 Commits differ in size, and an idle broker has none. So brokers compare the same work, a probe: one small durable write.
 A broker probes only after it had to wait for its disk, or while the controller asks for it.
@@ -7,6 +7,7 @@ A broker probes only after it had to wait for its disk, or while the controller 
 |---|---|
 | hangs | neither a probe nor a commit has ended for a session timeout, or one write takes WORK_SESSIONS of them |
 | is slow | all probes have taken SLOW_MS or more for a session timeout |
+| refuses writes | it is full, or writes fail for another reason |
 
 A large commit extends the first limit by the time that its bytes need.
 """
@@ -45,6 +46,7 @@ class DiskReport:
     hangs: bool = False
     # How much the disk has recently had to write.
     load_bytes: int = 0
+    refuses_writes: bool = False
 
     @property
     def is_loaded(self) -> bool:
@@ -69,6 +71,7 @@ class DiskActivity:
     commit_count: int = 0
     # How long the probe took, if it has ended since the last tick.
     probe_ms: int | None = None
+    refuses_writes: bool = False
 
 
 class DiskWatch:
@@ -127,4 +130,5 @@ class DiskWatch:
             delay_ms=max(self._still_ms, self._work_waits_ms) if hangs else slow_ms,
             hangs=hangs,
             load_bytes=max(activity.appended_bytes - self._appended_bytes[0], activity.commit_bytes),
+            refuses_writes=activity.refuses_writes,
         )

@@ -11,7 +11,7 @@ know. Integers are signed and big-endian.
                               partition (32), state (8), leader epoch (32), epoch and end offset of the log (32, 64)
     BrokerHeartbeat    10002: as for BrokerRegistration, while the metadata do not have it
     BrokerHeartbeat    10003: the `DiskReport`: worst_ms (64 bits), is_measured (8), delay_ms (64), hangs (8),
-                              and after 0.5.0 load_bytes (64)
+                              after 0.5.0 load_bytes (64), and after 0.6.0 refuses_writes (8)
     its response       10003: asks the broker to probe its disk. The metadata offset of the controller, 64 bits
     BrokerHeartbeat    10004: whether the broker has handed over (8), see `controller/handovers.py`
     its response       10004: whether the controller asks for that (8)
@@ -52,8 +52,8 @@ _OFFSET = struct.Struct(">q")
 _PARTITION = struct.Struct(">16si")
 _COUNT = struct.Struct(">i")
 _REPORT = struct.Struct(">16siBiiq")
-_DISK = struct.Struct(">q?q?")
-_DISK_WITH_LOAD = struct.Struct(">q?q?q")
+# The layouts of a `DiskReport`, the newest first. Each begins with the older ones.
+_DISKS = tuple(map(struct.Struct, (">q?q?q?", ">q?q?q", ">q?q?")))
 _STATES = frozenset(ReplicaState)
 
 
@@ -127,14 +127,13 @@ def read_replica_reports(request: BrokerHeartbeatRequest) -> tuple[ReplicaReport
 
 def write_disk_report(request: BrokerHeartbeatRequest, report: DiskReport) -> None:
     values = (report.worst_ms, report.is_measured, report.delay_ms, report.hangs, report.load_bytes)
-    _add(request, DISK_TAG, _DISK_WITH_LOAD.pack(*values))
+    _add(request, DISK_TAG, _DISKS[0].pack(*values, report.refuses_writes))
 
 
 def read_disk_report(request: BrokerHeartbeatRequest) -> DiskReport | None:
     """None if the broker's release does not report its disk."""
     field = dict(request.unknown_tagged_fields or ()).get(DISK_TAG, b"")
-    layout = _DISK_WITH_LOAD if len(field) >= _DISK_WITH_LOAD.size else _DISK
-    return DiskReport(*layout.unpack_from(field)) if len(field) >= layout.size else None
+    return next((DiskReport(*layout.unpack_from(field)) for layout in _DISKS if len(field) >= layout.size), None)
 
 
 def write_probe_request(response: BrokerHeartbeatResponse, metadata_offset: int) -> None:

@@ -7,7 +7,7 @@ Heartbeats, ended processes and ticks go in. States, successors and remedies com
 |---|---|---|---|---|---|
 | FAILED | its process ended, or its session expired | no | no | no | no |
 | SILENT | no heartbeat since a fence, a missed probe or a new controller | no | no | no | no |
-| SICK | its disk hangs or is slow | 4th choice | 3rd | no | no |
+| SICK | its disk hangs, is slow or refuses writes | 4th choice | 3rd | no | no |
 | UNREACHABLE | a follower receives nothing from it | 3rd | no | no | no |
 | RELAPSED | it has failed again and again | 2nd | 2nd | 2nd | no |
 | BUSY | a recent heartbeat was late | 1st | no | no | no |
@@ -108,6 +108,8 @@ class _Broker:
     heartbeat: Heartbeat | None = None
     unreachable_since_ms: dict[int, int] = field(default_factory=dict)
     disk_works_since_ms: int | None = None
+    # Until when it counts as unable to write. Disks that were full together get their space back at about one time.
+    refuses_until_ms: int = 0
     # How many changes wait for a handover of this broker or rely on it, and whether the broker has confirmed it.
     handovers: int = 0
     has_handed_over: bool = False
@@ -163,6 +165,8 @@ class BrokerHealth:
         broker.has_handed_over = bool(broker.handovers and heartbeat.has_handed_over)
         since_ms = broker.unreachable_since_ms
         broker.unreachable_since_ms = {each: since_ms.get(each, now_ms) for each in heartbeat.unreachable_leaders}
+        if disk is not None and disk.refuses_writes:
+            broker.refuses_until_ms = now_ms + self._late_ms + RECOVERY_MS
         if disk is None or heartbeat.wants_shut_down or image.brokers[node_id].fenced:
             return
         is_demoted = not is_active(image, node_id)
@@ -219,7 +223,7 @@ class BrokerHealth:
         broker = self._entry(node_id)
         if broker.contact is not State.HEALTHY:
             return broker.contact
-        if broker.disk is not None and broker.disk.delay_ms:
+        if broker.disk is not None and (broker.disk.delay_ms or broker.disk.refuses_writes):
             return State.SICK
         if self._reporters(node_id) - {but}:
             return State.UNREACHABLE
@@ -281,6 +285,10 @@ class BrokerHealth:
 
     def disk_of(self, node_id: int) -> DiskReport:
         return self._entry(node_id).disk or DiskReport()
+
+    def unable_to_write(self) -> frozenset[int]:
+        """The brokers whose disks refuse writes, or did so a moment ago."""
+        return frozenset(node_id for node_id, each in self._brokers.items() if self._now_ms < each.refuses_until_ms)
 
     def disk_verdict(self, node_id: int, image: MetadataImage) -> DiskVerdict:
         broker, registered = self._entry(node_id), image.brokers.get(node_id)

@@ -267,6 +267,23 @@ def decide_other_leaders(image: MetadataImage, node_id: int, successors: Success
     return records
 
 
+def decide_writing_leaders(
+    image: MetadataImage, node_id: int, unable: Collection[int], successors: Successors, config: BrokerConfig
+) -> list[PartitionChangeRecord]:
+    """Move the leadership of a broker that cannot write, where the replicas that can are enough to commit records.
+
+    Elsewhere producers would gain nothing, and consumers would lose: a successor that cannot commit does not know where
+    the committed records end. For the same reason, the broker stays in sync until it falls behind."""
+    records = []
+    for topic_id, partition, topic in partitions_in_sync(image, node_id):
+        if partition.leader == node_id:
+            able = [each for each in partition.isr if each not in unable and may_lead(image, partition, each)]
+            successor = successors.choose(partition.replicas, able)
+            if successor != NO_LEADER and _is_enough(image, able, partition.replicas, _min_isr(image, topic, config)):
+                records.append(_change(topic_id, partition, leader=successor))
+    return records
+
+
 def decide_unreachable_leader(
     image: MetadataImage, leader: int, unreachable: Mapping[int, Collection[int]], successors: Successors = ANY_BROKER
 ) -> list[PartitionChangeRecord]:

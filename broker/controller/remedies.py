@@ -5,6 +5,7 @@
 | no follower reaches a leader | another replica leads |
 | one follower does not reach it | that follower leaves the ISR, if `min.insync.replicas` others remain |
 | a disk falls behind | its broker is demoted. If it is only slow, and a partition needs it, only leadership moves |
+| a disk refuses writes | another replica leads, where `min.insync.replicas` of them can write |
 | a demoted broker has recovered, or is slow and needed | it is reinstated |
 | a preferred leader is healthy | it leads again |
 
@@ -34,6 +35,7 @@ from millstream.broker.controller.leadership import (
     decide_preferred_leaders,
     decide_shutdown,
     decide_unreachable_leader,
+    decide_writing_leaders,
     is_needed,
     unclean_elections_allowed,
 )
@@ -84,6 +86,8 @@ class Remedies:
         if (verdict := health.disk_verdict(node_id, image)) is not DiskVerdict.KEEPS_UP:
             disk, decide = health.disk_of(node_id), partial(self._for_disk, node_id)
             self._consider(f"disk of broker {node_id}", decide, verdict, disk.hangs, disk.is_measured)
+        if health.disk_of(node_id).refuses_writes:
+            self._consider(f"writes of broker {node_id}", partial(self._for_writes, node_id), health.unable_to_write())
 
     def balance(self) -> None:
         self._consider("preferred leaders", self._for_balance)
@@ -156,6 +160,15 @@ class Remedies:
             f"It leaves {len(moves)} in-sync sets until its disk has recovered"
         )
         return _Remedy([demotion, *moves], message) if moves else _Remedy()
+
+    def _for_writes(self, node_id: int) -> _Remedy:
+        health, image = self._health, self._changes.image
+        if not health.disk_of(node_id).refuses_writes:
+            return _Remedy()
+        successors = health.successors(Occasion.GONE, image, node_id)
+        moves = decide_writing_leaders(image, node_id, health.unable_to_write(), successors, self._config())
+        message = f"moving the leadership of {len(moves)} partitions from broker {node_id}: its disk refuses writes"
+        return _Remedy(moves, message, blamed=node_id)
 
     def _reinstate(self, node_id: int, reason: str) -> _Remedy:
         image = self._changes.image

@@ -218,13 +218,13 @@ class CommitThreads:
     def _native_write_ended(self, error: OSError | None, is_whole: bool, took_s: float) -> None:
         assert self._delegated is not None
         (writer, commit), self._delegated = self._delegated, None
-        if error is not None:
+        if error is not None and not self._journal.may_repeat(error, commit.size_bytes):
             self._fail(self._journal.write_failed(error))
-        elif is_whole:
+        elif is_whole and error is None:
             if self._running_count > 1:
                 self._waiting_since_s = self._now_s()
             self._end(writer, commit, took_s)
-        else:  # a signal or a nearly full disk can cause that
+        else:  # a signal or a full disk can cause that
             writer.commit = commit
             writer.worker.wake()
 

@@ -30,6 +30,8 @@ NEARLY_FULL_SHARE = 0.1
 NEARLY_FULL_BYTES = 10 * 1024 * 1024 * 1024
 # If a check takes longer, the result of the one before counts.
 ANSWER_TIMEOUT_S = 2.0
+# The pause between two checks of a disk that refuses writes.
+RECHECK_MS = 1000
 # The errors of a full disk: no space for data or for another file, or a quota that is used up.
 _NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT})
 _TRIED_FILE = ".write-check"
@@ -84,6 +86,7 @@ class Disk:
         self._check_began_ms: int | None = None
         self._check: asyncio.Future[DiskState] | None = None
         self._state = DiskState()
+        self._recheck_ms = 0
         # Not the shared threads: a disk that hangs may block all of them.
         self._prober = ThreadPoolExecutor(max_workers=1, thread_name_prefix="disk-probe")
         self._probe: asyncio.Future[int] | None = None
@@ -91,6 +94,17 @@ class Disk:
     def write_failed(self) -> None:
         """Note that a write of records failed. The next checks then test the disk by writing a small file."""
         self._has_failed = True
+        if self._reserve is not None and not self._reserve.is_in_use:
+            self._reserve.release()  # if the disk is full, the journal and the metadata log will need room, too
+
+    def refuses_writes(self) -> bool:
+        """Whether writes fail, as of the last check. Call it regularly: after a failure, it repeats the checks."""
+        if not self._has_failed and not (self._reserve is not None and self._reserve.is_in_use):
+            return False
+        if (now_ms := self._monotonic_ms()) >= self._recheck_ms:
+            self._recheck_ms = now_ms + RECHECK_MS
+            self._begin_check()
+        return self._state.is_full or bool(self._state.refusal)
 
     def activity(self, metadata_waits_ms: int) -> DiskActivity:
         """What the disk is doing. The result of a probe is returned once."""
@@ -118,10 +132,13 @@ class Disk:
         self._prober.shutdown()
 
     async def state(self) -> DiskState:
+        await asyncio.wait([check := self._begin_check()], timeout=self._answer_timeout_s)
+        return check.result() if check.done() else self._state
+
+    def _begin_check(self) -> asyncio.Future[DiskState]:
         if self._check is None or self._check.done():
             self._check = asyncio.ensure_future(asyncio.to_thread(self._timed_check))
-        await asyncio.wait([check := self._check], timeout=self._answer_timeout_s)
-        return check.result() if check.done() else self._state
+        return self._check
 
     def _age_ms(self, began_ms: int | None) -> int:
         return 0 if began_ms is None else self._monotonic_ms() - began_ms

@@ -14,6 +14,7 @@ one stay in memory: a few MiB at most (see `quorum.SNAPSHOT_INTERVAL_BYTES`).
 from __future__ import annotations
 
 import struct
+from collections.abc import Callable
 
 from millstream.broker.metadata_log.quorum import QuorumSettings
 from millstream.broker.metadata_log.snapshot_file import Snapshot, SnapshotFile, check
@@ -222,6 +223,10 @@ class LogStorage:
         return self._snapshot
 
     # --- writing -------------------------------------------------------------------------------------------------
+
+    def make_room_with(self, make_room: Callable[[int], bool]) -> None:
+        """See `Journal.make_room`."""
+        self._journal.make_room = make_room
 
     def use_salts(self, seed: bytes) -> None:
         """See `Journal.use_salts`."""

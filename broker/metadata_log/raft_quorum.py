@@ -85,9 +85,9 @@ class RaftQuorum:
         on_failure: Callable[[Exception], None] = lambda reason: None,
         random_source: random.Random | None = None,
         clock: ExpiryClock | None = None,
-        make_room: Callable[[], None] = lambda: None,
+        make_room: Callable[[int], bool] = lambda size_bytes: False,
     ) -> None:
-        """`make_room` is called when the disk is too full for a change."""
+        """`make_room` is called when the disk is too full for a change, see `Journal.make_room`."""
         self._make_room = make_room
         self._filesystem = filesystem
         self._directory = directory
@@ -191,6 +191,7 @@ class RaftQuorum:
     async def start(self, publisher: MetadataPublisher) -> None:
         self._applied = AppliedLog(publisher)
         self._storage = open_log(self._filesystem, self._directory, self._settings)
+        self._storage.make_room_with(self._make_room)
         salt_when_allowed(self._storage.use_salts, publisher, self._random)
         self.began_empty = self._storage.began_empty
         # End of the log when this node started.
@@ -324,7 +325,7 @@ class RaftQuorum:
         try:
             free_bytes = self._filesystem.free_bytes(self._directory)
             if free_bytes < FREE_BYTES_MIN:
-                self._make_room()
+                self._make_room(0)
                 free_bytes = self._filesystem.free_bytes(self._directory)
         except OSError:
             return  # the write that follows will report the disk error

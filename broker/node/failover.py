@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import suppress
+from dataclasses import replace
 
 from millstream.broker.cluster import Observation, Status
 from millstream.broker.event_loop.background import Drainer
@@ -14,6 +15,7 @@ from millstream.broker.health.disk import Disk
 from millstream.broker.metadata import MetadataDelta, MetadataImage, name_some
 from millstream.broker.node.blocked_loop import BlockedLoopWatch
 from millstream.broker.node.core import NodeCore
+from millstream.broker.node.failed_writes import FailedWrites
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.partition_services import PartitionServices
 from millstream.broker.replication import LeaderLeases
@@ -36,6 +38,7 @@ class Failover:
         partitions: PartitionServices,
         sessions: ReplicaSessions,
         disk: Disk,
+        failed_writes: FailedWrites,
     ) -> None:
         self._core = core
         self._status = core.status
@@ -45,6 +48,7 @@ class Failover:
         self._partitions = partitions.table
         self._replication = partitions.replication
         self._disk = disk
+        self._failed_writes = failed_writes
         self._leases = LeaderLeases(partitions.table, sessions, core.status, lambda: self._quorum.configuration.voters)
         self._catching_up = Drainer("catch-up", self._catch_up, loop=core.loop)
         self._may_stop = asyncio.Event()
@@ -122,6 +126,9 @@ class Failover:
             level = logging.INFO if status.disk.is_loaded else logging.WARNING
             logger.log(level, "the disk %s: other brokers take over if theirs are far faster", status.disk.symptom)
             self._lifecycle.report_now()
+        if status.disk.refuses_writes != former_disk.refuses_writes:
+            self._lifecycle.report_now()
+        self._failed_writes.stop_if_replaceable()
         if status.is_isolated and not was_isolated:
             logger.warning(
                 "no controller has answered for %.1f s: leading only where followers still fetch", self._session_s
@@ -131,9 +138,10 @@ class Failover:
         self._act()
 
     def _observe(self) -> Observation:
+        activity = self._disk.activity(self._quorum.write_waits_ms)
         return Observation(
             self._core.loop.time(),
-            self._disk.activity(self._quorum.write_waits_ms),
+            replace(activity, refuses_writes=self._failed_writes.refuses_writes()),
             self._core.publisher.image.metadata_offset,
             has_peers=self._lifecycle.has_other_brokers,
             has_successors=bool(self._lifecycle.other_active_brokers),
@@ -162,7 +170,7 @@ class Failover:
         self._leases.check(self._core.publisher.image.metadata_offset)
         if self._status.is_stopping and self._partitions.has_handed_over():
             self._may_stop.set()
-        if self._status.must_refuse_writes:
+        if self._status.must_refuse_writes and not self._failed_writes.journal_failure:
             self._partitions.fail_all(REFUSAL)
         else:
             self._partitions.recover_all(REFUSAL)

@@ -70,7 +70,7 @@ class MetadataServices:
         on_failure: Callable[[Exception], None],
         on_unusable_settings: Callable[[str], None],
         may_begin_cluster: bool,
-        make_room: Callable[[], None] = lambda: None,
+        make_room: Callable[[int], bool] = lambda size_bytes: False,
     ) -> None:
         self._core = core
         self._make_room = make_room

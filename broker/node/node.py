@@ -43,6 +43,7 @@ from millstream.broker.node.blocked_loop import BlockedLoopWatch
 from millstream.broker.node.coordinators import Coordinators
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.diagnostics import describe_node, warn_of_single_replicas
+from millstream.broker.node.failed_writes import FailedWrites
 from millstream.broker.node.failover import Failover
 from millstream.broker.node.file_watch import FILE_CHECK_S, FileWatch
 from millstream.broker.node.handler_services import build_services
@@ -55,7 +56,6 @@ from millstream.broker.node.security import NodeSecurity
 from millstream.broker.node.start_checks import check_start, forget_votes, make_room, unreadable_remote_logs
 from millstream.broker.node.storage import MetadataOffsetCheckpoint, forget_missing_records, open_storage
 from millstream.broker.node.upgrade_log import UpgradeLog
-from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import share_descriptors
 from millstream.broker.platform.disk_reserve import DiskReserve
@@ -328,7 +328,7 @@ class Node:
             on_failure=self._storage_failed,
             on_unusable_settings=self._fail,
             may_begin_cluster=not self._found.must_find_cluster,
-            make_room=self._reserve.release,
+            make_room=self._reserve.make_room,
         )
         self._disk = Disk(
             self._filesystem,
@@ -342,7 +342,7 @@ class Node:
             self._storage,
             self._metadata_services,
             on_commit=self._optional.add_meter(),
-            on_failure=self._storage_failed,
+            on_failure=self._journal_failed,
             build_tiering=partial(self._optional.add_tiering, self._core, self._metadata_services),
         )
         self._partitions = self._partition_services.table
@@ -382,13 +382,20 @@ class Node:
             health=self._health,
             state=self._state,
         )
+        self._failed_writes = FailedWrites(
+            self._disk, self._partitions, self._publisher, self._metadata_services, stop_node=self._stop_for_storage
+        )
         self._failover = Failover(
-            self._core, self._metadata_services, self._partition_services, self._services.replica_sessions, self._disk
+            self._core,
+            self._metadata_services,
+            self._partition_services,
+            self._services.replica_sessions,
+            self._disk,
+            self._failed_writes,
         )
         self._connect_services()
 
     def _connect_services(self) -> None:
-        self._partitions.on_write_failed(self._write_refused)
         self._publisher.subscribe(self._reconfigure)
         salt_when_allowed(self._partition_services.committer.use_salts, self._publisher, self._platform.rng)
         dispatcher = partial(
@@ -413,7 +420,7 @@ class Node:
             memory_share=self._platform.memory.share,
         )
         self._file_watch = FileWatch(
-            self._storage, self._partitions, self._publisher, on_journal_lost=self._storage_failed, stop_node=self._fail
+            self._storage, self._partitions, self._publisher, on_journal_lost=self._journal_failed, stop_node=self._fail
         )
         self._partition_services.log_checks.use(self._housekeeping)
         apis = self._optional.add_apis(APIS, self._core, self._services, self._housekeeping)
@@ -462,24 +469,35 @@ class Node:
             yield from self._partitions.reload_configs(topic)
 
     def _storage_failed(self, error: Exception) -> None:
-        reason = f"{error}; this node acknowledges no writes until it is restarted"
-        self._state.storage_failure = reason
+        """Handle a failure of the metadata log.
+
+        The node stops if there are other brokers, even inactive ones: it could never learn that they have taken over."""
+        reason = self._refuse_writes(error)
         self._state.status.storage_failed()
-        logger.critical("STORAGE FAILED: %s", reason)
-        self._partitions.fail_all(reason)
-        is_registered = self._dynamic_config.static.is_broker and not self._state.waits_for_controller
-        if self._metadata_services.lifecycle.has_other_brokers or not is_registered:
-            # Stop this node, so that any other brokers take over. If it is the metadata log that failed, this node's
-            # metadata image is no longer updated either.
+        if self._metadata_services.lifecycle.has_other_brokers or not self._is_registered:
             self._fail(reason)
 
-    def _write_refused(self, partition: Partition, error: Exception) -> None:
-        """Handle a failed disk write: stop this node if it leads and another replica is in sync, which then takes over.
+    def _journal_failed(self, error: Exception) -> None:
+        reason = self._refuse_writes(error)
+        if self._is_registered:
+            self._failed_writes.journal_failed(reason)
+        else:
+            self._stop_for_storage(reason)
 
-        Otherwise the node keeps running, and later writes try again."""
-        self._disk.write_failed()
-        if partition.leading is not None and len(partition.leading.isr) > 1:
-            self._fail(f"this node leads {partition} and cannot write to it: {error}")
+    @property
+    def _is_registered(self) -> bool:
+        return self._dynamic_config.static.is_broker and not self._state.waits_for_controller
+
+    def _refuse_writes(self, error: Exception) -> str:
+        reason = f"{error}; this node acknowledges no writes until it is restarted"
+        self._state.storage_failure = reason
+        logger.critical("STORAGE FAILED: %s", reason)
+        self._partitions.fail_all(reason)
+        return reason
+
+    def _stop_for_storage(self, reason: str) -> None:
+        self._state.status.storage_failed()
+        self._fail(reason)
 
     def _fail(self, reason: str) -> None:
         self.failure = reason

@@ -135,6 +135,8 @@ def open_storage(
         else:
             logs.checkpoint(0)
             journal = replace_journal(journal, filesystem, journal_path)
+    if reserve is not None:
+        journal.make_room = reserve.make_room
     if flush != "os":
         logs.name_returned(journal)
     if flush != "commit" or not logs.offline:

@@ -117,17 +117,16 @@ class RecordWriter:
         synced = None if self._host.references() is None else self._log.synced_entry()
         return None if synced is None else Reference(journal_entries.SYNCED, *synced)
 
-    def write_failed(self, error: StorageError) -> bool:
-        """Handle an error of `write_out`. Logs it and returns True, unless the previous write failed the same way."""
+    def write_failed(self, error: StorageError) -> None:
+        """Handle an error of `write_out`. Logs it, unless the previous write failed the same way."""
         self.committed_bytes.forget()
         if str(error) == self._refusal:
-            return False
+            return
         self._refusal = str(error)
         if self._log.failure:
             logger.error("%s refuses writes: %s", self._log, self._log.failure)
         else:
             logger.error("%s refuses writes until its disk accepts one: %s", self._log, error)
-        return True
 
     def truncation_begins(self) -> None:
         self._truncation_count += 1

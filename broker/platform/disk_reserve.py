@@ -28,6 +28,8 @@ DISK_PARTS = 24
 # The last part is kept for a start.
 RESERVE_PARTS = 4
 PART_BYTES_MIN = 512 * 1024
+# Internal topics leave one part divided by this to the journal and the metadata log.
+LOGS_DIVISOR = 4
 
 
 class DiskReserve:
@@ -65,14 +67,28 @@ class DiskReserve:
 
     def release(self) -> None:
         """Make room for a change of the metadata, such as the deletion of a topic."""
-        with self._lock:
-            if self._release(keep_bytes=self._part_bytes):
-                self._set_in_use(True)
+        self.make_room(0)
 
-    def _release(self, *, keep_bytes: int) -> bool:
+    def make_room(self, size_bytes: int) -> bool:
+        """Like `release`, for a write of this size that must not fail. Returns whether there is room for it."""
+        with self._lock:
+            was_in_use, self.is_in_use = self.is_in_use, self.is_in_use or self.kept_bytes > 0
+            # Clients are refused before the space is free, or they would take it.
+            has_released = self._release(keep_bytes=self._part_bytes, more_bytes=size_bytes)
+            if has_released and not was_in_use:
+                self._warn()
+            self.is_in_use = was_in_use or has_released
+            return self.is_in_use and self._has_usable(size_bytes)
+
+    def _has_usable(self, size_bytes: int) -> bool:
         with suppress(OSError):
-            kept_bytes = self.kept_bytes
-            missing_bytes = self._part_bytes - disk_space(self._directory).usable_bytes if kept_bytes else 0
+            return disk_space(self._directory).usable_bytes >= size_bytes
+        return False
+
+    def _release(self, *, keep_bytes: int, more_bytes: int = 0) -> bool:
+        with suppress(OSError):
+            kept_bytes, wanted_bytes = self.kept_bytes, self._part_bytes + more_bytes
+            missing_bytes = wanted_bytes - disk_space(self._directory).usable_bytes if kept_bytes else 0
             if missing_bytes > 0 and kept_bytes > keep_bytes:
                 _shrink(self._path, max(keep_bytes, kept_bytes - missing_bytes))
                 return True
@@ -99,14 +115,24 @@ class DiskReserve:
         if self.is_in_use:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
+    def require_rest(self) -> None:
+        """Raise OSError if the free space is needed for the journal and the metadata log.
+
+        Call it before internal topics are written while `is_in_use`."""
+        if not self._has_usable(self._part_bytes // LOGS_DIVISOR):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
     def _set_in_use(self, is_in_use: bool) -> None:
         if is_in_use and not self.is_in_use:
-            logger.warning(
-                "the disk of %s is full: clients can read and delete, but not write. Delete topics or records, or "
-                "free space otherwise",
-                self._directory,
-            )
+            self._warn()
         self.is_in_use = is_in_use
+
+    def _warn(self) -> None:
+        logger.warning(
+            "the disk of %s is full: clients can read and delete, but not write. Delete topics or records, or "
+            "free space otherwise",
+            self._directory,
+        )
 
 
 def _shrink(path: str, size_bytes: int) -> None:

@@ -51,7 +51,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         f"[Repair the disk]({DISKS}#a-write-or-fsync-has-failed), then restart the node.",
     ),
     Kind.DISK_FULL: (
-        "The node refuses writes and serves reads. It stops if other replicas can take over.",
+        "The node refuses writes and serves reads. Other replicas take over if they can write.",
         f"[Free space]({DISKS}#the-disk-is-full).",
     ),
     Kind.DISK_NEARLY_FULL: (

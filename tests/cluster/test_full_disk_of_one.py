@@ -61,8 +61,6 @@ def test_no_acknowledged_record_is_lost_when_one_disk_is_full(cluster: ClusterPr
             load.progress(records=1)
         load.progress()
         small_disk.free()
-        cluster.nodes[SMALL].kill()
-        cluster.nodes[SMALL].start()
         deadline = time.monotonic() + PROGRESS_TIMEOUT_S
         while in_sync_and_leaders(cluster, load.topic)[0] != set(cluster.nodes):
             assert time.monotonic() < deadline, f"{SMALL} is not in sync\n{cluster.nodes[SMALL].log_text()[-3000:]}"

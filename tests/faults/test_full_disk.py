@@ -4,8 +4,8 @@ What happens when space is free again depends on the write that failed:
 
 - A segment: the partition accepts writes again at once.
 - Replaying the journal at a start: the partition is opened within seconds.
-- The journal (`flush=commit`, `flush=interval`): writes fail until a restart. Only recovery can find out what a failed
-  write or sync left on the disk.
+- The journal (`flush=commit`, `flush=interval`): the write is repeated with space from the reserve. Without that,
+  writes fail until a restart.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from support.processes.confluent import consumer, create_topic, take
 from support.waiting import wait_until
 
 from millstream.broker.log.recovery.opening import FREE_BYTES_MIN
+from millstream.broker.platform.disk_reserve import RESERVE_FILE
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.topics import (
@@ -113,9 +114,7 @@ def lose_segments(directory: Path) -> None:
             path.unlink()
 
 
-def test_writes_fail_until_a_restart_and_reads_continue_when_the_disk_is_full(
-    small_disk: SmallDisk, start_broker: StartBroker
-) -> None:
+def test_writes_fail_and_reads_continue_when_the_disk_is_full(small_disk: SmallDisk, start_broker: StartBroker) -> None:
     broker = start_on(small_disk, start_broker, "commit")
     small_disk.fill(leave_bytes=4 << 20)
     with Wire(broker.bootstrap) as wire:
@@ -166,6 +165,27 @@ def test_checkpoints_succeed_again_when_the_disk_has_space(small_disk: SmallDisk
 
 
 @pytest.mark.exhaustive
+def test_journal_continues_with_the_reserve_when_it_is_the_first_to_find_the_disk_full(
+    small_disk: SmallDisk, start_broker: StartBroker
+) -> None:
+    broker = start_on(small_disk, start_broker, "commit", checkpoint_interval_ms=3_600_000)
+    with Wire(broker.bootstrap) as wire:
+        wire.create_topic("t", 2)
+        producer = Producer(wire)
+        assert producer.send(0) is ErrorCode.NONE
+        small_disk.fill()
+        while producer.send(0, value_bytes=10) is ErrorCode.NONE:
+            continue
+
+        small_disk.free()
+
+        assert producer.send(0) is ErrorCode.NONE
+    assert "STORAGE FAILED" not in broker.log_text()
+    broker.kill()
+    with Wire(broker.start().bootstrap) as wire:
+        producer.check(wire)
+
+
 def test_requests_get_a_response_when_the_journal_has_failed(small_disk: SmallDisk, start_broker: StartBroker) -> None:
     """DeleteRecords must not wait for the failed journal. Deleting a topic must not affect the metadata log."""
     broker = start_on(small_disk, start_broker, "commit", checkpoint_interval_ms=3_600_000)
@@ -173,6 +193,7 @@ def test_requests_get_a_response_when_the_journal_has_failed(small_disk: SmallDi
         wire.create_topic("t", 2)
         producer = Producer(wire)
         assert producer.send(0) is ErrorCode.NONE
+        os.truncate(small_disk.path / "data" / RESERVE_FILE, 0)
         small_disk.fill()
         # These records fit into the last page of the segment. Each commit needs more of the journal.
         while producer.send(0, value_bytes=10) is ErrorCode.NONE:

@@ -62,3 +62,22 @@ def test_open_raises_storage_error_when_the_disk_is_full(small_disk: Path) -> No
         Journal.open(OsFilesystem(), str(small_disk / "journal"), LIMITS)
     filler.unlink()
     Journal.open(OsFilesystem(), str(small_disk / "journal"), LIMITS).close()
+
+
+@pytest.mark.parametrize("entry_bytes", [30_000, 99_000], ids=["frame", "new segment"])
+def test_commit_is_repeated_when_room_is_made_for_it(small_disk: Path, entry_bytes: int) -> None:
+    directory, filler = str(small_disk / "journal"), small_disk / "filler"
+    journal = Journal.open(OsFilesystem(), directory, LIMITS)
+    journal.make_room = lambda size_bytes: filler.unlink() is None
+    journal.enqueue(1, [b"a" * entry_bytes])
+    journal.commit()
+    with pytest.raises(OSError, match="No space left"):
+        filler.write_bytes(bytes(2 << 20))
+
+    journal.enqueue(1, [b"b" * entry_bytes])
+
+    assert journal.commit() == 2
+    journal.close()
+    journal = Journal.open(OsFilesystem(), directory, LIMITS)
+    assert [bytes(entry.payload) for entry in journal.replay()] == [b"a" * entry_bytes, b"b" * entry_bytes]
+    journal.close()

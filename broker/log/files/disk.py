@@ -215,8 +215,8 @@ class Disk:
     def append(self, path: str, buffers: Sequence[Buffer]) -> int:
         """Append to `path` and create it if it does not exist. Returns the number of bytes written."""
         try:
-            if self.reserve.is_in_use and _has_records_of_clients(path):
-                self.reserve.require_room()
+            if self.reserve.is_in_use and path.endswith(".log"):
+                _require_room(self.reserve, path)
             file = self._file(path, True)  # hot path: `_change` without its calls
             written = self._writers.get(path) or self._attach(path, file)
             try:
@@ -555,12 +555,14 @@ class LogDisk(Disk):
         self._files, self._files_in, self._written, self._writers = OrderedDict(), {}, {}, {}
 
 
-def _has_records_of_clients(path: str) -> bool:
-    """Whether `path` is a segment of a topic that is not internal.
+def _require_room(reserve: DiskReserve, path: str) -> None:
+    """Raise OSError if the segment at `path` must not grow on a full disk.
 
-    Only these segments stop growing on a full disk. Internal topics may still grow, because consumer groups must write
-    to them in order to keep consuming."""
-    return path.endswith(".log") and not parent_of(path).rpartition("/")[2].startswith("__")
+    Internal topics may still grow for a while, because consumer groups must write to them to keep consuming."""
+    if parent_of(path).rpartition("/")[2].startswith("__"):
+        reserve.require_rest()
+    else:
+        reserve.require_room()
 
 
 def parent_of(path: str) -> str:
