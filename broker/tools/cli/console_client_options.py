@@ -9,7 +9,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 import typer
 
+from millstream.broker.config.properties import read_properties_file
 from millstream.broker.tools.cli.options import SCHEMA_REGISTRY_VARIABLE
+from millstream.broker.tools.cli.output import say_no_effect
 
 # With one of these mode flags, the command line is kcat's. Its options may then have their value attached, as in -c5.
 _KCAT_MODES = {"-C", "-P"}
@@ -33,6 +35,11 @@ _TUNING = (
     "delivery.", "metadata.", "connections.", "reconnect.", "receive.", "send.", "socket.", "session.", "heartbeat.",
     "default.", "auto.commit.",
 )  # fmt: skip
+NOT_TUNED = "this command has its own batching, buffers and retries, and --timeout limits each request"
+# Client settings that change which records are read or written, with our options for them.
+_OF_CONSUMERS = {"group.id": "--group", "isolation.level": "--isolation-level", "auto.offset.reset": "--from"}
+_OF_PRODUCERS = {"acks": "--acks", "compression.type": "--compression"}
+_SETTINGS_FILES = ("--command-config", "--consumer.config", "--producer.config")
 _ACKS = {"-1": "all"}
 _STARTS = {"earliest": "beginning", "latest": "end"}
 
@@ -44,6 +51,9 @@ def consumer_options(arguments: Sequence[str]) -> list[str]:
     settings."""
     translated: list[str] = []
     rest = list(_with_spaces(arguments))
+    _report_settings_in_file(rest, _OF_CONSUMERS)
+    if "-e" in rest:  # kcat's -G alone never ends
+        rest = [argument for argument in rest if argument != "--follow"]
     has_format = bool({"-f", "-F", "--format", "-J", "--json"} & set(rest))
     while rest:
         argument = rest.pop(0)
@@ -51,9 +61,11 @@ def consumer_options(arguments: Sequence[str]) -> list[str]:
             # Our own -f means --follow. What follows it here is kcat's template: no topic name has a percent sign.
             argument = "--format"
         elif argument == "-s" and rest:
-            if rest.pop(0) not in _SCHEMA_TYPES:
+            if (schema_type := rest.pop(0)) not in _SCHEMA_TYPES:
                 raise typer.BadParameter("only avro is supported, with --schema-registry", param_hint="-s")
             _require_registry(arguments, "-s")
+            if "=" in schema_type:
+                say_no_effect(f"-s {schema_type}", "both keys and values are decoded if they have a schema")
             continue
         elif argument.partition("=")[0] == "--use-schema-registry":
             _require_registry(arguments, "--use-schema-registry")
@@ -76,12 +88,23 @@ def producer_options(arguments: Sequence[str]) -> list[str]:
     """Translate kcat's options and producer settings to the options of `millstream produce`."""
     rest = list(_with_spaces(arguments))
     _refuse_template(rest)
+    _report_settings_in_file(rest, _OF_PRODUCERS)
     return _without_properties(rest, ("--producer-property", "--command-property"), _producer_setting)
 
 
 def names_registry(arguments: Sequence[str]) -> bool:
     """Whether an option, a property or the environment has the address of a schema registry."""
     return bool(os.environ.get(SCHEMA_REGISTRY_VARIABLE)) or any(map(_REGISTRY.match, arguments))
+
+
+def _report_settings_in_file(arguments: Sequence[str], options: Mapping[str, str]) -> None:
+    """Only the settings for connections are read from a file, which other clients often share."""
+    for argument, following in zip(arguments, [*arguments[1:], ""], strict=False):
+        option, has_value, value = argument.partition("=")
+        path = value if has_value else following
+        if option in _SETTINGS_FILES and os.path.isfile(path):  # a pipe can be read only once
+            for name in sorted(options.keys() & read_properties_file(path).keys()):
+                say_no_effect(f"{name} in {path}", f"the file is only for TLS and the login. Use {options[name]}")
 
 
 def _require_registry(arguments: Sequence[str], option: str) -> None:
@@ -124,7 +147,7 @@ def _without_properties(
 ) -> list[str]:
     """Replace each of `options` and its NAME=VALUE with the arguments that `translate` returns.
 
-    Tuning settings are dropped. `translate` raises KeyError for an unsupported setting, which becomes a usage error."""
+    Tuning settings get a note. `translate` raises KeyError for an unsupported setting, which becomes a usage error."""
     translated: list[str] = []
     rest = iter(arguments)
     for argument in rest:
@@ -134,6 +157,7 @@ def _without_properties(
             continue
         name, _, value = (setting if has_value else next(rest, "")).partition("=")
         if name.startswith(_TUNING):
+            say_no_effect(name, NOT_TUNED)
             continue
         try:
             translated += translate(name, value)

@@ -19,15 +19,16 @@
     kafka-cluster cluster-id                              millstream cluster id
     kcat -C -t t -c 5                                     millstream consume t --max-messages 5
 
-Options with another meaning are rejected with a message that names the alternative. One difference remains:
-kafka-console-consumer starts at the end of the topic and never stops. `millstream consume` starts at the beginning and
-stops at the end.
+Options with another meaning are rejected with a message that names the alternative. For those without an effect, the
+command prints a note. One difference remains: kafka-console-consumer starts at the end of the topic and never stops.
+`millstream consume` starts at the beginning and stops at the end.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 from typing import Any
 
 import typer
@@ -35,8 +36,16 @@ from typer.core import TyperOption
 
 from millstream.broker.config.properties import read_properties_file
 from millstream.broker.tools.cli.help_pages import HelpCommand, HelpGroup
-from millstream.broker.tools.cli.kafka_cli_options import ACTIONS, TRANSLATIONS, Properties, Translation
+from millstream.broker.tools.cli.kafka_cli_options import (
+    ACTIONS,
+    NEEDED,
+    OVERRULED,
+    TRANSLATIONS,
+    Properties,
+    Translation,
+)
 from millstream.broker.tools.cli.kafka_cli_rewrites import names_quota_entity
+from millstream.broker.tools.cli.output import say_no_effect
 
 _EXAMPLE = re.compile(r"Examples?:\n *(.+)")
 # Options that may be given twice; the last value wins. Shell aliases, wrapper scripts and container images often set
@@ -53,7 +62,9 @@ class KafkaCommand(HelpCommand):
 
     def parse_args(self, ctx: typer.Context, args: list[str]) -> list[str]:  # type: ignore[override]
         arguments = translate_options(_name(ctx), args)
-        refuse_repeated_options([each for each in self.params if isinstance(each, TyperOption)], arguments)
+        options = [each for each in self.params if isinstance(each, TyperOption)]
+        refuse_repeated_options(options, arguments)
+        _report_pointless_options(_name(ctx), options, arguments)
         try:
             return super().parse_args(ctx, arguments)
         except UsageError as error:
@@ -63,6 +74,18 @@ class KafkaCommand(HelpCommand):
                     error.message, error.possibilities = error.format_message(), None
                 error.message = f"{error.message or ''}\nExample: {example}".lstrip()
             raise
+
+
+class OwnCommand(HelpCommand):
+    """A command without a counterpart in Kafka. Of an option that is given twice, the last value counts."""
+
+    def parse_args(self, ctx: typer.Context, args: list[str]) -> list[str]:  # type: ignore[override]
+        options = [each for each in self.params if isinstance(each, TyperOption)]
+        # The arguments of `cluster run` are another program's, and may look like its own options.
+        for option in _repeated_options(options, args) if ctx.allow_interspersed_args else ():
+            say_no_effect(f"the earlier {option}", "it can only have one value")
+        _report_pointless_options(_name(ctx), options, args)
+        return super().parse_args(ctx, args)
 
 
 class KafkaGroup(HelpGroup):
@@ -126,12 +149,16 @@ def translate_options(command: str, arguments: Sequence[str]) -> list[str]:
             rest.insert(0, translation.defaults[argument])
         if argument in translation.flags:
             translated += translation.flags[argument]
+        elif argument in translation.ignored_flags:
+            say_no_effect(argument, translation.ignored_flags[argument])
         elif option in with_value:
             if not has_value and not rest:
                 raise typer.BadParameter("a value is missing", param_hint=option)
             value = value if has_value else rest.pop(0)
             if option in translation.options:
                 translated += [*translation.options[option], _translate_value(option, value)]
+            elif option in translation.ignored:
+                say_no_effect(option, translation.ignored[option])
             elif option == translation.property_file:
                 in_files |= read_properties_file(value)
             elif option in translation.property_options:
@@ -157,11 +184,27 @@ def _translate_properties(translation: Translation, properties: Properties) -> l
         ) from None
 
 
+def _report_pointless_options(command: str, options: Sequence[TyperOption], arguments: Sequence[str]) -> None:
+    words = {argument.partition("=")[0] for argument in takewhile(lambda each: each != "--", arguments)}
+    given = {name for option in options if not words.isdisjoint(option.opts) for name in option.opts}
+    for option, other in OVERRULED.get(command, {}).items():
+        if option in given and other in given:
+            say_no_effect(option, f"{other} overrules it")
+    for option, other in NEEDED.get(command, {}).items():
+        if option in given and other not in given:
+            say_no_effect(option, f"it only applies to the principals of {other}")
+
+
 def refuse_repeated_options(options: Sequence[TyperOption], arguments: Sequence[str]) -> None:
     """Refuse options that are given twice with different values, as Kafka's tools do.
 
     Otherwise `quotas set producer_byte_rate=1000 --user alice --user bob` would only limit bob. `options` are those of
     the command. Raises typer.BadParameter."""
+    for option in _repeated_options(options, arguments):
+        raise typer.BadParameter("it is given twice, but can only have one value", param_hint=option)
+
+
+def _repeated_options(options: Sequence[TyperOption], arguments: Sequence[str]) -> Iterator[str]:
     by_name = {
         name: option
         for option in options
@@ -172,7 +215,7 @@ def refuse_repeated_options(options: Sequence[TyperOption], arguments: Sequence[
     for name, value in _given(by_name, arguments):
         option = by_name[name].opts[0]
         if found.setdefault(option, value) != value:
-            raise typer.BadParameter("it is given twice, but can only have one value", param_hint=option)
+            yield option
 
 
 def _given(names: dict[str, TyperOption], arguments: Sequence[str]) -> Iterator[tuple[str, str]]:

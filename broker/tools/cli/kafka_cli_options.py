@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 
 import typer
 
-from millstream.broker.tools.cli.console_client_options import consumer_options, producer_options
+from millstream.broker.tools.cli.console_client_options import NOT_TUNED, consumer_options, producer_options
 from millstream.broker.tools.cli.kafka_cli_rewrites import (
     config_entity,
     election,
@@ -19,6 +19,7 @@ from millstream.broker.tools.cli.kafka_cli_rewrites import (
     quota_entities,
     quota_filter,
 )
+from millstream.broker.tools.cli.output import say_no_effect
 from millstream.broker.tools.cli.topic_patterns import name_filters, names_or_patterns
 
 Properties = Mapping[str, str]
@@ -31,7 +32,8 @@ class Translation:
     flags             Kafka's flag -> our arguments
     options           Kafka's option with a value -> our option; the value follows it
     defaults          option whose value can be left out -> the value that it then has
-    ignored           options with a value that only tune Kafka's client
+    ignored           option with a value -> why it has no effect, which the command says
+    ignored_flags     the same for a flag
     property_file     the option that names a file with properties
     property_options  options that take NAME=VALUE, such as --property
     properties        translates these properties; raises KeyError for an unsupported one
@@ -43,7 +45,8 @@ class Translation:
     flags: Mapping[str, Sequence[str]] = field(default_factory=dict)
     options: Mapping[str, Sequence[str]] = field(default_factory=dict)
     defaults: Mapping[str, str] = field(default_factory=dict)
-    ignored: Sequence[str] = ()
+    ignored: Mapping[str, str] = field(default_factory=dict)
+    ignored_flags: Mapping[str, str] = field(default_factory=dict)
     property_file: str | None = None
     property_options: Sequence[str] = ()
     properties: Callable[[Properties], list[str]] = lambda properties: []
@@ -97,9 +100,10 @@ def _producer_properties(properties: Properties) -> list[str]:
             )
         elif (name, value) not in (("parse.key", "true"), ("parse.key", "false")) and name != "key.separator":
             raise KeyError(f"{name}={value}")
-    # Like Kafka's tool, ignore the separator without parse.key.
     if properties.get("parse.key") == "true":
         arguments += ["--key-separator", properties.get("key.separator", "\t")]
+    elif "key.separator" in properties:
+        say_no_effect("key.separator", "lines have a key only with --property parse.key=true")
     return arguments
 
 
@@ -117,9 +121,8 @@ _GROUP = Translation(options={"--group": ()})
 _PLAN = Translation(options={"--reassignment-json-file": ()})
 _BROKERS = {"--broker-list": ("--bootstrap-server",)}
 _ACLS = Translation(
-    # Both flags are ignored. Since Kafka 2.8, idempotent producers need no permission of their own, and `acls delete`
-    # asks for no confirmation.
-    flags={"--idempotent": (), "--force": ()},
+    flags={"--force": ()},  # `acls delete` never asks for a confirmation
+    ignored_flags={"--idempotent": "since Kafka 2.8, idempotent producers need no permission of their own"},
     options={
         "--allow-principal": ("--allow",),
         "--deny-principal": ("--deny",),
@@ -137,7 +140,6 @@ TRANSLATIONS: Mapping[str, Translation] = {
         # The short options are those of kcat. This command stops at the end of the topic without -e.
         flags={
             "--from-beginning": ("--from", "beginning"),
-            "--skip-message-on-error": (),  # what cannot be decoded is printed as it is
             "-C": (),
             "-e": (),
             "-q": (),
@@ -156,6 +158,7 @@ TRANSLATIONS: Mapping[str, Translation] = {
             "--consumer.config": ("--command-config",),
             **_BROKERS,
         },
+        ignored_flags={"--skip-message-on-error": "a record that cannot be decoded is printed as it is"},
         property_options=("--property", "--formatter-property"),
         property_file="--formatter-config",
         properties=_consumer_properties,
@@ -167,7 +170,8 @@ TRANSLATIONS: Mapping[str, Translation] = {
         rewrite=consumer_options,
     ),
     "produce": Translation(
-        flags={"-P": (), "-Z": ("--tombstones",), "--sync": ()},
+        flags={"-P": (), "-Z": ("--tombstones",)},
+        ignored_flags={"--sync": "records are sent in batches, and the command waits for them before it ends"},
         options={
             "--topic": (),
             "-t": (),
@@ -180,16 +184,19 @@ TRANSLATIONS: Mapping[str, Translation] = {
         property_options=("--property", "--reader-property"),
         property_file="--reader-config",
         defaults={"--compression-codec": "gzip"},
-        ignored=(
-            "--batch-size",
-            "--max-block-ms",
-            "--max-memory-bytes",
-            "--max-partition-memory-bytes",
-            "--message-send-max-retries",
-            "--metadata-expiry-ms",
-            "--request-timeout-ms",
-            "--retry-backoff-ms",
-            "--socket-buffer-size",
+        ignored=dict.fromkeys(
+            (
+                "--batch-size",
+                "--max-block-ms",
+                "--max-memory-bytes",
+                "--max-partition-memory-bytes",
+                "--message-send-max-retries",
+                "--metadata-expiry-ms",
+                "--request-timeout-ms",
+                "--retry-backoff-ms",
+                "--socket-buffer-size",
+            ),
+            NOT_TUNED,
         ),
         properties=_producer_properties,
         unsupported=dict.fromkeys(
@@ -206,7 +213,7 @@ TRANSLATIONS: Mapping[str, Translation] = {
     "topics create": _TOPIC,
     "topics describe": Translation(
         options={"--topic": ()},
-        ignored=("--partition-size-limit-per-response",),
+        ignored={"--partition-size-limit-per-response": "all partitions are read with one request"},
         rewrite=names_or_patterns,
     ),
     "topics alter": replace(
@@ -223,7 +230,9 @@ TRANSLATIONS: Mapping[str, Translation] = {
         unsupported=dict.fromkeys(("--partition", "-p"), "name it with the topic: orders:0"),
     ),
     "groups list": Translation(defaults={"--state": "", "--type": ""}, rewrite=group_filters),
-    "groups describe": Translation(flags={"--offsets": (), "--verbose": ()}, options={"--group": ()}),
+    "groups describe": Translation(
+        flags={"--offsets": ()}, ignored_flags={"--verbose": "--members and --json show more"}, options={"--group": ()}
+    ),
     "groups delete": _GROUP,
     "groups delete-offsets": _GROUP,
     "groups reset-offsets": _GROUP,
@@ -244,13 +253,17 @@ TRANSLATIONS: Mapping[str, Translation] = {
     "configs describe": Translation(rewrite=config_entity),
     "configs alter": Translation(rewrite=config_entity),
     "partitions plan": Translation(options={"--broker-list": ("--to",)}, rewrite=moved_topics),
-    "partitions apply": replace(_PLAN, ignored=("--replica-alter-log-dirs-throttle",)),
+    "partitions apply": replace(
+        _PLAN, ignored={"--replica-alter-log-dirs-throttle": "this command moves nothing between directories"}
+    ),
     "partitions status": _PLAN,
     "partitions cancel": Translation(rewrite=moved_partitions),
     "partitions elect-leaders": Translation(
         flags={"--all-topic-partitions": ()}, options={"--admin.config": ("--command-config",)}, rewrite=election
     ),
-    "quorum describe": Translation(flags={"--replication": (), "--human-readable": ()}),
+    "quorum describe": Translation(
+        flags={"--replication": ()}, ignored_flags={"--human-readable": "the table has no timestamps"}
+    ),
     "quorum add": Translation(rewrite=new_voter),
     "quorum remove": Translation(options={"--controller-id": (), "--controller-directory-id": ("--directory-id",)}),
     "features upgrade": Translation(rewrite=feature_levels),
@@ -266,6 +279,23 @@ TRANSLATIONS: Mapping[str, Translation] = {
             ("--producer-id", "--producer-epoch", "--coordinator-epoch"), "use --start-offset; brokers need Kafka 3.0"
         ),
     ),
+}
+
+# By command: an option, and the one that makes it pointless. The command says so, because scripts may have both.
+OVERRULED: Mapping[str, Mapping[str, str]] = {
+    "topics list": {"--json": "--names"},
+    "groups list": {"--json": "--names"},
+    "groups reset-offsets": {"--json": "--export"},
+    "quorum describe": {"--json": "--status"},
+    "consume": {"--format": "--json", "--key-separator": "--json"},
+    "health": {"--live": "--safe-to-stop"},
+    "config example": {"--nodes": "--hosts"},
+    "mirrors promote": {"--wait": "--dry-run"},
+    "users set": {"--bootstrap-server": "--data"},
+}
+# By command: an option, and the one without which it is pointless.
+NEEDED: Mapping[str, Mapping[str, str]] = {
+    command: {"--allow-host": "--allow", "--deny-host": "--deny"} for command in ("acls create", "acls delete")
 }
 
 # Kafka's tools have an option for these actions (`--list`), or a subcommand that may follow other options. Ours have a

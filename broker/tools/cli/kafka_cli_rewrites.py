@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 import typer
 
 from millstream.broker.config.properties import read_properties_file
+from millstream.broker.tools.cli.output import say_no_effect
 from millstream.broker.tools.cli.reassignment_files import read_partitions, read_topics
 from millstream.protocol.primitives import STRING_SIZE_MAX
 
@@ -77,7 +78,9 @@ def quota_entities(arguments: Sequence[str], *, is_filter: bool = False) -> list
             param_hint="--entity-type",
         )
     if is_filter or not names:
-        del types[len(names) :]  # a type without a name matches all names, so it needs no option
+        for entity_type in types[len(names) :] if is_filter else ():
+            say_no_effect(f"--entity-type {entity_type}", "without a name, the quotas of other types are listed, too")
+        del types[len(names) :]
     if len(types) != len(names):
         raise typer.BadParameter("each --entity-type needs one --entity-name or --entity-default")
     for entity_type, name in zip(types, names, strict=True):
@@ -115,6 +118,8 @@ def config_entity(arguments: Sequence[str]) -> list[str]:
             "use `millstream quotas` for the quotas of users, clients and ips, and `millstream users` for passwords",
             param_hint="--entity-type",
         )
+    for entity_type in types[1:]:
+        say_no_effect(f"--entity-type {entity_type}", f"settings belong to one type, here {types[0]}")
     for path in _take(rest, "--add-config-file"):
         for key, value in _in_file(path):
             rest += ["--set", f"{key}={value}"]
@@ -150,7 +155,10 @@ def moved_partitions(arguments: Sequence[str]) -> list[str]:
 def election(arguments: Sequence[str]) -> list[str]:
     """Translate the options of kafka-leader-election. That tool never asks, so an unclean election gets --yes."""
     rest = list(arguments)
-    if "unclean" in [value.lower() for value in _take(rest, "--election-type")]:
+    kinds = {value.lower() for value in _take(rest, "--election-type")}
+    for kind in sorted(kinds - {"preferred", "unclean"}):
+        say_no_effect(f"--election-type {kind}", "the types are preferred, which is the default, and unclean")
+    if "unclean" in kinds:
         rest += ["--unclean", "--yes"]
     topics, partitions = _take(rest, "--topic"), _take(rest, "--partition")
     if len(topics) != len(partitions):

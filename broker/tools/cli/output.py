@@ -99,6 +99,11 @@ def say(message: str) -> None:
     print(plain_text(message), file=sys.stderr)
 
 
+def say_no_effect(option: str, reason: str) -> None:
+    """Report an option that is accepted, so that scripts for other tools work, but changes nothing."""
+    say(f"Note: {option} has no effect: {reason}.")
+
+
 def counted(count: int, noun: str) -> str:
     """For example "1 partition" or "2 partitions"."""
     return f"{count} {noun}" if count == 1 else f"{count} {noun}s"

@@ -20,7 +20,7 @@ from millstream.broker.security import ITERATIONS_MAX, ITERATIONS_MIN
 from millstream.broker.text import marked_encoding
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json
-from millstream.broker.tools.cli.output import say, show_rows
+from millstream.broker.tools.cli.output import say, say_no_effect, show_rows
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, add and delete SCRAM users.")
 
@@ -40,7 +40,15 @@ User = Annotated[str, typer.Argument(metavar="USER", help="Name of the user, wit
 Mechanisms = Annotated[
     list[Mechanism] | None, typer.Option("--mechanism", "-m", help="A mechanism. Can be repeated. Default: all.")
 ]
-EntityType = Annotated[str, typer.Option("--entity-type", hidden=True)]
+
+
+def _check_entity_type(entity_type: str) -> str:
+    if entity_type != "users":
+        say_no_effect(f"--entity-type {entity_type}", "only users have passwords")
+    return entity_type
+
+
+EntityType = Annotated[str, typer.Option("--entity-type", hidden=True, callback=_check_entity_type)]
 
 
 @app.command("list", cls=KafkaCommand)
