@@ -133,7 +133,7 @@ class GroupSettings:
     offsets_topic_replication_factor: int | None = setting(
         ConfigType.SHORT,
         None,
-        "The replication factor of __consumer_offsets when it is created. If not set, it is the number of "
+        "The replication factor of __consumer_offsets. Missing replicas are added. If not set, it is the number of "
         "brokers, up to 3. With 3 replicas the topic also gets min.insync.replicas=2.",
         unit="replicas",
         minimum=1,
@@ -269,8 +269,8 @@ class SharingSettings:
     share_coordinator_state_topic_replication_factor: int | None = setting(
         ConfigType.SHORT,
         None,
-        "The replication factor of __share_group_state when it is created. If not set, it is the number of brokers, "
-        "up to 3.",
+        "The replication factor of __share_group_state. Missing replicas are added. If not set, it is the number of "
+        "brokers, up to 3.",
         unit="replicas",
         minimum=1,
     )

@@ -59,7 +59,7 @@ class TransactionSettings:
     transaction_state_log_replication_factor: int | None = setting(
         ConfigType.SHORT,
         None,
-        "The replication factor of __transaction_state when it is created. If not set, it is the number of "
+        "The replication factor of __transaction_state. Missing replicas are added. If not set, it is the number of "
         "brokers, up to 3.",
         unit="replicas",
         minimum=1,

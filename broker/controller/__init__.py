@@ -27,13 +27,16 @@ from millstream.broker.controller.create_topics import (
 from millstream.broker.controller.delegation_tokens import DelegationTokenManager
 from millstream.broker.controller.delete_topics import TopicDeletions
 from millstream.broker.controller.features import FeatureManager, FeatureUpdate, UpgradeType, newest_levels
-from millstream.broker.controller.internal_topics import internal_topic
+from millstream.broker.controller.internal_topics import full_replication_factor, internal_topic, min_isr_at_creation
+from millstream.broker.controller.leadership import is_active
+from millstream.broker.controller.placement import REPLICAS_MAX_BY_DEFAULT, with_added_replicas
 from millstream.broker.controller.reassignment import Reassignment
 from millstream.broker.controller.topic_results import TopicResult, check_topic_count, refuse_all
 from millstream.broker.controller.voters import VoterManager
 
 __all__ = [
     "ENTITY_TYPES",
+    "REPLICAS_MAX_BY_DEFAULT",
     "BrokerManager",
     "ConfigChange",
     "Controller",
@@ -62,9 +65,13 @@ __all__ = [
     "decide_create_topics",
     "entity_parts",
     "find_acls",
+    "full_replication_factor",
     "internal_topic",
+    "is_active",
+    "min_isr_at_creation",
     "newest_levels",
     "partitions_added",
     "refuse_all",
     "requested_partitions",
+    "with_added_replicas",
 ]

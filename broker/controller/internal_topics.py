@@ -16,30 +16,38 @@ from millstream.broker.metadata import (
 
 def internal_topic(name: str, config: BrokerConfig, image: MetadataImage) -> NewTopic | None:
     """How to create the internal topic `name`. None if this broker does not support it."""
-    if name == TRANSACTION_STATE:
-        return _transaction_state(config, image)
-    if name == SHARE_GROUP_STATE:
-        return _share_group_state(config, image)
-    if name == SCHEMAS:
-        return _schemas(config, image)
-    if name != CONSUMER_OFFSETS:
+    if name not in _TOPICS:
         return None
+    return _TOPICS[name](config, full_replication_factor(name, config, image))
+
+
+def full_replication_factor(name: str, config: BrokerConfig, image: MetadataImage) -> int:
+    chosen = {
+        CONSUMER_OFFSETS: config.offsets_topic_replication_factor,
+        TRANSACTION_STATE: config.transaction_state_log_replication_factor,
+        SHARE_GROUP_STATE: config.share_coordinator_state_topic_replication_factor,
+    }
+    return chosen.get(name) or default_replication_factor(image, config)
+
+
+def min_isr_at_creation(name: str, config: BrokerConfig, replication_factor: int) -> str | None:
+    """The min.insync.replicas that the topic gets if it is created with this many replicas. None if it gets none."""
+    return _TOPICS[name](config, replication_factor).configs.get("min.insync.replicas")
+
+
+def _consumer_offsets(config: BrokerConfig, replication_factor: int) -> NewTopic:
     configs: dict[str, str | None] = {
         "cleanup.policy": "compact",
         # Keep batches as the coordinator compressed them, whatever the default for topics is.
         "compression.type": "producer",
         "segment.bytes": str(config.offsets_topic_segment_bytes),
     }
-    replication_factor = config.offsets_topic_replication_factor
-    if replication_factor is None:
-        replication_factor = default_replication_factor(image, config)
-        if replication_factor > 2:
-            configs["min.insync.replicas"] = "2"
-    return NewTopic(name, config.offsets_topic_num_partitions, replication_factor, configs=configs)
+    if config.offsets_topic_replication_factor is None and replication_factor > 2:
+        configs["min.insync.replicas"] = "2"
+    return NewTopic(CONSUMER_OFFSETS, config.offsets_topic_num_partitions, replication_factor, configs=configs)
 
 
-def _transaction_state(config: BrokerConfig, image: MetadataImage) -> NewTopic:
-    replication_factor = config.transaction_state_log_replication_factor or default_replication_factor(image, config)
+def _transaction_state(config: BrokerConfig, replication_factor: int) -> NewTopic:
     configs: dict[str, str | None] = {
         "cleanup.policy": "compact",
         "compression.type": "uncompressed",
@@ -52,10 +60,7 @@ def _transaction_state(config: BrokerConfig, image: MetadataImage) -> NewTopic:
     return NewTopic(TRANSACTION_STATE, config.transaction_state_log_num_partitions, replication_factor, configs=configs)
 
 
-def _share_group_state(config: BrokerConfig, image: MetadataImage) -> NewTopic:
-    replication_factor = config.share_coordinator_state_topic_replication_factor or default_replication_factor(
-        image, config
-    )
+def _share_group_state(config: BrokerConfig, replication_factor: int) -> NewTopic:
     configs: dict[str, str | None] = {
         # Neither compaction nor retention: the share coordinator itself deletes the records that it no longer needs.
         "cleanup.policy": "delete",
@@ -71,8 +76,7 @@ def _share_group_state(config: BrokerConfig, image: MetadataImage) -> NewTopic:
     return NewTopic(SHARE_GROUP_STATE, partitions, replication_factor, configs=configs)
 
 
-def _schemas(config: BrokerConfig, image: MetadataImage) -> NewTopic:
-    replication_factor = default_replication_factor(image, config)
+def _schemas(config: BrokerConfig, replication_factor: int) -> NewTopic:
     configs: dict[str, str | None] = {
         "cleanup.policy": "compact",
         # An out-of-sync leader may lack the newest schema ids, and would assign them again.
@@ -80,3 +84,11 @@ def _schemas(config: BrokerConfig, image: MetadataImage) -> NewTopic:
         "min.insync.replicas": str(min(2, replication_factor)),
     }
     return NewTopic(SCHEMAS, 1, replication_factor, configs=configs)
+
+
+_TOPICS = {
+    CONSUMER_OFFSETS: _consumer_offsets,
+    TRANSACTION_STATE: _transaction_state,
+    SHARE_GROUP_STATE: _share_group_state,
+    SCHEMAS: _schemas,
+}

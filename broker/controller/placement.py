@@ -79,6 +79,25 @@ def place_replicas(
     return [different[partition % period] for partition in range(first_partition, end)]
 
 
+def with_added_replicas(
+    brokers: Mapping[int, BrokerRegistration], assignments: Sequence[Sequence[int]], replication_factor: int
+) -> list[list[int]]:
+    """The assignments, filled up to `replication_factor` as far as active brokers on further machines exist."""
+    load = Counter(node_id for replicas in assignments for node_id in replicas)
+    grown = [list(replicas) for replicas in assignments]
+    for replicas in grown:
+        while len(replicas) < replication_factor:
+            used = [brokers[node_id] for node_id in replicas if node_id in brokers]
+            machines, racks = {each.machine_key for each in used}, {each.rack for each in used}
+            free = [each for each in brokers.values() if each.is_active and each.machine_key not in machines]
+            if not free:
+                break
+            _, _, node_id = min((each.rack in racks, load[each.node_id], each.node_id) for each in free)
+            replicas.append(node_id)
+            load[node_id] += 1
+    return grown
+
+
 def _leader_and_candidates(active: list[int], partition: int, shift: int) -> list[int]:
     start = (shift + partition) % len(active)
     others = active[start + 1 :] + active[:start]

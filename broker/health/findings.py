@@ -45,6 +45,7 @@ class Kind(StrEnum):
     PARTITIONS_OFFLINE = "partitions_offline"
     PARTITIONS_UNDER_MIN_ISR = "partitions_under_min_isr"
     PARTITIONS_UNDER_REPLICATED = "partitions_under_replicated"
+    INTERNAL_TOPICS_LACK_REPLICAS = "internal_topics_lack_replicas"
     STORAGE_FAILED = "storage_failed"
     DISK_FULL = "disk_full"
     DISK_NEARLY_FULL = "disk_nearly_full"

@@ -48,6 +48,7 @@ from millstream.broker.node.failover import Failover
 from millstream.broker.node.file_watch import FILE_CHECK_S, FileWatch
 from millstream.broker.node.handler_services import build_services
 from millstream.broker.node.housekeeping import Housekeeping
+from millstream.broker.node.internal_replicas import InternalReplicas
 from millstream.broker.node.listeners import NodeListeners, request_budget
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.optional_parts import OptionalParts
@@ -186,6 +187,7 @@ class Node:
         await self._finish_requests()
         self._coordinators.close_channels()
         await self._background.stop()
+        await self._internal_replicas.stop()
         await self._failover.stop()
         await self._optional.stop_background_work()
         await self._partition_services.stop()
@@ -282,6 +284,8 @@ class Node:
     def _start_background_tasks(self, config: BrokerConfig) -> None:
         self._failover.start()
         self._housekeeping.start(self._background)
+        if config.is_broker:
+            self._internal_replicas.start()
         self._partition_services.start_replication(self._background)
         self._background.every(FILE_CHECK_S, "files", self._file_watch.check)
         self._security.watch_files(self._background)
@@ -348,6 +352,9 @@ class Node:
         self._partitions = self._partition_services.table
         self._partitions.write_large_once(self._lock.changing_files)
         self._upgrade_log = UpgradeLog()
+        self._internal_replicas = InternalReplicas(
+            self._dynamic_config.current, self._publisher, self._metadata_services.forwarder, self._core.loop
+        )
         self._health = NodeHealth(
             config.node_id,
             self._disk,
@@ -359,6 +366,7 @@ class Node:
             of_replicas=lambda: [
                 *self._partition_services.findings(),
                 *self._coordinators.findings(),
+                *self._internal_replicas.findings(),
                 *self._file_watch.findings(),
                 *self._housekeeping.journal_findings(),
             ],
@@ -471,7 +479,7 @@ class Node:
     def _storage_failed(self, error: Exception) -> None:
         """Handle a failure of the metadata log.
 
-        The node stops if there are other brokers, even inactive ones: it could never learn that they have taken over."""
+        The node stops if there are other brokers, even inactive ones: it could never learn that they are back."""
         reason = self._refuse_writes(error)
         self._state.status.storage_failed()
         if self._metadata_services.lifecycle.has_other_brokers or not self._is_registered:

@@ -50,6 +50,10 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "The node acknowledges no writes.",
         f"[Repair the disk]({DISKS}#a-write-or-fsync-has-failed), then restart the node.",
     ),
+    Kind.INTERNAL_TOPICS_LACK_REPLICAS: (
+        "Groups, transactions or schemas depend on fewer nodes than they could.",
+        "Wait: [the replicas are added](../operations/scaling.md#internal-topics) when a node starts.",
+    ),
     Kind.DISK_FULL: (
         "The node refuses writes and serves reads. Other replicas take over if they can write.",
         f"[Free space]({DISKS}#the-disk-is-full).",
