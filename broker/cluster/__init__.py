@@ -5,18 +5,24 @@ from millstream.broker.cluster.controller_channel import ControllerChannel, Forw
 from millstream.broker.cluster.controller_senders import ControllerSenders
 from millstream.broker.cluster.departures import Departures
 from millstream.broker.cluster.disk_watch import SLOW_MS, DiskActivity, DiskReport
-from millstream.broker.cluster.first_users import (
+from millstream.broker.cluster.formatting import (
+    FirstController,
+    FirstControllers,
+    parse_first_controllers,
     read_first_cluster_id,
+    read_first_controllers,
     read_first_users,
     was_used,
     write_first_cluster_id,
+    write_first_controllers,
+    write_first_features,
     write_first_users,
 )
 from millstream.broker.cluster.identity import ClusterIdentity
 from millstream.broker.cluster.joining import MissingVote, QuorumJoiner, find_cluster
 from millstream.broker.cluster.lifecycle import BrokerLifecycle
 from millstream.broker.cluster.node_status import NodeStatus, Observation, Status
-from millstream.broker.cluster.quorum_config import member_addresses, quorum_settings, stands_alone
+from millstream.broker.cluster.quorum_config import first_controllers, member_addresses, quorum_settings, stands_alone
 from millstream.broker.cluster.tagged_fields import (
     read_directory_state,
     read_disk_report,
@@ -38,6 +44,8 @@ __all__ = [
     "Departures",
     "DiskActivity",
     "DiskReport",
+    "FirstController",
+    "FirstControllers",
     "Forwarder",
     "MissingVote",
     "NodeStatus",
@@ -45,12 +53,15 @@ __all__ = [
     "QuorumJoiner",
     "Status",
     "find_cluster",
+    "first_controllers",
     "last_write_ms",
     "member_addresses",
+    "parse_first_controllers",
     "quorum_settings",
     "read_directory_state",
     "read_disk_report",
     "read_first_cluster_id",
+    "read_first_controllers",
     "read_first_users",
     "read_handover",
     "read_replica_reports",
@@ -58,6 +69,8 @@ __all__ = [
     "stands_alone",
     "was_used",
     "write_first_cluster_id",
+    "write_first_controllers",
+    "write_first_features",
     "write_first_users",
     "write_handover",
     "write_probe_request",

@@ -1,14 +1,17 @@
-"""Members of the metadata quorum according to the configuration."""
+"""Members of the metadata quorum according to the configuration, and to `storage format`."""
 
 from __future__ import annotations
 
 import contextlib
 import socket
+from collections.abc import Collection
 
+from millstream.broker.cluster.formatting import FirstControllers, read_first_controllers
 from millstream.broker.config import BrokerConfig
 from millstream.broker.metadata_log import QuorumSettings
 from millstream.broker.network import Address
 from millstream.raft import Configuration
+from millstream.wal import Filesystem
 
 _LOCAL_HOSTS = frozenset({"localhost", "127.0.0.1", "::1"})
 
@@ -18,9 +21,15 @@ def member_addresses(config: BrokerConfig) -> dict[int, Address]:
     return {voter.node_id: (voter.address.host, voter.address.port) for voter in config.controller_quorum_voters}
 
 
-def stands_alone(config: BrokerConfig) -> bool:
-    """Whether a new node with this configuration is a cluster of its own, without other controllers."""
-    if not config.is_controller:
+def first_controllers(config: BrokerConfig, filesystem: Filesystem) -> FirstControllers:
+    """The voters that `storage format` chose, if they count for this node. Raises StorageError and ConfigError."""
+    counts = config.is_controller and not config.controller_quorum_voters
+    return read_first_controllers(filesystem, config.data_directory) if counts else {}
+
+
+def stands_alone(config: BrokerConfig, first_voters: Collection[int] = ()) -> bool:
+    """Whether a controller knows of no other one, neither from its settings nor from `first_voters`."""
+    if not config.is_controller or any(node_id != config.node_id for node_id in first_voters):
         return False
     if config.controller_quorum_voters:
         return all(voter.node_id == config.node_id for voter in config.controller_quorum_voters)
@@ -52,8 +61,8 @@ def _is_this_machine(host: str) -> bool:
     return False
 
 
-def quorum_settings(config: BrokerConfig) -> QuorumSettings:
-    voters = [voter.node_id for voter in config.controller_quorum_voters]
+def quorum_settings(config: BrokerConfig, first_voters: Collection[int]) -> QuorumSettings:
+    voters = [voter.node_id for voter in config.controller_quorum_voters] or list(first_voters)
     if not voters and stands_alone(config):
         voters = [config.node_id]
     return QuorumSettings(Configuration.of(*voters), election_timeout_ms=config.controller_quorum_election_timeout_ms)

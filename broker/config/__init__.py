@@ -1,6 +1,7 @@
 """Broker and topic settings: definitions, sources, validation and DescribeConfigs."""
 
 from millstream.broker.config.broker_config import BROKER_DEFINITIONS, BrokerConfig
+from millstream.broker.config.cluster_settings import parse_voters
 from millstream.broker.config.definition import ConfigError, Definition, UpdateMode
 from millstream.broker.config.describe import (
     DescribedConfig,
@@ -50,6 +51,7 @@ __all__ = [
     "load_config",
     "local_host",
     "parse_super_users",
+    "parse_voters",
     "topic_definition",
     "topic_value",
     "validate_topic_configs",

@@ -19,7 +19,7 @@ from millstream.broker.controller.alive_brokers import ANSWER_MAX_S, UNKNOWN_INC
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.event_loop.background import shared
 from millstream.broker.metadata import KRAFT_VERSION, MemberRecord
-from millstream.broker.metadata_log import NO_ADDRESS, RaftQuorum
+from millstream.broker.metadata_log import NO_ADDRESS, MemberAddresses, RaftQuorum
 from millstream.broker.network import Address, PeerUnreachable
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.raft import NO_DIRECTORY, Change, ChangeKind
@@ -44,21 +44,20 @@ class VoterManager:
         *,
         proposals: Proposals,
         quorum: RaftQuorum,
-        configured: Mapping[int, Address],
+        addresses: MemberAddresses,
         node_id: int,
         directory_id: bytes,
         incarnation_id: bytes,
         features_of: Callable[[int], Mapping[str, tuple[int, int]] | None],
         probe: Probe,
     ) -> None:
-        """`configured`: the addresses of the voters in this node's configuration.
+        """`incarnation_id` is that of this process.
 
-        `incarnation_id` is that of this process. `features_of` returns what another node supports, or None if it is not
-        connected."""
+        `features_of` returns what another node supports, or None if it is not connected."""
         self._probe = probe
         self._proposals = proposals
         self._quorum = quorum
-        self._configured = configured
+        self._addresses = addresses
         self._node_id = node_id
         self._directory_id = directory_id
         self._incarnation_id = incarnation_id
@@ -74,19 +73,24 @@ class VoterManager:
         self._recording: asyncio.Future[None] | None = None
 
     def active_changed(self, is_active: bool) -> None:
-        """On becoming the active controller, write the addresses of all configured voters to the metadata log.
-
-        Nodes that join later need them, because their own configuration may list only some voters."""
         if not is_active:
             self._removed.clear()  # other controllers may add or replace these nodes without this one noticing
             return
         self._record_own_directory()
-        if len(self._configured) < 2:
+        self.record_addresses()
+
+    def record_addresses(self) -> None:
+        """On the active controller: write the addresses of the voters to the metadata log, for nodes that lack them.
+
+        This node's settings may be outdated, so only an address that works replaces one of the log."""
+        voters, known = self._quorum.configuration.voters, self._proposals.image.members
+        if not self._quorum.is_leader or (len(voters) < 2 and self._node_id not in known):
             return
-        known = self._proposals.image.members
-        missing = [MemberRecord(n, *address) for n, address in self._configured.items() if known.get(n) != address]
-        if missing:
-            self._proposals.submit(missing)
+        current = {**self._addresses.given, **known, **self._addresses.confirmed()}
+        changed = [MemberRecord(n, *each) for n, each in current.items() if n in voters and known.get(n) != each]
+        if changed:
+            with suppress(KafkaError):  # the next controller or connection tries again
+                self._proposals.submit(changed)
 
     def _record_own_directory(self) -> None:
         voters = self._quorum.configuration.voters
@@ -157,7 +161,7 @@ class VoterManager:
         elif node_id in self._removed:
             # It stays a learner. Record its directory id, so that a later replacement of its disk is noticed.
             await self._record_directory(node_id, directory_id)
-        elif begins_as_voter and node_id in self._configured:
+        elif begins_as_voter and node_id in self._addresses.given:
             await self.add(node_id, directory_id, [])
             logger.warning("node %d has caught up with its new data directory and is a voter again", node_id)
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 
 from millstream.broker.metadata import KRAFT_VERSION, SUPPORTED, FeatureRange
-from millstream.broker.metadata_log.member_addresses import NO_ADDRESS
+from millstream.broker.metadata_log.member_addresses import NO_ADDRESS, MemberAddresses
 from millstream.broker.metadata_log.own_node import MESSAGES_KEPT_MAX, PROBE_TIMEOUT_MS, ConnectionObserver, OwnNode
 from millstream.broker.metadata_log.witnesses import Witnesses
 from millstream.broker.network import Address, OtherCluster, PeerConnection, PeerRefused, PeerUnreachable
@@ -52,7 +52,7 @@ class DialedPeer:
     """Sends Raft messages and probes. A broker without the controller role also fetches its messages from a controller.
 
     It does that on a second connection, because responses keep their order. `on_leader` gets the id and the address of
-    the active controller from each response."""
+    the active controller from each response. `addresses` learns whether the address of a controller works."""
 
     def __init__(
         self,
@@ -63,6 +63,7 @@ class DialedPeer:
         *,
         new_connection: Callable[[], PeerConnection],
         on_leader: Callable[[int, Address], None],
+        addresses: MemberAddresses,
     ) -> None:
         self._node_id = node_id
         self._own = own
@@ -71,6 +72,7 @@ class DialedPeer:
         self._witnesses = witnesses
         self._new_connection = new_connection
         self._on_leader = on_leader
+        self._addresses = addresses
         self._connection = new_connection()
         # The other node's cluster id. None until it has answered.
         self.cluster_id: str | None = None
@@ -115,6 +117,7 @@ class DialedPeer:
     def close(self) -> None:
         self._witnesses.forget_refusal(self._node_id)
         self._stop_fetching()
+        self._addresses.disconnected(self._node_id)
         self.task.cancel()
         if self._reading_clock is not None:
             self._reading_clock.cancel()
@@ -157,9 +160,13 @@ class DialedPeer:
                 self._failed(error)
                 if self.is_connected:
                     await asyncio.sleep(REFUSED_PAUSE_S)
+                else:
+                    self._addresses.failed(self._node_id)
                 continue
             self._connected()
+            self._addresses.reached(self._node_id)
             reason = await self._connection.wait_closed()
+            self._addresses.disconnected(self._node_id)
             logger.info("the connection to node %d ended: %s", self._node_id, reason)
 
     async def _connect(self) -> None:

@@ -57,18 +57,20 @@ def load_or_create_meta_properties(
     *,
     node_id: int,
     cluster_id: str = "",
+    directory_id: str = "",
     begins_cluster: bool = True,
     make_uuid: Callable[[], bytes] = new_uuid,
 ) -> MetaProperties:
     """Return the contents of `meta.properties`. Creates the file if it does not exist.
 
     If `begins_cluster`, a new file gets `cluster_id`, or a random id if that is empty. Otherwise it gets no cluster id.
+    It gets `directory_id`, or a random one if that is empty.
     Raises StorageError, and WrongDirectory if the directory belongs to another node or cluster, or the file is invalid.
     """
     properties = check_meta_properties(filesystem, data_directory, node_id=node_id)
     if properties is None:
         new_id = (cluster_id or uuid_text(make_uuid())) if begins_cluster else ""
-        created = MetaProperties(new_id, node_id, uuid_text(make_uuid()))
+        created = MetaProperties(new_id, node_id, directory_id or uuid_text(make_uuid()))
         make_directory_durably(filesystem, data_directory)
         write_meta_properties(filesystem, data_directory, created)
         return created

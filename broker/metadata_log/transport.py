@@ -154,7 +154,8 @@ class RaftTransport:
     def fetch_from(self, leader_id: int, address: Address) -> None:
         """Make sure that this broker fetches from the active controller, which it may not know yet."""
         self._named_leader = leader_id
-        self._addresses.learn(leader_id, address)
+        if address != self._addresses.address_of(leader_id):
+            self._addresses.learn(leader_id, address)
         if leader_id not in self._peers:
             self._open(leader_id)
 
@@ -245,7 +246,13 @@ class RaftTransport:
         )
         on_leader = partial(self._leader_named, node_id)
         return DialedPeer(
-            node_id, self._own, self._observer, self._witnesses, new_connection=new_connection, on_leader=on_leader
+            node_id,
+            self._own,
+            self._observer,
+            self._witnesses,
+            new_connection=new_connection,
+            on_leader=on_leader,
+            addresses=self._addresses,
         )
 
     def _listener_of(self, node_id: int) -> Address | None:

@@ -121,7 +121,8 @@ class MetadataServices:
     def _build_log(self) -> None:
         config, identity = self._config, self._identity
         identity.follow(self._publisher)
-        self.members = MemberAddresses(config.node_id, member_addresses(config), self._publisher)
+        first = {node_id: each.address for node_id, each in identity.first_controllers.items()}
+        self.members = MemberAddresses(config.node_id, member_addresses(config), first, self._publisher)
         self.clocks = ClockComparison(
             self._core.clock,
             machines=lambda: {node_id: each.machine for node_id, each in self._publisher.image.brokers.items()},
@@ -162,7 +163,7 @@ class MetadataServices:
             make_room=self._make_room,
             slices=self._core.slices,
             settings=replace(
-                quorum_settings(config), directory_id=directory_id, may_begin_cluster=self._may_begin_cluster
+                quorum_settings(config, first), directory_id=directory_id, may_begin_cluster=self._may_begin_cluster
             ),
             transport=transport,
             on_failure=self._on_failure,
@@ -175,7 +176,7 @@ class MetadataServices:
             directory_id=directory_id,
             addresses=self._controllers_to_ask,
             address_of=self.members.address_of,
-            is_configured_voter=config.node_id in self.members.configured,
+            is_configured_voter=config.node_id in self.members.given,
             missing_vote=MissingVote(self._core.platform.filesystem, config.data_directory),
             quorum=self.quorum,
             connector=self._connector,
@@ -269,7 +270,7 @@ class MetadataServices:
         self.voters = VoterManager(
             proposals=proposals,
             quorum=quorum,
-            configured=self.members.configured,
+            addresses=self.members,
             node_id=config.node_id,
             directory_id=self._directory_id,
             incarnation_id=self.incarnation_id,
@@ -277,6 +278,7 @@ class MetadataServices:
             probe=self.transport.probe,
         )
         quorum.watch.on_active(self.voters.active_changed)
+        self.members.on_reached(self.voters.record_addresses)
 
     async def _serve_here(self, request: Request, version: int) -> Response:
         return await serve_here(self.services, request, version)
@@ -350,7 +352,7 @@ class MetadataServices:
 
     def _configured_controllers(self) -> list[Address]:
         servers = [(server.host, server.port) for server in self._config.controller_quorum_bootstrap_servers]
-        return [*self.members.configured.values(), *servers]
+        return [*self.members.given.values(), *servers]
 
     def _controller_addresses(self) -> list[Address]:
         voters = filter(None, map(self.members.address_of, self.quorum.configuration.voters))
@@ -358,5 +360,5 @@ class MetadataServices:
 
     def _controllers_to_ask(self) -> list[Address]:
         own = self._own_address()
-        known = [*self._configured_controllers(), *self._publisher.image.members.values()]
+        known = [*self._controller_addresses(), *self._publisher.image.members.values()]
         return [address for address in dict.fromkeys(known) if address not in (own, NO_ADDRESS)]

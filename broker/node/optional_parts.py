@@ -10,7 +10,6 @@ import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from millstream.broker.cluster import stands_alone
 from millstream.broker.config import BrokerConfig
 from millstream.broker.coordination import Coordinator
 from millstream.broker.handler_support import Services
@@ -63,10 +62,10 @@ class OptionalParts:
 
     # --- checks, before anything on the disk changes -----------------------------------------------------------
 
-    def check_setup(self, metadata: MetadataImage) -> None:
+    def check_setup(self, metadata: MetadataImage, *, is_alone: bool) -> None:
         """Read the set-up (topics and other resources to create at the start), and check it against `metadata`.
 
-        `metadata` is what the data directory contains. Raises ConfigError."""
+        `metadata` is what the data directory contains, which is current if the node `is_alone`. Raises ConfigError."""
         config = self._config
         if not config.is_broker or not (config.setup_file or config.create_topics):
             return
@@ -75,7 +74,7 @@ class OptionalParts:
         self._former_metadata = metadata
         self._setup = checked_setup(
             config,
-            metadata=metadata if stands_alone(config) else None,
+            metadata=metadata if is_alone else None,
             brokers_max=1 if config.is_controller and not config.controller_listeners else None,
         )
 

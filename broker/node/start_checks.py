@@ -20,9 +20,16 @@ import asyncio
 import os
 import shlex
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
-from millstream.broker.cluster import find_cluster, member_addresses, stands_alone
+from millstream.broker.cluster import (
+    FirstControllers,
+    find_cluster,
+    first_controllers,
+    member_addresses,
+    stands_alone,
+    write_first_controllers,
+)
 from millstream.broker.config import BrokerConfig
 from millstream.broker.health.disk import FULL_BYTES
 from millstream.broker.log import (
@@ -67,6 +74,7 @@ class DataDirectory:
     properties: MetaProperties | None = None
     metadata: MetadataImage = EMPTY_IMAGE
     partitions: Sequence[str] = ()
+    first_controllers: FirstControllers = field(default_factory=dict)
 
     @property
     def cluster_id(self) -> str:
@@ -98,7 +106,7 @@ async def check_start(
 
     Raises WrongDirectory, UnknownMetadata, StorageError, ConfigError, and OSError if a port is in use."""
     found = check_data_directory(config, platform.filesystem)
-    optional.check_setup(found.metadata)
+    optional.check_setup(found.metadata, is_alone=stands_alone(config, found.first_controllers))
     on_checked()
     security.load()
     await listeners.check_addresses()
@@ -115,6 +123,8 @@ def forget_votes(found: DataDirectory, filesystem: Filesystem) -> None:
     not take it for the voter whose votes were lost."""
     # This metadata log has no entry of any cluster. Earlier versions left such a log when they refused to start.
     remove_own_files(filesystem, f"{found.path}/{METADATA}", is_metadata_log_file)
+    if found.first_controllers:
+        write_first_controllers(filesystem, found.path, {})  # they are those of a cluster that has begun long ago
     if found.properties is not None and not found.cluster_id:
         filesystem.remove(f"{found.path}/meta.properties")
 
@@ -135,13 +145,15 @@ def check_data_directory(config: BrokerConfig, filesystem: Filesystem) -> DataDi
         check_meta_properties(filesystem, path, node_id=config.node_id),
         read_metadata(TrialFilesystem(filesystem), f"{path}/{METADATA}") if METADATA in names else EMPTY_IMAGE,
         list(find_partitions(filesystem, path)) if names else [],
+        first_controllers(config, filesystem),
     )
     refuse_newer_files(filesystem, path, names, found.partitions)
     if found.metadata.cluster_id:
         _check_identity(found, config.node_id)
         # Check for unreadable remote logs here only if there are no other controllers. Otherwise the local metadata may
         # be outdated, so `Node` does this check after it has joined its cluster.
-        if stands_alone(config) and (problem := unreadable_remote_logs(found.metadata, config)):
+        is_alone = stands_alone(config, found.first_controllers)
+        if is_alone and (problem := unreadable_remote_logs(found.metadata, config)):
             raise WrongDirectory(problem)
     else:
         _check_lost_metadata(found, config)
@@ -173,7 +185,7 @@ def _check_identity(found: DataDirectory, node_id: int) -> None:
 
 def _check_lost_metadata(found: DataDirectory, config: BrokerConfig) -> None:
     """Refuse the start if the directory had a metadata log before, unless the node may copy it from others."""
-    is_alone = stands_alone(config)
+    is_alone = stands_alone(config, found.first_controllers)
     # A cluster id without a metadata log is normal for a single node: its first start writes the id before the log.
     is_new = not found.partitions and (not found.cluster_id or (is_alone and config.is_broker))
     had_votes = config.is_controller and bool(found.cluster_id)
@@ -201,7 +213,7 @@ async def _find_cluster(found: DataDirectory, config: BrokerConfig, platform: Pl
     loop = asyncio.get_running_loop()
     names = HostNames(platform.look_up, lambda: platform.clock.monotonic_ms() / 1000)
     connector = PeerConnector(loop, names=names, jitter=platform.rng.random, security=security.security_of_controllers)
-    voters = member_addresses(config)
+    voters = member_addresses(config) or {node_id: each.address for node_id, each in found.first_controllers.items()}
     servers = [(server.host, server.port) for server in config.controller_quorum_bootstrap_servers]
     others = [*(address for node_id, address in voters.items() if node_id != config.node_id), *servers]
     cluster_id = await find_cluster(connector, list(dict.fromkeys(others)), node_id=config.node_id)

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryRefused
-from millstream.broker.config import BrokerConfig, ConfigError
+from millstream.broker.config import ConfigError
 from millstream.broker.config.node_settings import BETWEEN_PROCESSES
 from millstream.broker.controller.placement import REPLICAS_MAX_BY_DEFAULT
 from millstream.broker.event_loop.background import growing_pause_s
@@ -126,7 +126,7 @@ class NodeSetup:
         if self._main_part().topics.keys() - self._services.metadata.image.topics_by_name.keys():
             with suppress(TimeoutError):
                 async with asyncio.timeout(OTHER_BROKERS_S_MAX):
-                    await self._wait_until(partial(_has_expected_brokers, self._services.config))
+                    await self._wait_until(partial(_has_expected_brokers, self._services))
         former = [name for name in of_file.topics if self._is_former(name)]
         await self._repeat(partial(self._main_part, without_records=former))
         await self._complete_records(former)
@@ -226,14 +226,15 @@ class NodeSetup:
         return credential_of(mechanism, salted, known.salt, known.iterations) == known
 
 
-def _has_expected_brokers(config: BrokerConfig, image: MetadataImage) -> bool:
+def _has_expected_brokers(services: Services, image: MetadataImage) -> bool:
     """Whether the expected brokers are active.
 
     A node that is also a controller expects all voters of the quorum to be brokers. Any other node cannot know the
     cluster's size, and expects enough machines for the default replication factor."""
     active = {node_id for node_id, broker in image.brokers.items() if broker.is_active}
-    if config.is_controller:
-        return {voter.node_id for voter in config.controller_quorum_voters} <= active
+    if services.config.is_controller:
+        configured = {voter.node_id for voter in services.config.controller_quorum_voters}
+        return (configured or services.members.first.keys() & services.quorum.configuration.voters) <= active
     return len(image.machines_of(active)) >= REPLICAS_MAX_BY_DEFAULT
 
 

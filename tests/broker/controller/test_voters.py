@@ -7,6 +7,7 @@ import asyncio
 from support.processes.metadata_node import NODE_ID, MetadataNode
 
 from millstream.broker.controller import VoterManager
+from millstream.broker.metadata_log import MemberAddresses
 
 
 async def no_answer(node_id: int) -> bytes:
@@ -20,7 +21,7 @@ def test_others_get_their_answer_when_a_node_disconnects_while_it_joins() -> Non
         voters = VoterManager(
             proposals=proposals,
             quorum=node.quorum,
-            configured={},
+            addresses=MemberAddresses(NODE_ID, {}, {}, node.publisher),
             node_id=NODE_ID,
             directory_id=bytes(16),
             incarnation_id=bytes(16),

@@ -10,7 +10,7 @@ import pytest
 from support.log import batch
 from support.log.batches import NOW_MS
 
-from millstream.broker.cluster.first_users import was_used
+from millstream.broker.cluster.formatting import was_used
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import journal_entries, remove_paths
 from millstream.broker.node.start_checks import check_data_directory

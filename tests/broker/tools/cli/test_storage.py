@@ -1,10 +1,12 @@
 import base64
+import os
 import uuid
 
 import pytest
 
-from millstream.broker.cluster import ClusterIdentity, read_first_users
+from millstream.broker.cluster import ClusterIdentity, quorum_settings, read_first_controllers, read_first_users
 from millstream.broker.config import load_config
+from millstream.broker.metadata import FeatureLevelRecord
 from millstream.broker.tools.cli.app import run
 from millstream.wal import OsFilesystem
 
@@ -67,3 +69,67 @@ def test_random_uuid_has_kafkas_form(capsys):
     text = capsys.readouterr().out.strip()
     assert len(text) == 22
     assert uuid.UUID(bytes=base64.urlsafe_b64decode(text + "==")).version == 4
+
+
+DIRECTORY_ID = "JEXY6aqzQY-32P5TStzaFg"
+LISTED = f"1@one:9093:{DIRECTORY_ID}, 2@[::1]:9094:MvDxzVmcRsaTz33bUuRU6A"
+
+
+@pytest.fixture
+def controller(data, monkeypatch):
+    monkeypatch.setenv("KAFKA_NODE_ID", "1")
+    monkeypatch.setenv("KAFKA_LISTENERS", "PLAINTEXT://one:9092,CONTROLLER://one:9093")
+    monkeypatch.setenv("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER")
+    monkeypatch.setenv("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", "one:9093,two:9094")
+    return data
+
+
+@pytest.mark.parametrize(
+    ("options", "voters"), [(["-I", LISTED], [1, 2]), (["--standalone"], [1]), (["--no-initial-controllers"], [])]
+)
+def test_format_chooses_the_first_voters(controller, options, voters):
+    assert run(["storage", "format", "-I", "7@other:9093"]) == 0
+    assert run(["storage", "format", *options]) == 0
+    config = load_config(environ=os.environ)
+    identity = ClusterIdentity(OsFilesystem(), config)
+    assert list(quorum_settings(config, identity.first_controllers).bootstrap.voters) == voters
+    assert (identity.directory_id == DIRECTORY_ID) == (LISTED in options)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        ["-s", "-N"],
+        ["-I", "1@one"],
+        ["-I", "1@one:9093:short"],
+        ["-I", "1@one:9093,1@two:9093"],
+        ["-I", f"1@one:9093:{DIRECTORY_ID},2@two:9093:{DIRECTORY_ID}"],
+    ],
+)
+def test_format_writes_nothing_when_the_first_voters_are_unclear(controller, options):
+    assert run(["storage", "format", "-t", "cluster", *options]) == 2
+    assert not controller.exists()
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "option"),
+    [
+        ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@one:9093", "--standalone"),
+        ("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", "one:9093", "--no-initial-controllers"),
+    ],
+)
+def test_format_says_when_the_settings_choose_the_voters(controller, monkeypatch, capsys, variable, value, option):
+    monkeypatch.setenv(variable, value)
+    assert run(["storage", "format", option]) == 0
+    assert f"{option} has no effect: controller.quorum." in capsys.readouterr().err
+    assert not read_first_controllers(OsFilesystem(), str(controller))
+
+
+def test_format_stores_feature_levels_and_names_those_without_effect(data, capsys):
+    levels = ["group.version=0", "kraft.version=1", "metadata.version=25", "share.version=9", "other.version=1"]
+    assert run(["storage", "format", "--release-version", "4.0", *(f"--feature={each}" for each in levels)]) == 0
+    assert read_first_users(OsFilesystem(), str(data)) == [FeatureLevelRecord("group.version", 0)]
+    notes = [
+        line.removeprefix("Note: ").partition(" has no effect")[0] for line in capsys.readouterr().err.splitlines()
+    ]
+    assert notes == [*(f"--feature {each}" for each in levels[2:]), "--release-version"]
