@@ -10,7 +10,14 @@ from support.exhaustive import mostly_exhaustive
 from millstream.broker.cluster import parse_first_controllers
 from millstream.broker.config import BrokerConfig
 from millstream.broker.health.findings import Kind
-from millstream.broker.metadata import CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE
+from millstream.broker.metadata import (
+    CONSUMER_OFFSETS,
+    SHARE_GROUP_STATE,
+    TRANSACTION_STATE,
+    FeatureLevelRecord,
+    encode_records,
+    finalized,
+)
 from millstream.protocol.errors import ErrorCode
 from millstream.wal import make_directory_durably, write_atomically
 from simulation.clients import admin_move_replicas
@@ -143,6 +150,18 @@ def test_initial_controller_catches_up_when_its_new_disk_is_formatted_as_the_fir
     node.start()
 
     settle(cluster)
+
+
+def test_cluster_begins_with_the_feature_levels_that_were_chosen(world):
+    [node] = new_cluster(world, is_static=False, nodes=1).brokers.values()
+    levels = {"group.version": 0, "transaction.version": 1}
+    records = [FeatureLevelRecord(*each) for each in levels.items()]
+    write_atomically(node.machine.disk, "data/first-users", encode_records(records))
+
+    node.start()
+
+    world.run_until(lambda: node.has_joined, within_s=10)
+    assert finalized(node.image).items() >= (levels | {"streams.version": 1}).items()
 
 
 # --- addresses ---
