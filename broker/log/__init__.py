@@ -13,7 +13,7 @@ Imports point down this table.
 | `recovery/` | opens logs at a start, and applies the journal |
 | `checkpoint/` | records how far each log is on the disk |
 | `replica/` | `PartitionLog`: appends and truncations |
-| `producers/` | duplicates, unknown producers and silent ones |
+| `producers/` | duplicates, open transactions and idle producers |
 | `segments/` | segments and indexes; validation, reads and checks of batches |
 | `files/`, `log_config.py` | file access, which files are ours, and the formats of entries; the settings of a log |
 """
@@ -59,7 +59,7 @@ from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_manager import LogManager
 from millstream.broker.log.producers.producer_entry import ActiveProducer
 from millstream.broker.log.producers.producer_snapshots import replay_batches
-from millstream.broker.log.producers.producer_state import LateTransaction, ProducerStates
+from millstream.broker.log.producers.producer_state import LateTransaction, ProducerStates, earlier_batch_missing
 from millstream.broker.log.replica.appending import AppendResult
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.replica.pending_batches import NOT_PLAIN
@@ -155,6 +155,7 @@ __all__ = [
     "decode_metadata",
     "dump_file",
     "dump_journal_entry",
+    "earlier_batch_missing",
     "encode_aborted",
     "find_partitions",
     "has_damaged_checkpoint_version",

@@ -82,13 +82,9 @@ class LargeBatches:
         """Append a client's batch as soon as it is validated. `is_large`: it has already raised BatchTooLarge.
 
         Raises KafkaError if the partition accepts none now, or if too many bytes are waiting."""
-        try:
-            partition.require_append(required_acks=required_acks)
-            if self._waiting_bytes + len(records) > WAITING_BYTES_MAX:
-                raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, "too many large batches are waiting for validation")
-        except KafkaError:
-            partition.log.batch_refused(records)
-            raise
+        partition.require_append(required_acks=required_acks)
+        if self._waiting_bytes + len(records) > WAITING_BYTES_MAX:
+            raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, "too many large batches are waiting for validation")
         self._waiting_bytes += len(records)
         waiting = _Waiting(partition, records, required_acks, on_appended, is_large)
         if self._lacks_directory(partition):
@@ -114,8 +110,6 @@ class LargeBatches:
     def _finish(self, outcome: AppendResult | KafkaError) -> None:
         waiting = self._waiting.popleft()
         self._waiting_bytes -= len(waiting.records)
-        if isinstance(outcome, KafkaError):
-            waiting.partition.log.batch_refused(waiting.records)
         waiting.on_appended(outcome)
 
     def _append_small(self) -> Steps[None]:

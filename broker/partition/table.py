@@ -26,7 +26,9 @@ from millstream.broker.metadata import (
     PartitionImage,
     TopicImage,
     finalized,
+    topic_name_problem,
 )
+from millstream.broker.partition.first_batches import FirstBatches
 from millstream.broker.partition.follower import ANY_EPOCH, TruncationSteps
 from millstream.broker.partition.group_commit import GroupCommit
 from millstream.broker.partition.isr import UNKNOWN_BROKER_EPOCH
@@ -74,6 +76,7 @@ class PartitionTable:
         self._lag_time_max_ms = lag_time_max_ms
         self._high_watermarks = high_watermarks or {}
         self.files = ReplicaFiles(logs, node_id, self._high_watermarks)
+        self.first_batches = FirstBatches()
         self._put_back = logs.put_back
         self._logs = ReplicaLogs(
             logs, self.files, node_id=node_id, durability=durability, end_of_iteration=end_of_iteration
@@ -128,6 +131,18 @@ class PartitionTable:
         if (topic, index) in self._logs.offline:
             return ErrorCode.KAFKA_STORAGE_ERROR
         return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+    def batch_refused(self, topic: str | bytes, index: int, records: bytes | memoryview) -> None:
+        """Report a client's batch that was not appended, so that later ones cannot overtake it: see first_batches.py.
+
+        `topic` is a name or an id. The partition need not be here: it may be by the time of the next batch."""
+        if isinstance(topic, str):
+            if (known := self._image.topics_by_name.get(topic)) is not None:
+                topic = known.topic_id
+            elif topic_name_problem(topic):
+                return
+        partition = self.find_by_id(topic, index) if isinstance(topic, bytes) else None
+        self.first_batches.refused(topic, index, records, 0 if partition is None else partition.log.log_end_offset)
 
     def of_topic(self, topic: str) -> dict[int, Partition]:
         return self._by_name.get(topic, {})

@@ -136,7 +136,7 @@ def unclean_election_is_always_allowed(patch: pytest.MonkeyPatch) -> None:
 
 
 def duplicate_batches_are_appended(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ProducerStates, "check", lambda self, header: None)
+    patch.setattr(ProducerStates, "check", lambda self, header, check_first: None)
 
 
 def coordinators_respond_before_the_commit(patch: pytest.MonkeyPatch) -> None:
@@ -244,9 +244,9 @@ def partitions_are_assigned_before_they_are_given_up(patch: pytest.MonkeyPatch) 
 def records_of_replaced_producers_are_appended(patch: pytest.MonkeyPatch) -> None:
     real = ProducerStates.check
 
-    def check(states: ProducerStates, header: BatchHeader) -> ProducedBatch | None:
+    def check(states: ProducerStates, header: BatchHeader, check_first) -> ProducedBatch | None:
         try:
-            return real(states, header)
+            return real(states, header, check_first)
         except KafkaError as error:
             if error.code is not ErrorCode.INVALID_PRODUCER_EPOCH:
                 raise

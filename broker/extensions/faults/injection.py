@@ -188,15 +188,12 @@ async def _refuse(rule: FaultRule, serve: Serve, api: Api, services: Any, contex
 
 
 def _report_refused_batches(services: Any, request: Any) -> None:
-    """Notify each partition's log that a fault rule has refused its batch, as after a real refusal.
+    """Report the batches that a fault rule has refused, as after a real refusal.
 
-    Otherwise the log could accept a new producer's second batch before the retry of the first."""
+    Otherwise a partition could accept a new producer's second batch before the retry of the first."""
     for topic in request.topic_data:
         for data in topic.partition_data:
-            partitions = services.partitions
-            partition = partitions.find(topic.name, data.index) or partitions.find_by_id(topic.topic_id, data.index)
-            if partition is not None and data.records:
-                partition.log.batch_refused(data.records)
+            services.partitions.batch_refused(topic.name or topic.topic_id, data.index, data.records or b"")
 
 
 def _list_of_answers(response: Any) -> str | None:

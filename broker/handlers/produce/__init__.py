@@ -14,8 +14,8 @@ the connection waits until then.
 Unlike Kafka:
 - with auto.create.topics.enable, a request up to v12 creates a missing topic, if its user may. In Kafka, only Metadata
   does that.
-- a first batch of an unknown producer with a sequence above 0 gets NOT_ENOUGH_REPLICAS, until the producer repeats it
-  as its oldest. Kafka 4.4 stores it at once, and loses an earlier batch that it has overtaken.
+- a batch gets NOT_ENOUGH_REPLICAS if the partition has no state for its producer, and this broker has refused or
+  dropped an earlier batch of it. Kafka 4.4 stores the later batch, and the earlier one is lost.
 
 Not implemented:
 - compressed batches that unpack to more than 16 MiB and more than a hundred times their size, batches of more than

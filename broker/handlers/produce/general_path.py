@@ -77,6 +77,9 @@ def _remove_denied(services: Services, context: RequestContext, request: Produce
             # Refuse an unknown id now. If the topic were created while the request waits, the write would skip this
             # check.
             denied.append((topic, KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)))
+            for data in topic.partition_data:
+                services.partitions.batch_refused(topic.topic_id, data.index, data.records or b"")
+                yield
             yield
             continue
         try:
@@ -223,11 +226,11 @@ class GeneralProduce(PendingProduce):
         response = PartitionProduceResponse(index=data.index)
         place = len(self._partitions)
         self._partitions.append(response)
+        name_or_id = topic.topic_id if self.version >= TOPIC_ID_MIN_VERSION else topic.name
         try:
             partition = self._find(topic, data.index)
             if self._refused:
-                key = topic.topic_id if self.version >= TOPIC_ID_MIN_VERSION else topic.name
-                refusal = self._refused.get((key, data.index))
+                refusal = self._refused.get((name_or_id, data.index))
                 if refusal is not None:
                     raise refusal
             if self.acks not in (-1, 0, 1):
@@ -236,6 +239,7 @@ class GeneralProduce(PendingProduce):
                 raise KafkaError(ErrorCode.INVALID_RECORD, "the request holds no records for this partition")
             result = self.append(place, partition, data.records, now_ms)
         except KafkaError as error:
+            self.services.partitions.batch_refused(name_or_id, data.index, data.records or b"")
             self.refuse(place, error)
         else:
             if result is not None:

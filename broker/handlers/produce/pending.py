@@ -97,14 +97,17 @@ class PendingProduce:
             else:
                 self.wait_for(place, partition, result.last_offset + 1)
                 return result
-        on_appended = partial(self._appended_later, place, partition)
+        on_appended = partial(self._appended_later, place, partition, records)
         large_batches.append(partition, records, required_acks=self.acks, on_appended=on_appended, is_large=is_large)
         self.outstanding += 1
         self.unappended += 1
         return None
 
-    def _appended_later(self, place: int, partition: Partition, outcome: AppendResult | KafkaError) -> None:
+    def _appended_later(
+        self, place: int, partition: Partition, records: bytes | memoryview, outcome: AppendResult | KafkaError
+    ) -> None:
         if isinstance(outcome, KafkaError):
+            self.services.partitions.batch_refused(partition.topic_id, partition.index, records)
             self.refuse(place, outcome)
         else:
             fill_in(self.response_at(place), outcome)

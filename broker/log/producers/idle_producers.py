@@ -13,7 +13,6 @@ from __future__ import annotations
 import itertools
 import logging
 from collections import defaultdict
-from collections.abc import Callable
 from typing import NamedTuple
 
 from sortedcontainers import SortedList
@@ -58,13 +57,11 @@ class _Block:
 class IdleProducers:
     """The idle producers of one partition.
 
-    When a producer writes again, `take` removes it and returns its state. When a block of producers is dropped,
-    `on_forgotten` is called with their largest producer id."""
+    When a producer writes again, `take` removes it and returns its state."""
 
-    __slots__ = ("_block_of", "_blocks", "_count", "_limit", "_on_forgotten")
+    __slots__ = ("_block_of", "_blocks", "_count", "_limit")
 
-    def __init__(self, on_forgotten: Callable[[int], None]) -> None:
-        self._on_forgotten = on_forgotten
+    def __init__(self) -> None:
         # An ordered set of blocks, in the order in which their producers became idle.
         self._blocks: dict[_Block, None] = {}
         # Maps each producer id to its block. It is split into `INDEXES` dictionaries, because resizing a single large
@@ -141,7 +138,6 @@ class IdleProducers:
         ]
         for producer_id in expired:
             self.take(producer_id)
-            self._on_forgotten(producer_id)
         return len(expired)
 
     def forget_oldest(self) -> int:
@@ -155,7 +151,6 @@ class IdleProducers:
         for producer_id in block.producers.ids():
             del self._block_of[producer_id % INDEXES][producer_id]
         self._count_changed(-len(block.producers))
-        self._on_forgotten(max(block.producers.ids()))
 
 
 class ProducerLimit:

@@ -4,7 +4,7 @@ Also finds gaps, fenced epochs and open transactions. In Kafka, `ProducerStateMa
 
 | batch | result |
 |---|---|
-| unknown producer id | accepted if no earlier batch can follow; unlike Kafka, see first_batches.py |
+| unknown producer id | accepted; unlike in Kafka, `check_first` may refuse it, see partition/first_batches.py |
 | only a marker of this epoch is known, and the batch is transactional | as for an unknown producer id |
 | one of these two, in a transaction with its own epoch, sequence not 0 | OUT_OF_ORDER_SEQUENCE_NUMBER |
 | epoch below the known one | INVALID_PRODUCER_EPOCH |
@@ -17,12 +17,11 @@ Also finds gaps, fenced epochs and open transactions. In Kafka, `ProducerStateMa
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import chain, islice
 from typing import NamedTuple
 
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.log.producers.first_batches import FirstBatches
 from millstream.broker.log.producers.idle_producers import Expiration, IdleProducers
 from millstream.broker.log.producers.producer_entry import NO_OFFSET, ActiveProducer, ProducedBatch, ProducerEntry
 from millstream.broker.log.producers.producer_snapshot_format import (
@@ -51,6 +50,9 @@ CHECKS_KEPT = 20
 # The shortest time for which producers are kept after a start or a truncation, when it is unknown when they last wrote.
 # They may still retry a batch, which clients do for at most five minutes by default.
 RESTORED_KEPT_MS = 10 * 60_000
+
+# Gets each batch of a producer whose next sequence is unknown. Raises KafkaError to refuse it.
+CheckFirst = Callable[[BatchHeader], None]
 
 
 class CompletedTransaction(NamedTuple):
@@ -100,7 +102,6 @@ class ProducerStates:
         "_verifications",
         "changed",
         "entries",
-        "first_batches",
         "idle",
         "old_until",
         "restored_until",
@@ -108,8 +109,7 @@ class ProducerStates:
 
     def __init__(self, entries: dict[int, ProducerEntry] | None = None) -> None:
         self.entries = entries or {}
-        self.first_batches = FirstBatches()
-        self.idle = IdleProducers(self.first_batches.forgotten)
+        self.idle = IdleProducers()
         ongoing = sorted([(entry.transaction_first_offset, key) for key, entry in self.entries.items()])
         # Producer id -> first offset. Transactions are added in offset order, so the first value is the lowest.
         self._ongoing = {producer_id: first for first, producer_id in ongoing if first != NO_OFFSET}
@@ -180,7 +180,7 @@ class ProducerStates:
                 self.idle.add(encode_producers(block))
         return len(open_ones) < len(oldest)
 
-    def check(self, header: BatchHeader) -> ProducedBatch | None:
+    def check(self, header: BatchHeader, check_first: CheckFirst | None = None) -> ProducedBatch | None:
         """Returns the earlier batch if this data batch is a duplicate, or None if it is the next one.
 
         Raises KafkaError according to the table in the module docstring. Hot path, like `update`: the header is
@@ -189,14 +189,14 @@ class ProducerStates:
         entry = self.entries.get(producer_id) or self.find(producer_id)
         is_transactional = attributes & TRANSACTIONAL_BIT
         if entry is None:
-            self._check_first(header)
+            self._check_first(header, check_first)
             return None
         if epoch == entry.producer_epoch:
             if sequence != entry.next_sequence:
                 if is_transactional and entry.last_offset == NO_OFFSET:
                     # Only a transaction marker of this producer is known, so its next sequence is not. Its batches have
                     # expired, or were deleted before this replica was created.
-                    self._check_first(header)
+                    self._check_first(header, check_first)
                     return None
                 earlier = entry.find(sequence, last_offset_delta)
                 if earlier is None:
@@ -214,22 +214,16 @@ class ProducerStates:
             raise KafkaError(ErrorCode.INVALID_TXN_STATE, f"producer {producer_id} has an open transaction here")
         return None
 
-    def _check_first(self, header: BatchHeader) -> None:
+    def _check_first(self, header: BatchHeader, check_first: CheckFirst | None) -> None:
         """Check a batch of a producer whose next sequence is unknown."""
         if header.is_transactional:
             verification = self._check_verified(header)
             if header.base_sequence > verification.first_sequence:
                 if verification.has_own_epoch:
                     raise out_of_order(header, "the transaction starts at 0")
-                raise self.first_batches.refuse(header)
-        self.first_batches.check(header)
-
-    def batch_refused(self, header: BatchHeader) -> None:
-        """Record that a client's batch was not appended, so that later batches of its producer cannot overtake it.
-
-        Only needed if the producer has no known batch here. Otherwise the sequence check prevents that."""
-        if header.producer_id >= 0 and ((entry := self.find(header.producer_id)) is None or entry.last_offset < 0):
-            self.first_batches.refused(header)
+                raise earlier_batch_missing(header)
+        if check_first is not None:
+            check_first(header)
 
     def check_coordinator_batch(self, header: BatchHeader) -> None:
         """Check offsets that a group coordinator writes for a transaction. Each of these batches has sequence 0.
@@ -378,7 +372,6 @@ class ProducerStates:
         while self.idle:
             self.idle.forget_oldest()
         self._verifications.clear()
-        self.first_batches.clear()
         self.changed = True
 
     def aborted_entry(self, completed: CompletedTransaction) -> AbortedTransaction:
@@ -469,7 +462,6 @@ class ProducerStates:
         ]
         for producer_id in old:
             del self.entries[producer_id]
-            self.first_batches.forgotten(producer_id)
         expired = len(old) + (yield from self.idle.expire(expiration))
         self.changed |= expired > 0
         return expired
@@ -479,6 +471,15 @@ def out_of_order(header: BatchHeader, why: str) -> KafkaError:
     return KafkaError(
         ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
         f"producer {header.producer_id} (epoch {header.producer_epoch}) sent sequence {header.base_sequence}: {why}",
+    )
+
+
+def earlier_batch_missing(header: BatchHeader) -> KafkaError:
+    """The error for a batch that overtakes its producer's first one. All clients retry it without a new epoch."""
+    return KafkaError(
+        ErrorCode.NOT_ENOUGH_REPLICAS,
+        f"producer {header.producer_id} sent sequence {header.base_sequence}, but an earlier batch was not stored: it "
+        "must send its batches again, the oldest first. The replicas are not the cause",
     )
 
 

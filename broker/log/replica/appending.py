@@ -27,7 +27,7 @@ from millstream.broker.log.files.partition_directory import NewFiles
 from millstream.broker.log.log_config import LONG_MAX, LogConfig
 from millstream.broker.log.producers.producer_entry import ProducedBatch
 from millstream.broker.log.producers.producer_snapshots import ProducerSnapshots
-from millstream.broker.log.producers.producer_state import ProducerStates
+from millstream.broker.log.producers.producer_state import CheckFirst, ProducerStates
 from millstream.broker.log.replica.pending_batches import PendingBatches
 from millstream.broker.log.segments.leader_epochs import LeaderEpochs
 from millstream.broker.log.segments.log_segments import LogSegments
@@ -155,6 +155,7 @@ class LogAppender:
         now_ms: int,
         origin: AppendOrigin = AppendOrigin.CLIENT,
         validated: Validated | None = None,
+        check_first: CheckFirst | None = None,
     ) -> AppendResult:
         """Validate a batch, unless `validated` is given, assign offsets, and keep it for `write_out`.
 
@@ -169,7 +170,7 @@ class LogAppender:
         batch, header, log_append_time_ms = validated or validate(records, self._config, origin, now_ms)
         _, length, _, _, _, _, last_offset_delta, _, max_timestamp, producer_id, _, _, record_count = header
         has_producer = producer_id >= 0
-        if has_producer and (earlier := self._check_producer(batch, header, origin)) is not None:
+        if has_producer and (earlier := self._check_producer(batch, header, origin, check_first)) is not None:
             return AppendResult(
                 earlier.first_offset,
                 earlier.last_offset,
@@ -233,7 +234,9 @@ class LogAppender:
             self._drop_unjournalled(error)
             raise
 
-    def _check_producer(self, batch: Buffer, header: BatchHeader, origin: AppendOrigin) -> ProducedBatch | None:
+    def _check_producer(
+        self, batch: Buffer, header: BatchHeader, origin: AppendOrigin, check_first: CheckFirst | None
+    ) -> ProducedBatch | None:
         """Check a batch against the state of its producer.
 
         Returns the earlier batch if this one is a duplicate. Raises KafkaError as described in producer_state.py."""
@@ -244,7 +247,7 @@ class LogAppender:
         if origin is AppendOrigin.COORDINATOR:
             self._log.producer_states.check_coordinator_batch(header)
             return None
-        return self._log.producer_states.check(header)
+        return self._log.producer_states.check(header, check_first)
 
     def _append_error(self) -> StorageError:
         if self.failure:

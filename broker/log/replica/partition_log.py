@@ -27,7 +27,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
@@ -54,7 +53,6 @@ from millstream.broker.log.segments.stored_slices import NEVER_STORED
 from millstream.broker.log.segments.synced_entries import SYNCED_EPOCHS_MAX, SegmentSync
 from millstream.broker.platform.volume_budget import Work
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.records import peek_batch_header
 from millstream.wal import StorageError, SyncFailed
 
 T = TypeVar("T")
@@ -533,20 +531,6 @@ class PartitionLog:
 
     def producers(self) -> Iterator[ActiveProducer]:
         return self.producer_states.active()
-
-    def batch_refused(self, records: Buffer) -> None:
-        """Record that a client's batch was not appended, so that later batches of its producer cannot overtake it.
-
-        See first_batches.py."""
-        states = self.producer_snapshots.states
-        if states is not None:
-            with suppress(KafkaError):  # `records` has no valid batch header, so the producer is unknown
-                states.batch_refused(peek_batch_header(records, 0))
-
-    def begin_leading(self) -> None:
-        states = self.producer_snapshots.states
-        if states is not None:
-            states.first_batches.clear()
 
     def expire_producers(self, now_ms: int, expiration_ms: int, uptime_ms: int) -> Steps[int]:
         """Remove producers that were idle for `expiration_ms`. Returns their number."""

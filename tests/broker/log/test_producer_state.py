@@ -71,90 +71,25 @@ def test_batch_is_out_of_order_when_it_overlaps_an_earlier_one() -> None:
     assert refused(on_disk, produced(0, 2)) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
 
-def begin_with(on_disk: LogOnDisk, data: bytes) -> int:
-    """Append the first batch of a producer whose sequence is not 0. Returns its offset."""
-    assert refused(on_disk, data) is ErrorCode.NOT_ENOUGH_REPLICAS
-    return on_disk.append(data).base_offset
-
-
-@pytest.mark.parametrize("epoch", [0, 3])
-@pytest.mark.parametrize("first", [0, 41])
-def test_later_batches_of_an_unknown_producer_wait_as_long_as_its_oldest_is_refused(first: int, epoch: int) -> None:
-    on_disk = LogOnDisk()
-    on_disk.append(produced(0, producer_id=1))
-    oldest, *later = [produced(first + number, epoch=epoch) for number in range(12)]
-    for _ in range(3):
-        on_disk.log.batch_refused(oldest)
-        assert {refused(on_disk, data) for data in later} == {ErrorCode.NOT_ENOUGH_REPLICAS}
-    assert [on_disk.append(data).base_offset for data in (oldest, *later)] == list(range(1, 13))
-
-
-def test_unknown_producer_begins_with_the_batch_that_it_repeats_first() -> None:
-    """Sequence 41 went to another broker at first."""
-    on_disk = LogOnDisk()
-    for sequence in (42, 43, 41, 42, 43):
-        refused(on_disk, produced(sequence))
-    assert [on_disk.append(produced(sequence)).base_offset for sequence in (41, 42, 43)] == [0, 1, 2]
-
-
-def test_unknown_producer_gets_on_when_it_has_given_up_its_first_batch() -> None:
-    on_disk = LogOnDisk()
-    on_disk.append(produced(0, producer_id=1))
-    on_disk.log.batch_refused(produced(0))
-    assert begin_with(on_disk, produced(1)) == 1
-
-
-def test_unknown_producer_gets_on_when_it_has_given_up_many_batches() -> None:
-    on_disk = LogOnDisk()
-    for sequence in range(20):
-        on_disk.log.batch_refused(produced(sequence))
-    waiting = [produced(sequence) for sequence in (20, 21, 22)]
-    assert {refused(on_disk, data) for data in waiting} == {ErrorCode.NOT_ENOUGH_REPLICAS}
-    assert [on_disk.append(data).base_offset for data in waiting] == [0, 1, 2]
-
-
 def test_transactional_producer_gets_on_when_only_its_marker_is_known() -> None:
     on_disk = LogOnDisk()
     on_disk.append(marker(ControlType.COMMIT), origin=AppendOrigin.COORDINATOR)
-    assert begin_with(on_disk, produced(41, transactional=True)) == 1
-
-
-def test_refusals_of_an_earlier_epoch_or_leadership_admit_no_batch() -> None:
-    on_disk = LogOnDisk()
-    refused(on_disk, produced(1))
-    refused(on_disk, produced(1, epoch=1))
-    on_disk.log.begin_leading()
-    assert begin_with(on_disk, produced(1, epoch=1)) == 0
-
-
-def test_expired_producer_needs_no_retry_unless_an_earlier_batch_was_refused() -> None:
-    on_disk = LogOnDisk()
-    for producer_id in (6, 7):
-        on_disk.append(produced(0, producer_id=producer_id))
-    for now_ms in (NOW_MS, NOW_MS + 1000):
-        expire(on_disk, now_ms, 1000)
-    assert not list(on_disk.log.producers())
-
-    assert on_disk.append(produced(1, producer_id=6)).base_offset == 2
-    on_disk.log.batch_refused(produced(1))
-    refused(on_disk, produced(2))
-    assert on_disk.append(produced(1)).base_offset == 3
-    refused(on_disk, produced(1, producer_id=8))
+    assert on_disk.append(produced(41, transactional=True)).base_offset == 1
 
 
 def test_sequence_continues_at_zero_after_the_maximum() -> None:
     on_disk = LogOnDisk()
-    begin_with(on_disk, produced(SEQUENCE_MAX - 1, 3))
+    on_disk.append(produced(SEQUENCE_MAX - 1, 3))
     assert on_disk.append(produced(1)).base_offset == 3
     on_disk = LogOnDisk()
-    begin_with(on_disk, produced(SEQUENCE_MAX))
+    on_disk.append(produced(SEQUENCE_MAX))
     assert on_disk.append(produced(0)).base_offset == 1
 
 
 @pytest.mark.parametrize("restart", [False, True])
 def test_duplicate_is_detected_when_its_sequences_wrap_to_zero(restart: bool) -> None:
     on_disk = LogOnDisk()
-    begin_with(on_disk, produced(SEQUENCE_MAX - 1, 3))
+    on_disk.append(produced(SEQUENCE_MAX - 1, 3))
     if restart:
         on_disk.restart()
     assert on_disk.append(produced(SEQUENCE_MAX - 1, 3)).is_duplicate
@@ -164,7 +99,7 @@ def test_duplicate_is_detected_when_its_sequences_wrap_to_zero(restart: bool) ->
 
 def test_fast_path_continues_at_sequence_zero_after_the_maximum() -> None:
     on_disk = LogOnDisk()
-    begin_with(on_disk, produced(SEQUENCE_MAX - 1))
+    on_disk.append(produced(SEQUENCE_MAX - 1))
     for offset, sequence in enumerate((SEQUENCE_MAX, 0, 1), start=1):
         data = produced(sequence)
         assert on_disk.log.appender.pending.append_plain(data, 0, len(data), 1, NOW_MS) == offset

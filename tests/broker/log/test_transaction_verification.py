@@ -117,7 +117,6 @@ def test_first_batch_of_a_transaction_is_appended_first() -> None:
     verify(on_disk, sequence=7)
     verify(on_disk, sequence=8)
     assert append(on_disk, sequence=8) == "NOT_ENOUGH_REPLICAS"
-    assert append(on_disk, sequence=7) == "NOT_ENOUGH_REPLICAS"  # 6 may have gone to another broker
     assert append(on_disk, sequence=7) == "NONE"
     assert append(on_disk, sequence=8) == "NONE"
 

@@ -182,7 +182,12 @@ class _PartitionProducer:
         await producer.wait_for_leader(self._topic_partition)
         refused: list[str] = []
         under_way: list[tuple[_Batch, Pending]] = []
+        leader = producer.leader_of(self._topic_partition)
         for batch in self._unacknowledged:
+            if producer.leader_of(self._topic_partition) != leader:
+                # As librdkafka does, this waits for the batches at the former leader before it sends to the new one.
+                refused.append("its leader has changed")
+                break
             try:
                 under_way.append((batch, await producer.send(self._topic_partition, batch.records)))
             except NeverSent as error:

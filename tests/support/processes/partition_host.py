@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from millstream.broker.durability import Committer, Durability
 from millstream.broker.metadata import PartitionImage
 from millstream.broker.partition import Partition, TruncationSteps, truncate_now
+from millstream.broker.partition.first_batches import FirstBatches
 from millstream.broker.platform.clock import Clock, SystemClock
 from millstream.wal import StorageError
 
@@ -27,6 +28,7 @@ class StandaloneHost:
     # By node. The others have a machine of their own.
     machines: Mapping[int, str] = field(default_factory=dict)
     unsettled: dict[Partition, None] = field(default_factory=dict)
+    first_batches: FirstBatches = field(default_factory=FirstBatches)
 
     def is_eligible(self, node_id: int, broker_epoch: int) -> bool:
         return True

@@ -710,3 +710,17 @@ def test_fast_path_answers_the_requests_that_the_meter_times() -> None:
             broker.send(ProduceRequest(acks=1, timeout_ms=1000, topic_data=[topic]), 9)
             assert broker.connection._transport is not None, "the connection stays open"
             assert broker.receive()
+
+
+@pytest.mark.parametrize("version", [8, 13])
+def test_batch_cannot_overtake_a_first_one_that_the_fast_path_has_refused(version: int) -> None:
+    first, second = (batch(b"x", producer_id=7, producer_epoch=0, base_sequence=number) for number in (0, 1))
+    damaged = first[:-1] + b"?"
+    with running_broker() as broker:
+        for records in (damaged, second):
+            broker.call(request(("orders", [(0, records)])), version)
+        assert all(broker.begun)
+        assert not broker.stored()["orders"]
+        for records in (first, second):
+            broker.call(request(("orders", [(0, records)])), version)
+        assert len(records_of(broker.stored()["orders"])) == 2
