@@ -177,7 +177,9 @@ class NodeSettings:
         minimum=1024,
     )
     auto_create_topics_enable: bool = boolean(
-        True, "Whether a missing topic is created when a client requests its metadata or writes to it."
+        True,
+        "Whether a missing topic is created when a client requests its metadata or writes to it. A write does not "
+        "bring back a topic that was deleted.",
     )
     ignore_unsupported_settings: tuple[str, ...] = listing(
         (),

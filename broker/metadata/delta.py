@@ -78,6 +78,7 @@ class MetadataDelta:
             topics_by_id=by_id,
             configs=self._complete_configs(),
             names_by_collision_key=by_collision_key,
+            deleted_topic_names=self._topics.deleted_names,
             features=self._features,
             members=self._members,
             next_producer_id=self._next_producer_id,

@@ -13,6 +13,7 @@ from millstream.broker.metadata.image import BrokerRegistration, MetadataImage, 
 from millstream.broker.metadata.records import MetadataRecord, decode_records
 from millstream.broker.metadata.remote_logs import RemoteLog, RemoteState
 from millstream.broker.security import DelegationToken, ScramCredential
+from millstream.protocol import ZERO_UUID
 
 _OFFSET_BYTES = 8
 
@@ -30,6 +31,10 @@ def image_records(image: MetadataImage) -> Iterator[MetadataRecord]:
         yield kinds.MemberRecord(node_id, host, port)
     for broker in image.brokers.values():
         yield _registration_record(broker)
+    for name in image.deleted_topic_names:
+        # Created and removed again. This needs no record of its own, so releases that keep no such names can read it.
+        yield kinds.TopicRecord(name, ZERO_UUID)
+        yield kinds.RemoveTopicRecord(ZERO_UUID)
     for topic in image.topics_by_id.values():
         yield from _topic_records(topic)
     for (resource_type, resource_name), values in image.configs.items():

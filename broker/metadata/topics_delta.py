@@ -17,6 +17,9 @@ from millstream.broker.metadata.records import (
 )
 from millstream.broker.metadata.topic_names import collision_key, is_internal
 
+# An image remembers the names of this many deleted topics, which is as many as one request can create.
+DELETED_NAMES_MAX = 10_000
+
 # The three topic mappings of an image: topics by name, topics by id, and topic names by collision key.
 TopicMaps: TypeAlias = tuple[Mapping[str, TopicImage], Mapping[bytes, TopicImage], Mapping[str, str]]
 
@@ -50,6 +53,8 @@ class TopicsDelta:
         self._base = base
         self._topics: dict[bytes, _TopicInProgress] = {}
         self._removed_ids: dict[bytes, None] = {}
+        # A copy of the image's `deleted_topic_names`, from their first change on.
+        self._deleted_names: dict[str, None] | None = None
         # Net changes in the order of the records. Filled by `complete`, or by `compare`.
         self.created: list[TopicImage] = []
         self.deleted: list[TopicImage] = []
@@ -62,6 +67,8 @@ class TopicsDelta:
         is_known = record.topic_id in self._base.topics_by_id and record.topic_id not in self._removed_ids
         assert record.topic_id not in self._topics and not is_known
         self._topics[record.topic_id] = _TopicInProgress(record.name, record.topic_id)
+        if record.name in self.deleted_names:
+            del self._changing_deleted_names()[record.name]
 
     def remove(self, topic_id: bytes) -> str:
         """Remove a topic. Returns its name."""
@@ -72,7 +79,16 @@ class TopicsDelta:
             self._removed_ids[topic_id] = None
         name = in_progress.name if in_progress is not None else base.name if base is not None else None
         assert name is not None, "only a topic that exists can be removed"
+        names = self._changing_deleted_names()
+        names[name] = None
+        if len(names) > DELETED_NAMES_MAX:
+            del names[next(iter(names))]
         return name
+
+    def _changing_deleted_names(self) -> dict[str, None]:
+        if self._deleted_names is None:
+            self._deleted_names = dict(self._base.deleted_topic_names)
+        return self._deleted_names
 
     def add_partition(self, record: PartitionRecord) -> None:
         partitions = self._partitions_to_change(record.topic_id, record.partition)
@@ -140,6 +156,10 @@ class TopicsDelta:
         return topic.partitions
 
     # --- the result --------------------------------------------------------------------------------------------
+
+    @property
+    def deleted_names(self) -> Mapping[str, None]:
+        return self._base.deleted_topic_names if self._deleted_names is None else self._deleted_names
 
     def complete(self) -> TopicMaps:
         base = self._base

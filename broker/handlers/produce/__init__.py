@@ -13,7 +13,7 @@ the connection waits until then.
 
 Unlike Kafka:
 - with auto.create.topics.enable, a request up to v12 creates a missing topic, if its user may. In Kafka, only Metadata
-  does that.
+  does that. Produce does not bring back any of the 10,000 topics that were deleted last.
 - a batch gets NOT_ENOUGH_REPLICAS if the partition has no state for its producer, and this broker has refused or
   dropped an earlier batch of it. Kafka 4.4 stores the later batch, and the earlier one is lost.
 

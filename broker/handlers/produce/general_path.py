@@ -113,14 +113,20 @@ def _begin(
             return _verify_then_produce(services, context, request, denied, unverified)
     if context.api_version < TOPIC_ID_MIN_VERSION and services.config.auto_create_topics_enable:
         known = services.metadata.image.topics_by_name
-        missing = list(dict.fromkeys([topic.name for topic in request.topic_data if topic.name not in known]))
-        if missing:
-            return _create_then_produce(services, context, request, denied, missing)
+        missing = [topic.name for topic in request.topic_data if topic.name not in known]
+        if missing and (never_seen := _not_deleted(services, missing)):
+            return _create_then_produce(services, context, request, denied, never_seen)
     if sum([len(topic.partition_data) for topic in request.topic_data]) > PARTITIONS_AT_ONCE:
         return _produce_in_slices(services, context, request, denied)
     began_ms = services.clock.now_ms()
     pending = finish(_produce(services, context, request, denied, lambda: began_ms))
     return pending.answer if not pending.unappended else pending.appended()
+
+
+def _not_deleted(services: Services, names: list[str]) -> list[str]:
+    """A running producer must not bring a deleted topic back, because its request cannot forbid the creation."""
+    deleted = services.metadata.image.deleted_topic_names
+    return [name for name in dict.fromkeys(names) if name not in deleted]
 
 
 async def _produce_in_slices(
