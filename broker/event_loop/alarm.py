@@ -27,6 +27,11 @@ class Alarm:
             self._timer.cancel()
             self._start_timer()
 
+    @property
+    def left_s(self) -> float:
+        """The time until the deadline. Negative if it has passed."""
+        return self._deadline_s - self._loop.time()
+
     def clear(self) -> None:
         """Remove the deadline. The timer stays for the next one, until `close`."""
         self._callback = None

@@ -2,6 +2,8 @@
 
 A fetch reads again when its session has enough news, or at its deadline. Nothing polls. All fetches that a group commit
 wakes are read together after it, so each response has the records of all its partitions.
+
+No delay of this module goes beyond the deadline: kafka-go drops its connection soon after it.
 """
 
 from __future__ import annotations
@@ -93,7 +95,7 @@ class FetchWait(Deferred):
     __slots__ = ("_alarm", "_fetch", "_fetches", "_is_first_read", "_is_woken", "_may_wait", "_reading")
 
     def __init__(
-        self, fetch: Fetch, max_wait_ms: int, fetches: WaitingFetches, first_read: Steps[Any] | None = None
+        self, fetch: Fetch, max_wait_ms: float, fetches: WaitingFetches, first_read: Steps[Any] | None = None
     ) -> None:
         Deferred.__init__(self)
         self._fetch = fetch
@@ -123,19 +125,18 @@ class FetchWait(Deferred):
         if partition is None or not partition.has_role:
             # A metadata update often moves several partitions. Wait briefly, so that one response reports all new
             # leaders.
-            self._alarm.set(LEADERS_GATHERED_S, self._expire)
+            self._alarm.set(min(LEADERS_GATHERED_S, self._alarm.left_s), self._expire)
         elif self._fetch.may_have_enough(target, partition):
             self._is_woken = True
             self._fetches.wake(self)
 
     def _expire(self) -> None:
         self._may_wait = False
-        if not self._is_woken:
-            self._is_woken = True
-            self.resume()
+        self._is_woken = True
+        self.resume()
 
     def resume(self, read: Steps[Any] | None = None) -> None:
-        if self.resolved:
+        if self.resolved or self._reading is not None:
             return
         try:
             result: Any = read or self._fetch.answer(self._may_wait)

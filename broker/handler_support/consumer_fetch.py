@@ -84,10 +84,13 @@ class ConsumerFetch:
         self._is_behind = False
 
     def serve(self) -> Steps[FetchResult]:
+        fetches = self._services.waiting_fetches
+        began_s = fetches.loop.time()
         answer: Any = self.answer(self._max_wait_ms > 0 and bool(self.session.targets))
         response: FetchResult | None = (yield from answer) if isinstance(answer, GeneratorType) else answer
         if response is None:
-            return FetchWait(self, self._max_wait_ms, self._services.waiting_fetches)
+            # A read of many partitions pauses for other requests. That time counts as waiting.
+            return FetchWait(self, self._max_wait_ms - (fetches.loop.time() - began_s) * 1000, fetches)
         self.session.request_ended()
         return response
 

@@ -91,7 +91,7 @@ class FetchCall:
         opened = self._opened = await self._partitions.open(self._session.group_id, during_session)
         loading = [each.loaded for each in opened if not each.loaded.done()]
         if loading:
-            await asyncio.wait(loading, timeout=max_wait_ms / 1000)
+            await asyncio.wait(loading, timeout=(wait_until_ms - self._clock.monotonic_ms()) / 1000)
         await self._slices.run(self._read(opened))
         left_ms = wait_until_ms - self._clock.monotonic_ms()
         if self._records_asked > 0 and not self._limits.records:

@@ -155,6 +155,7 @@ class SharePartitionManager:
     async def fetch(
         self, sender: FetchSender, request: ShareFetchRequest, *, bytes_max: int
     ) -> ShareFetchResponse | Deferred:
+        began_ms = self._clock.monotonic_ms()
         group_id, member_id = check_names(request.group_id, request.member_id)
         if request.is_renew_ack and (
             request.max_bytes or request.min_bytes or request.max_records or request.max_wait_ms
@@ -210,7 +211,7 @@ class SharePartitionManager:
             brokers=len(self._publisher.image.brokers),
             sessions=len(sessions),
         )
-        return await call.run(wait_ms)
+        return await call.run(began_ms + wait_ms - self._clock.monotonic_ms())
 
     async def acknowledge(
         self, sender: Sender, request: ShareAcknowledgeRequest

@@ -151,6 +151,35 @@ def test_fetches_get_several_commits_together_while_many_producers_wait(client, 
     assert [len(each.receive()[KEY].records) for each in clients] == [2] * count
 
 
+def test_fetch_is_answered_at_its_deadline_while_many_producers_wait(client) -> None:
+    others = [Client(client.node, KEYS, version=16) for _ in range(30)]
+    for each in others:
+        each.send(max_wait_ms=LONG_MS)
+    write_beside_producers(client, BUSY_PRODUCE_REQUESTS_MIN)
+    client.fetch()
+    client.send(max_wait_ms=2)
+    write_beside_producers(client, BUSY_PRODUCE_REQUESTS_MIN)
+    assert not client.answers
+
+    client.node.metadata.loop.now_s += 0.002
+    client.node.run_loop()
+
+    assert client.answers
+    assert len(client.receive()[KEY].records) == 1
+
+
+def test_leader_changes_do_not_postpone_the_deadline(client) -> None:
+    client.send(max_wait_ms=2)
+    client.node.partitions.find(*KEY).resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    client.node.run_loop()
+    assert not client.answers
+
+    client.node.metadata.loop.now_s += 0.002
+    client.node.run_loop()
+
+    assert client.answers
+
+
 def test_other_fetches_are_answered_when_the_first_is_abandoned_while_many_producers_wait(waiting_again) -> None:
     first, node, responses = waiting_again, waiting_again.node, []
     write_beside_producers(first, BUSY_PRODUCE_REQUESTS_MIN)
