@@ -228,8 +228,8 @@ class StreamsGroupSettings:
     )
     group_streams_task_offset_interval_ms: int = integer(
         60000,
-        "How often members of streams groups report the offsets of their tasks. The coordinator only tells them this "
-        "value, because it assigns no warm-up tasks.",
+        "How often members of streams groups report the offsets of their tasks. The coordinator prefers an "
+        "instance that has the state of a task.",
         minimum=1,
     )
     group_streams_acceptable_recovery_lag: int = long(

@@ -5,12 +5,13 @@ v1 adds settings for warm-up tasks, and a request for the description of the top
 created with the permissions of the sender. The next heartbeat then returns tasks.
 
 Not implemented:
-- warm-up tasks: a task moves at once, and its new owner restores the state. Offsets of tasks are ignored,
-  and so is `streams.num.warmup.replicas`.
+- warm-up tasks: a task moves at once, and its new owner restores the state. End offsets of tasks are
+  ignored, and so is `streams.num.warmup.replicas`.
 - other assignors than `sticky`: they are Java classes.
 - patterns for source topics, and changes of a topology while the group has members: they are refused, as in Kafka.
 
 Unlike Kafka:
+- if a member must give up tasks, it gives up those whose state another instance has reported.
 - the topology can change while the group has no members. Kafka refuses it until the group is deleted.
 """
 

@@ -1,7 +1,11 @@
 """Who gets which task of a streams group. The assignor is `sticky`, because moving a task means copying its state.
 
-Active tasks are divided evenly between the members. A task goes to the member that has it, or else to one with a
-standby of it, or else to the process with the fewest tasks for each of its members.
+Active tasks are divided evenly between the members. A task goes to the first of these that has not got its share:
+
+1. the member that has it, or else one with a standby of it;
+2. a process that reports state of it on its disk, the newest state first (KAFKA-20719). Other tasks make room for it
+   if they can move to a process with their state. So an instance gets its own tasks back after a restart;
+3. the process with the fewest tasks for each of its members.
 
 Standbys are for tasks with state. A process never has two copies of a task. With
 `streams.rack.aware.assignment.tags`, a standby goes to a process that differs from those with other copies in as many
@@ -11,19 +15,24 @@ of these tags as possible. This counts more than the load.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
-from heapq import heappop, heappush, heapreplace
+from heapq import heappop, heappush, heapreplace, nlargest
+from typing import TypeAlias
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.assignment import TargetAssignment, new_assignment
 from millstream.broker.groups.streams.group import Place, StreamsGroup
-from millstream.broker.groups.streams.member import ACTIVE, ROLES, STANDBY, WARMUP, AssignedTask, Task
+from millstream.broker.groups.streams.member import ACTIVE, ROLES, STANDBY, WARMUP, AssignedTask, Task, TaskOffsets
 
 logger = logging.getLogger(__name__)
 
+# Of the processes that report state of a task, only this many with the newest state count.
+STORED_COPIES_MAX = 8
 
-def compute_assignment(group: StreamsGroup) -> Steps[TargetAssignment]:
+
+def compute_assignment(group: StreamsGroup, task_offsets: Mapping[str, TaskOffsets]) -> Steps[TargetAssignment]:
     """Compute the target assignment of the newest group epoch. `group` must not change while this generator runs."""
     layout = group.layout()
     targets = yield from assign_tasks(
@@ -35,6 +44,7 @@ def compute_assignment(group: StreamsGroup) -> Steps[TargetAssignment]:
         stateful={each.subtopology_id for each in group.topology.subtopologies if each.state_changelog_topics},
         standby_replicas=group.standby_replicas,
         places={member.process_id: group.place_of(member) for member in group.members.values()},
+        task_offsets=task_offsets,
     )
     logger.info(
         "group %s: %d tasks are divided between %d members (epoch %d)",
@@ -56,7 +66,7 @@ class _Worker:
     active_count: int = 0
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Process:
     """One instance of the Kafka Streams application, with its members (`workers`) and all their `tasks`.
 
@@ -75,6 +85,9 @@ class _Process:
         return min(self.workers, key=lambda worker: len(worker.tasks))
 
 
+_ProcessesFor: TypeAlias = Callable[[Task], list[_Process]]
+
+
 def assign_tasks(
     members: Mapping[str, tuple[str, Set[AssignedTask]]],
     task_counts: Mapping[str, int],
@@ -82,15 +95,18 @@ def assign_tasks(
     stateful: Set[str],
     standby_replicas: int,
     places: Mapping[str, Place] | None = None,
+    task_offsets: Mapping[str, TaskOffsets] | None = None,
 ) -> Steps[dict[str, frozenset[AssignedTask]]]:
     """Assign active and standby tasks. Returns the tasks of each member.
 
     `members` has the process id and the present tasks of each member, `task_counts` the number of tasks of each
     subtopology. The subtopologies `stateful` get `standby_replicas` standbys of each task, if there are enough
-    processes. `places` has the values of each process's rack-aware client tags, by process id."""
+    processes. `places` has the values of each process's rack-aware client tags, by process id. `task_offsets` has
+    the state that members have reported, by member id."""
     balance = _Balance(members, places or {})
     if members:
         tasks = [(subtopology_id, index) for subtopology_id, count in task_counts.items() for index in range(count)]
+        yield from balance.find_stored(task_offsets or {})
         yield from balance.assign_active(tasks)
         yield from balance.assign_standbys(sorted(task for task in tasks if task[0] in stateful), standby_replicas)
     return {worker.member_id: frozenset(worker.tasks) for worker in balance.workers}
@@ -122,6 +138,18 @@ class _Balance:
             self._by_place.setdefault(process.place, []).append((0.0, position))
         # For each task: the place (client tag values) of each process that has it, as an active task or a standby.
         self._places_of: dict[Task, list[Place]] = {}
+        # For each task: the processes with state of it on their disks, and its offset. The newest is first.
+        self._stored: dict[Task, dict[_Process, int]] = {}
+
+    def find_stored(self, task_offsets: Mapping[str, TaskOffsets]) -> Steps[None]:
+        for member_id, process in self._process_of.items():
+            for task, offset in task_offsets.get(member_id, {}).items():
+                copies = self._stored.setdefault(task, {})
+                copies[process] = max(offset, copies.get(process, offset))
+                yield
+        for task, copies in self._stored.items():
+            self._stored[task] = dict(nlargest(STORED_COPIES_MAX, copies.items(), key=lambda copy: copy[1]))
+            yield
 
     def _give(self, worker: _Worker, role: str, task: Task) -> None:
         worker.tasks.append((role, task))
@@ -130,13 +158,22 @@ class _Balance:
         process.tasks.add(task)
         self._places_of.setdefault(task, []).append(process.place)
 
+    def _take_back(self, process: _Process, task: Task) -> _Worker:
+        """Undo `_give` for an active task. Returns the member that had got it."""
+        worker = next(worker for worker in process.workers if (ACTIVE, task) in worker.tasks)
+        worker.tasks.remove((ACTIVE, task))
+        worker.active_count -= 1
+        process.tasks.remove(task)
+        del self._places_of[task]
+        return worker
+
     # --- active tasks ------------------------------------------------------------------------------------------------
 
     def assign_active(self, tasks: Sequence[Task]) -> Steps[None]:
         quota = _Quota(len(tasks), len(self.workers))
         # The next two passes give each task to the member that runs it now, or else to a member with a copy of its
-        # state. They go through the tasks by partition number first, so that the subtopologies take turns.
-        left = sorted(tasks, key=lambda task: (task[1], task[0]))
+        # state. Among equal tasks they go by partition number first, so that the subtopologies take turns.
+        left = sorted(tasks, key=lambda task: (self._ease_of_moving(task), task[1], task[0]))
         for roles in ((ACTIVE,), (STANDBY, WARMUP)):
             still_left = []
             for task in left:
@@ -150,11 +187,71 @@ class _Balance:
                     still_left.append(task)
                 yield
             left = still_left
+        for processes_for in (self._with_newest_state, self._with_state) if self._stored else ():
+            left = yield from self._assign_by_state(left, processes_for, quota)
         for task in sorted(left):
             process = self._least_loaded(self._by_load, task)
             assert process is not None, "no process has the task yet"
             self._give(process.least_busy, ACTIVE, task)
             yield
+
+    def _ease_of_moving(self, task: Task) -> int:
+        """Reported state elsewhere counts for moving the task, and that of the process which runs it against."""
+        copies = self._stored.get(task)
+        return len(copies) - 2 * any(process in copies for process in self._running(task)) if copies else 0
+
+    def _running(self, task: Task) -> list[_Process]:
+        return [self._process_of[worker.member_id] for worker in self._holders.get((ACTIVE, task), ())]
+
+    def _with_state(self, task: Task) -> list[_Process]:
+        return [*self._running(task), *self._stored.get(task, ())]
+
+    def _with_newest_state(self, task: Task) -> list[_Process]:
+        copies = self._stored.get(task, {})
+        newest = max(copies.values(), default=0)
+        return [process for process in self._with_state(task) if copies.get(process, newest) == newest]
+
+    def _assign_by_state(self, tasks: list[Task], processes_for: _ProcessesFor, quota: _Quota) -> Steps[list[Task]]:
+        """Give as many tasks as possible to one of their `processes_for`. Returns the others."""
+        left = []
+        full: set[_Process] = set()
+        for task in tasks:
+            if not (yield from self._make_room(task, processes_for, quota, full)):
+                left.append(task)
+        return left
+
+    def _make_room(self, task: Task, processes_for: _ProcessesFor, quota: _Quota, full: set[_Process]) -> Steps[bool]:
+        """Assign a task with as few moves of other tasks as possible: an augmenting path in a bipartite matching.
+
+        Returns whether there is one. If not, no later search can pass the processes that were reached: they are added
+        to `full`."""
+        # For each process that was reached: the task that would go there, and the process that has it now.
+        arriving: dict[_Process, tuple[Task, _Process | None]] = {}
+        movable: deque[tuple[Task, _Process | None]] = deque([(task, None)])
+        while movable:
+            move = movable.popleft()
+            for process in processes_for(move[0]):
+                if process in arriving or process in full:
+                    continue
+                arriving[process] = move
+                if quota.allows(worker := process.least_busy):
+                    self._move_along(arriving, process, worker)
+                    quota.count(worker)
+                    return True
+                movable.extend((other, process) for each in process.workers for _, other in each.tasks)
+            yield
+        full.update(arriving)
+        return False
+
+    def _move_along(
+        self, arriving: Mapping[_Process, tuple[Task, _Process | None]], end: _Process, worker: _Worker
+    ) -> None:
+        task, source = arriving[end]
+        while source is not None:
+            relieved = self._take_back(source, task)
+            self._give(worker, ACTIVE, task)
+            worker, (task, source) = relieved, arriving[source]
+        self._give(worker, ACTIVE, task)
 
     def _least_loaded(self, heap: list[tuple[float, int]], task: Task) -> _Process | None:
         """The process with the lowest load that does not have the task, if any."""
@@ -176,20 +273,23 @@ class _Balance:
     # --- standbys ----------------------------------------------------------------------------------------------------
 
     def assign_standbys(self, tasks: Sequence[Task], replicas: int) -> Steps[None]:
+        copies = min(replicas, len(self._processes) - 1)
+        share = (len(self._places_of) + copies * len(tasks)) // len(self.workers)
         for task in reversed(tasks):
-            for _ in range(replicas):
-                self._add_standby(task)
+            for _ in range(copies):
+                self._add_standby(task, share)
             yield
 
-    def _add_standby(self, task: Task) -> None:
+    def _add_standby(self, task: Task, share: int) -> None:
         """Give a standby of the task to the process with the lowest `_cost`.
 
-        Does nothing if every process already has the task, as active task or as standby."""
+        A process with state of the task may have a higher load, while its members have less than their `share` of all
+        tasks. Does nothing if every process already has the task, as active task or as standby."""
         found = [self._least_loaded(heap, task) for heap in self._by_place.values()]
         best = min(filter(None, found), key=lambda process: self._cost(process, task), default=None)
         if best is not None:
-            holder = next((worker for worker in self._holders_of(task) if self._may_keep(worker, task, best)), None)
-            self._give(holder or best.least_busy, STANDBY, task)
+            keepers = (worker for worker in self._holders_of(task) if self._may_keep(worker, task, best, share))
+            self._give(next(keepers, best.least_busy), STANDBY, task)
 
     def _cost(self, process: _Process, task: Task) -> tuple[int, float]:
         """The cost of putting a standby of the task on this process. Lower is better.
@@ -205,10 +305,16 @@ class _Balance:
     def _holders_of(self, task: Task) -> Iterator[_Worker]:
         for role in ROLES:
             yield from self._holders.get((role, task), ())
+        for process in self._stored.get(task, ()):
+            yield process.least_busy
 
-    def _may_keep(self, worker: _Worker, task: Task, best: _Process) -> bool:
+    def _may_keep(self, worker: _Worker, task: Task, best: _Process, share: int) -> bool:
         process = self._process_of[worker.member_id]
-        return task not in process.tasks and self._cost(process, task) <= self._cost(best, task)
+        if task in process.tasks:
+            return False
+        (same_tags, load), best_cost = self._cost(process, task), self._cost(best, task)
+        is_load_ignored = process in self._stored.get(task, ()) and load < share
+        return (same_tags, 0 if is_load_ignored else load) <= best_cost
 
 
 class _Quota:

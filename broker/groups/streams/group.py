@@ -19,6 +19,7 @@ from millstream.broker.groups.streams.member import (
     AssignedTask,
     Member,
     Task,
+    TaskOffsets,
     read_assignment,
     read_target,
     write_assignment,
@@ -67,11 +68,14 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
         self.shutdown_requested_by: str | None = None
         # Whether the delay before the first assignment is over. Reset when the group becomes empty.
         self.has_waited = False
+        # What members have reported last, by member id. As in Kafka, a new coordinator waits for their next reports.
+        self.task_offsets: dict[str, TaskOffsets] = {}
         self._layout: tuple[Mapping[str, TopicImage], StreamsGroupTopologyValue, Layout] | None = None
 
     def copy(self) -> Self:
         other = super().copy()
         other.holders = dict(self.holders)
+        other.task_offsets = dict(self.task_offsets)
         return other
 
     # --- queries ---------------------------------------------------------------------------------------------------
@@ -184,6 +188,8 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
         super()._replay_member(member_id, value)
         if former is not None and value is not None and former.metadata.user_endpoint != value.user_endpoint:
             self.endpoints_epoch += 1
+        if value is None:
+            self.task_offsets.pop(member_id, None)
         if not self.members:
             self.shutdown_requested_by = None
             self.has_waited = False

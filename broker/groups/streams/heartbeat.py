@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.coordination import Reply
+from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.assignment import (
     TargetAssignment,
     Unassigned,
@@ -34,6 +36,7 @@ from millstream.broker.groups.streams.member import (
     WARMUP,
     AssignedTask,
     Member,
+    TaskOffsets,
 )
 from millstream.broker.groups.streams.topology import TASKS_MAX, Problem, StatusCode, check_topology
 from millstream.broker.request import RequestContext
@@ -70,6 +73,17 @@ class Heartbeat:
         if request.active_tasks is None:
             return None
         return frozenset(_owned(request))
+
+    @property
+    def task_offsets(self) -> TaskOffsets:
+        """The state that the member reports, of at most TASKS_MAX tasks. A negative offset says nothing."""
+        reported = (self.request.task_offsets or ())[:TASKS_MAX]
+        return {(each.subtopology_id, each.partition): each.offset for each in reported if each.offset >= 0}
+
+    def compute_assignment(self, group: StreamsGroup) -> Steps[TargetAssignment]:
+        """The group stores the offsets of this heartbeat only afterwards, so they are added here."""
+        own = {} if self.request.task_offsets is None else {self.request.member_id: self.task_offsets}
+        return compute_assignment(group, group.task_offsets | own)
 
     def updated(self, known: StreamsGroupMemberMetadataValue, topology_epoch: int) -> StreamsGroupMemberMetadataValue:
         """The `known` metadata with the changes in this request. Fields that the request omits keep their values."""
@@ -183,6 +197,15 @@ def _decide(shard: GroupShard, heartbeat: Heartbeat, decision: GroupDecision, re
             decision.records[:0] = group.tombstones()
     else:
         raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"no streams group {group_id!r}")
+    if request.task_offsets is not None:
+        decision.then = partial(_keep_task_offsets, shard, heartbeat)
+
+
+def _keep_task_offsets(shard: GroupShard, heartbeat: Heartbeat, decision: GroupDecision) -> None:
+    """Runs after the replay, which may have created the group and its member."""
+    group, member_id = shard.groups.get(heartbeat.request.group_id), heartbeat.request.member_id
+    if isinstance(group, StreamsGroup) and member_id in group.members:
+        group.task_offsets[member_id] = heartbeat.task_offsets
 
 
 # --- the member ----------------------------------------------------------------------------------------------------
@@ -285,9 +308,8 @@ def _assign(
         # happens if a coordinator whose clock is ahead made it.
         if 0 <= now_ms - group.assigned_ms < group_config.streams_assignment_interval_ms:
             return _delay("the last assignment is too new (streams.assignment.interval.ms)")
-    return assign_target(
-        draft, heartbeat.request.member_id, heartbeat.computed, interval_ms=0, now_ms=now_ms, compute=compute_assignment
-    )
+    member_id, compute = heartbeat.request.member_id, heartbeat.compute_assignment
+    return assign_target(draft, member_id, heartbeat.computed, interval_ms=0, now_ms=now_ms, compute=compute)
 
 
 def _delay(reason: str) -> Problem:

@@ -23,6 +23,8 @@ _FIRST_STATE = 1
 
 # Subtopology id and partition.
 Task: TypeAlias = tuple[str, int]
+# The state on the disk of a member's process. For each task, it is the sum of the offsets in its changelogs.
+TaskOffsets: TypeAlias = Mapping[Task, int]
 
 # What a member does with a task. ACTIVE: it processes the task's records. STANDBY: it keeps a copy of the task's state.
 # WARMUP: it builds such a copy in order to take the task over.

@@ -121,3 +121,66 @@ def test_copies_of_a_task_are_in_different_zones_and_stay_there(seed: int) -> No
         copies = [places[member_id] for member_id, own in first.items() for _, task in own if task[1] == partition]
         assert len(set(copies)) == len(copies) == 3
     assert second == first
+
+
+# --- state on the disks of processes -------------------------------------------------------------------------------
+
+
+def with_state(members: Members, count: int, *, standbys: int = 0, **offsets: Mapping[int, int]):
+    """`offsets` are by member and partition."""
+    reported = {name: {("0", index): offset for index, offset in each.items()} for name, each in offsets.items()}
+    return finish(assign_tasks(members, {"0": count}, stateful={"0"}, standby_replicas=standbys, task_offsets=reported))
+
+
+def test_restarted_processes_get_their_tasks_and_standbys_by_the_newest_state() -> None:
+    found = with_state(
+        new(A="p", B="q", C="r"),
+        6,
+        standbys=1,
+        A={4: 9, 5: 9, 0: 8, 1: 8},
+        B={0: 9, 1: 9, 2: 8, 3: 8},
+        C={2: 9, 3: 9, 4: 8, 5: 8},
+    )
+    assert found == {
+        "A": tasks(ACTIVE, 4, 5) | tasks(STANDBY, 0, 1),
+        "B": tasks(ACTIVE, 0, 1) | tasks(STANDBY, 2, 3),
+        "C": tasks(ACTIVE, 2, 3) | tasks(STANDBY, 4, 5),
+    }
+
+
+def test_others_give_up_the_tasks_whose_state_a_returning_process_has() -> None:
+    members = {**new(A="p"), "B": ("q", tasks(ACTIVE, 0, 2, 3)), "C": ("r", tasks(ACTIVE, 1, 4, 5))}
+    found = with_state(members, 6, A={0: 9, 1: 9})
+    assert found == {"A": tasks(ACTIVE, 0, 1), "B": tasks(ACTIVE, 2, 3), "C": tasks(ACTIVE, 4, 5)}
+
+
+def test_state_that_one_member_reports_counts_for_its_whole_process() -> None:
+    found = with_state(new(A="p", B="p", C="q", D="q"), 4, A={2: 9, 3: 9})
+    assert found["A"] | found["B"] == tasks(ACTIVE, 2, 3)
+
+
+def test_reported_state_moves_no_task_of_a_balanced_group() -> None:
+    members = {"A": ("p", tasks(ACTIVE, 0)), "B": ("q", tasks(ACTIVE, 1))}
+    assert with_state(members, 2, A={1: 9}, B={0: 9, 7: 9}) == {"A": tasks(ACTIVE, 0), "B": tasks(ACTIVE, 1)}
+
+
+def test_process_with_all_state_gets_only_its_share() -> None:
+    found = with_state(new(A="p", B="q", C="r"), 6, standbys=1, A=dict.fromkeys(range(6), 9))
+    assert [Counter(role for role, _ in each) for each in found.values()] == [{ACTIVE: 2, STANDBY: 2}] * 3
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_no_active_task_lacks_its_state_after_a_restart_with_standbys_that_were_up_to_date(seed: int) -> None:
+    rng = random.Random(seed)
+    members = new(**{f"m{number}": f"p{number}" for number in range(rng.randint(2, 7))})
+    count, standbys = rng.randint(1, 30), rng.randint(1, 2)
+    before = list(with_state(members, count, standbys=standbys).values())
+    rng.shuffle(before)
+    offsets = {name: {index: 9 for _, (_, index) in had} for name, had in zip(members, before, strict=True)}
+
+    found = with_state(members, count, standbys=standbys, **offsets)
+
+    active = {name: [index for role, (_, index) in each if role == ACTIVE] for name, each in found.items()}
+    assert sorted(index for each in active.values() for index in each) == list(range(count))
+    assert all(set(each) <= offsets[name].keys() for name, each in active.items())
+    assert max(map(len, active.values())) - min(map(len, active.values())) <= 1

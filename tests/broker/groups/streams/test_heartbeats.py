@@ -26,7 +26,7 @@ from millstream.broker.groups.streams.group import StreamsGroup
 from millstream.broker.groups.streams.member import ACTIVE, STANDBY
 from millstream.broker.groups.streams.topology import TASKS_MAX, StatusCode
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages.streams_groups import Endpoint, KeyValue, TaskIds
+from millstream.protocol.messages.streams_groups import Endpoint, KeyValue, TaskIds, TaskOffset
 
 SESSION_TIMEOUT_MS = 45_000
 WORD_COUNT = topology(
@@ -416,3 +416,34 @@ def test_member_learns_that_it_lacks_a_tag_if_its_version_has_the_status(world: 
     client.heartbeat(client_tags=[KeyValue(key="zone", value="east")], version=version)
 
     assert (client.status, client.tasks()) == (status, {"0": [0, 1, 2, 3]})
+
+
+def stored(*partitions: int) -> list[TaskOffset]:
+    return [TaskOffset(subtopology_id="0", partition=partition, offset=1000) for partition in partitions]
+
+
+@pytest.mark.parametrize("count", [4, 2 * StreamsGroup.size_at_once], ids=["at once", "in slices"])
+@pytest.mark.parametrize("reporter", ["a", "b"])
+def test_instance_gets_the_tasks_whose_state_it_reported_when_it_joined(world, reporter, count) -> None:
+    world.set_topic("orders", count)
+    world.set_topic("count-changelog", count)
+    clients = {name: StreamsClient(world, name, COUNT) for name in "ab"}
+    on_disk = list(range(1, count, 2))
+    for name, client in clients.items():
+        client.heartbeat(task_offsets=stored(*on_disk) if name == reporter else None)
+
+    settle(*clients.values())
+
+    assert clients[reporter].tasks() == {"0": on_disk}
+
+
+def test_reported_state_is_replaced_by_the_next_report_and_leaves_with_its_member(world) -> None:
+    client = StreamsClient(world, "a", COUNT)
+    client.heartbeat(task_offsets=stored(0))
+    client.heartbeat(task_offsets=stored(1))
+    client.heartbeat()
+    assert streams_group(world).task_offsets == {"a": {("0", 1): 1000}}
+
+    client.leave()
+
+    assert not streams_group(world).task_offsets
