@@ -18,7 +18,10 @@ COMMANDS = {
     "librdkafka": lambda: [sys.executable, str(SOURCES / "python" / "sessions.py")],
     "java": lambda: java_command("JavaClient"),
     "franz-go": clients.franz_go,
+    "kafkajs": lambda: clients.node("kafkajs_sessions.js"),
 }
+# These only produce, without transactions. KafkaJS has no consumer outside a group.
+PRODUCERS_ONLY = ("kafkajs",)
 RESPONSE_BYTES_MAX = 1 << 28
 
 

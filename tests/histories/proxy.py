@@ -17,6 +17,7 @@ from millstream.protocol.messages import REQUESTS, RESPONSES
 
 PROBE_S = 0.3
 PACKET_BYTES = 1500
+INVALID_ACKS = 2
 SIZE = struct.Struct(">i")
 # API key, version, correlation id.
 HEAD = struct.Struct(">hhi")
@@ -31,7 +32,7 @@ class Disturbance:
     delay_s: float = 0.0
     # Replaces the broker's response.
     error: ErrorCode | None = None
-    reaches_broker: bool = True
+    has_effect: bool = True
     # The client's connection is closed before the delay, so the client retries while the request is still on its way.
     disconnects: bool = False
 
@@ -138,9 +139,8 @@ class Proxy:
                 self.delayed_requests -= 1
                 if disturbance.error is not None:
                     route.replaced[SIZE.pack(correlation_id)] = _refusal(frame, disturbance.error)
-                if not disturbance.reaches_broker:
-                    # A harmless request takes its place, so that the responses stay in order.
-                    frame = HEAD.pack(ApiKey.API_VERSIONS, 0, correlation_id) + b"\0\0"
+                if not disturbance.has_effect:
+                    frame = _without_effect(frame)
             await route.write("requests", frame, broker)
 
 
@@ -169,6 +169,18 @@ def _first_batches_in(frame: bytes) -> frozenset[object]:
         if each.records
     ]
     return frozenset(batch for batch in batches if batch[-1] == 0 and batch[-3] >= 0)
+
+
+def _without_effect(frame: bytes) -> bytes:
+    """A request that takes the place of a refused one, so that the responses stay in order.
+
+    Produce gets invalid acks. The broker then refuses its batches itself, and can keep later ones from overtaking."""
+    key, version, correlation_id = HEAD.unpack_from(frame)
+    if key != ApiKey.PRODUCE:
+        return HEAD.pack(ApiKey.API_VERSIONS, 0, correlation_id) + b"\0\0"
+    request = _request_in(frame)
+    request.acks = INVALID_ACKS
+    return frame[: decode_request_header(memoryview(frame))[1]] + encode(request, version)
 
 
 def _refusal(frame: bytes, error: ErrorCode) -> bytes:

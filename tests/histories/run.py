@@ -10,7 +10,7 @@ from pathlib import Path
 from random import Random
 from typing import Any, TypeVar
 
-from histories.clients import ClientProgram
+from histories.clients import PRODUCERS_ONLY, ClientProgram
 from histories.cluster import Cluster
 from histories.history import Anomaly, Event, History, Operation, Outcome, Send, Topic
 from millstream.broker.client import errors
@@ -40,7 +40,8 @@ class Run:
     def __init__(self, directory: Path, cluster: Cluster, clients: Sequence[ClientProgram], pause_s: float) -> None:
         self.directory = directory
         self.cluster = cluster
-        self.clients = clients
+        self.clients = [client for client in clients if client.name not in PRODUCERS_ONLY]
+        self.producers = clients
         self.history = History()
         self.anomalies: list[Anomaly] = []
         self.topics: dict[str, Topic] = {}
@@ -115,10 +116,12 @@ class Run:
         """Of these topics, or of all."""
         return [(name, index) for name in topics or self.topics for index in range(self.topics[name].partitions)]
 
-    async def create_topic(self, name: str, random: Random, *, partitions: int = 2, **policy: Any) -> None:
+    async def create_topic(
+        self, name: str, random: Random, *, partitions: int = 2, configs: dict[str, Any] | None = None, **policy: Any
+    ) -> None:
         """`policy` are fields of `Topic`. Segments are short, so that retention and compaction have work."""
         topic = Topic(name=name, partitions=partitions, **policy)
-        configs = {"segment.ms": SEGMENT_MS * random.choice([1, 3]), "file.delete.delay.ms": 1000}
+        configs = {"segment.ms": SEGMENT_MS * random.choice([1, 3]), "file.delete.delay.ms": 1000, **(configs or {})}
         configs |= {"retention.ms": topic.retention_ms or -1, "retention.bytes": topic.retention_bytes or -1}
         if topic.is_compacted:
             configs |= {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0}

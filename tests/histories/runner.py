@@ -104,7 +104,7 @@ async def _limited(kind: str, seconds: float, coroutines: list) -> None:
 async def _end(run: Run, seconds: float) -> None:
     """On a busy computer, the run takes longer, as long as it gets nearer to enough operations."""
     await asyncio.sleep(seconds)
-    names = [client.name for client in run.clients]
+    names = [client.name for client in run.producers]
 
     async def unchanged() -> object:
         return lacking if too_few_operations(run.history, names) == lacking else None

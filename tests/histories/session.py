@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from histories.clients import ClientError, ClientProgram
@@ -64,8 +64,31 @@ class Session:
 
         No error of a producer proves that a record is not stored, so the outcome is OK or UNKNOWN."""
         sends = [self._run.begin(self._send_of(draft)) for draft in drafts]
-        records = [{**position(each.partition), "id": each.id, "key": each.key, "value": each.value} for each in sends]
-        for send, result in zip(sends, await self.ask("send", records=records, pause_ms=pause_ms), strict=True):
+        results = await self.ask("send", records=[_record_of(send) for send in sends], pause_ms=pause_ms)
+        return self._end_sends(sends, results)
+
+    async def send_concurrently(
+        self, calls: Sequence[Sequence[Draft]], beside: Draft, *, is_excuse: Callable[[str], bool]
+    ) -> None:
+        """KafkaJS's calls, all at once. Each also has a record `beside`, which is not part of the history.
+
+        Raises ClientError if a call fails, or an attempt with an excuse. Any record may then be missing or repeated."""
+        sends = [[self._run.begin(self._send_of(draft)) for draft in drafts] for drafts in calls]
+        for of_call in sends:
+            for send in of_call:
+                # Calls have no order among each other.
+                send.process, send.is_idempotent = f"{send.process}/{of_call[0].id.rpartition('.')[2]}", False
+        records = [[*map(_record_of, of_call), _record_of(self._send_of(beside))] for of_call in sends]
+        answer = await self.ask("send concurrently", calls=records)
+        errors = [result["error"] for results in answer["results"] for result in results if "error" in result]
+        if errors := errors or list(filter(is_excuse, answer["failed_attempts"])):
+            raise ClientError(errors[0])
+        for of_call, results in zip(sends, answer["results"], strict=True):
+            for send in self._end_sends(of_call, results[:-1]):
+                send.is_idempotent = True
+
+    def _end_sends(self, sends: list[Send], results: list[dict[str, Any]]) -> list[Send]:
+        for send, result in zip(sends, results, strict=True):
             send.ended, send.error = self._run.now(), result.get("error", "")
             if not send.error:
                 send.outcome = Outcome.OK
@@ -130,6 +153,10 @@ class Session:
         commit = OffsetCommit(process=self.name, group=self.settings["group"], partition=partition, offset=offset)
         with self._run.recording(commit):
             await self.ask("commit", offsets=positions({partition: offset}))
+
+
+def _record_of(send: Send) -> dict[str, Any]:
+    return {**position(send.partition), "id": send.id, "key": send.key, "value": send.value}
 
 
 def position(partition: TopicPartition) -> dict[str, Any]:

@@ -14,8 +14,8 @@ from histories.runner import Options, run_plan
 # Without groups: after a lost response, they wait 45 s for a member that does not exist.
 FEATURES = ("appends", "transactions", "compaction", "retention", "checkpoints", "deletions", "kills", "requests")
 PLANS = {
-    "one node": Plan(1, Shape(1), (*FEATURES, "backups")),
-    "three nodes": Plan(2, Shape(3), (*FEATURES, "moves")),
+    "one node": Plan(1, Shape(1), (*FEATURES, "backups", "several_topics")),
+    "three nodes": Plan(2, Shape(3), (*FEATURES, "moves", "several_topics")),
     "sick nodes": Plan(3, Shape(3), ("appends", "transactions", "checkpoints", "sick_nodes")),
 }
 

@@ -24,6 +24,7 @@ REFUSALS = {
 # KIP-890: from this version on, every transaction has its own epoch. Before it, no broker can tell that a late EndTxn
 # belongs to an earlier transaction (KAFKA-17754).
 END_TXN_WITH_EPOCHS = 5
+PRODUCE_OF_KAFKAJS = 7
 DISTURBED_SHARE = 0.01
 DISTURBED_SHARE_OF_FIRST_BATCHES = 0.35
 
@@ -41,17 +42,16 @@ class Requests(Feature):
             await asyncio.sleep(0.1)
 
     def _disturb(self, key: int, version: int, first_batches: frozenset[object]) -> Disturbance | None:
-        is_retry = not self._first_batches.isdisjoint(first_batches)
-        is_first_batch = bool(first_batches) and not is_retry
+        is_first_batch = bool(first_batches) and self._first_batches.isdisjoint(first_batches)
         self._first_batches |= first_batches
         if self.random.random() > (DISTURBED_SHARE_OF_FIRST_BATCHES if is_first_batch else DISTURBED_SHARE):
             return None
         choices = [Disturbance(self.random.uniform(0, 2)), Disturbance(disconnects=True)]
         # During the delay, the producer sends its next batches, which then overtake the refused one.
-        refusals = [Disturbance(0.2, error, reaches_broker=False) for error in REFUSALS.get(key, ())]
-        # The retry of a first batch must reach the broker. If a proxy keeps it away, too, the next batch looks
-        # like the oldest one of a producer whose state has expired; see broker/log/producers/first_batches.py.
-        choices += refusals * (5 if is_first_batch else 0 if is_retry else 1)
+        errors = REFUSALS.get(key, ())
+        if key == ApiKey.PRODUCE and version <= PRODUCE_OF_KAFKAJS:
+            errors = (ErrorCode.NOT_LEADER_OR_FOLLOWER,)  # workloads/several_topics.py blames the broker for the other
+        choices += [Disturbance(0.2, error, has_effect=False) for error in errors] * (5 if is_first_batch else 1)
         if key == ApiKey.PRODUCE:
             choices.append(Disturbance(0.2, ErrorCode.REQUEST_TIMED_OUT))
         if key == ApiKey.PRODUCE or (key == ApiKey.END_TXN and version >= END_TXN_WITH_EPOCHS):

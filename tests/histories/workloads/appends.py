@@ -14,6 +14,6 @@ class Appends(Feature):
 
     async def work(self) -> None:
         run, random, topics = self.run, self.random, ["appends"]
-        writers = [write(run, fork(random), client, topics) for client in run.clients]
+        writers = [write(run, fork(random), client, topics) for client in run.producers]
         plain = write(run, fork(random), random.choice([run.clients[0], *run.clients]), topics, idempotent=False)
         await together([*writers, plain, read(run, fork(random), topics)])
