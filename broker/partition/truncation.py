@@ -54,7 +54,8 @@ def truncate_to_leader(
         f"; this deletes committed records up to {partition.high_watermark}" if is_loss else "",
     )
     payload = journal_entries.encode_truncate(log.topic_id, log.partition, offset)
-    partition.truncate(journal_entries.TRUNCATE, payload, Truncation(log, offset))
+    steps = Truncation(log, offset, refuses_gaps=partition.may_lose_records)
+    partition.truncate(journal_entries.TRUNCATE, payload, steps)
     return offset
 
 
@@ -114,12 +115,13 @@ def restart_at(partition: Partition, offset: int, earlier: EarlierRecords | None
     if log.config.compact and partition.following is not None:
         log.catch_up_source.begin_catch_up(partition.following.leader_id)
     log.new_files.make_durable()
+    steps = FullTruncation(log, offset, earlier, refuses_gaps=partition.may_lose_records)
     if earlier is None:
         payload = journal_entries.encode_restarted(log.topic_id, log.partition, offset, log.creation_id)
-        partition.truncate(journal_entries.RESTARTED, payload, FullTruncation(log, offset))
+        partition.truncate(journal_entries.RESTARTED, payload, steps)
     else:
         payload = journal_entries.encode_continued(log.topic_id, log.partition, offset, earlier.encode())
-        partition.truncate(journal_entries.CONTINUED, payload, FullTruncation(log, offset, earlier))
+        partition.truncate(journal_entries.CONTINUED, payload, steps)
 
 
 def truncation_offset(log: PartitionLog, leader_epoch: int, leader_end_offset: int) -> int:

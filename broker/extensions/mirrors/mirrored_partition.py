@@ -236,7 +236,8 @@ class MirroredPartition:
         partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         logger.warning("%s: deleting the records from offset %d on, which the source of the mirror lacks", self, offset)
         payload = journal_entries.encode_truncate(log.topic_id, log.partition, offset)
-        partition.truncate(journal_entries.TRUNCATE, payload, Truncation(log, offset))
+        steps = Truncation(log, offset, refuses_gaps=partition.may_lose_records)
+        partition.truncate(journal_entries.TRUNCATE, payload, steps)
 
     # --- the end of a copy ----------------------------------------------------------------------------------------
 

@@ -4,6 +4,9 @@
 appended between `make` and the end of `sync`. The journal's TRUNCATE or RESTARTED entry must be durable before `make`.
 
 `prepare` and `sync` may write the checkpoint files. `prepare_together` and `sync_together` do it once for many logs.
+
+`refuses_gaps`: a start takes a log offline whose records begin after its start offset, as with `flush=os` and
+`flush=interval`. Only `make` then lowers that offset below the first segment, directly before it removes the segments.
 """
 
 from __future__ import annotations
@@ -24,9 +27,10 @@ from millstream.wal import StorageError
 class Truncation:
     """`PartitionLog.truncate_to` in steps. `offset` is where the log will end, see `PartitionLog.truncation_offset`."""
 
-    def __init__(self, log: PartitionLog, offset: int) -> None:
+    def __init__(self, log: PartitionLog, offset: int, *, refuses_gaps: bool = False) -> None:
         self._log = log
         self._offset = offset
+        self._lowers_late = refuses_gaps and offset < log.segments[0].base_offset
         self._path_to_sync: str | None = None
         # If the producer state is slow to load, let `prepare` restore it on the worker thread.
         snapshots = log.producer_snapshots
@@ -36,7 +40,7 @@ class Truncation:
 
     @property
     def lowering(self) -> Lowering | None:
-        return self._log.recovery.for_truncation(self._offset)
+        return None if self._lowers_late else self._log.recovery.for_truncation(self._offset)
 
     def prepare(self, disk: Disk) -> None:
         """Durably lower the recovery point and the log start offset.
@@ -86,13 +90,18 @@ class EarlierRecords:
 class FullTruncation:
     """`PartitionLog.truncate_fully_and_start_at` in steps."""
 
-    def __init__(self, log: PartitionLog, offset: int, earlier: EarlierRecords | None = None) -> None:
+    def __init__(
+        self, log: PartitionLog, offset: int, earlier: EarlierRecords | None = None, *, refuses_gaps: bool = False
+    ) -> None:
         self.log = log
         self._offset = offset
         self._earlier = earlier
+        self._lowers_late = refuses_gaps and offset < log.segments[0].base_offset
 
     @property
     def lowering(self) -> Lowering | None:
+        if self._lowers_late:
+            return None
         point = self.log.recovery
         return point.for_restart(self._offset) if point.offset or self._offset < self.log.log_start_offset else None
 

@@ -12,7 +12,7 @@ from support.log import batch
 from support.log.batches import NOW_MS
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.log import LogConfig, PartitionLog
+from millstream.broker.log import FullTruncation, LogConfig, PartitionLog, Truncation
 from millstream.broker.log.files.journal_entries import REMOVED, RESTARTED, encode_removed, encode_restarted
 from millstream.broker.node.storage import Storage, open_storage
 from millstream.protocol.records import iterate_batches
@@ -213,3 +213,22 @@ def test_log_is_served_after_a_second_kill_when_the_first_came_before_its_new_st
     (log,) = opened(tmp_path).logs.logs.values()
 
     assert offsets(log) == (500, 500 + RECORDS)
+
+
+@pytest.mark.parametrize("steps", [Truncation, FullTruncation])
+@pytest.mark.parametrize("is_made", [False, True])
+def test_log_is_served_after_a_kill_during_a_truncation_below_its_first_segment(tmp_path: Path, steps, is_made) -> None:
+    logs = opened(tmp_path).logs
+    log = logs.get_or_create(TOPIC, TOPIC_ID, 0, config=SMALL)
+    append(log)
+    log.delete_oldest_segments(2)
+    logs.checkpoint(0)
+    truncation = steps(log, 1, refuses_gaps=True)
+    truncation.prepare(log.disk)
+    if is_made:
+        truncation.make()
+
+    restarted = opened(tmp_path).logs
+
+    assert not restarted.offline
+    assert offsets(restarted.find(TOPIC_ID, 0)) == ((1, 1) if is_made else (log.log_start_offset, RECORDS))
