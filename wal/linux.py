@@ -47,7 +47,8 @@ def write_range(fd: int, position: int, length: int) -> None:
     Does nothing where that is impossible. Raises OSError for a lost write, which a later sync then does not report."""
     if IS_LINUX and _libc().sync_file_range(fd, position, length, _WRITE_AND_WAIT):
         error = _last_error()
-        if error.errno not in _NOT_SUPPORTED:
+        # A lost write can have the same numbers, as on NFS. Without flags, the call fails only where it is impossible.
+        if error.errno not in _NOT_SUPPORTED or not _libc().sync_file_range(fd, position, length, 0):
             raise error
 
 

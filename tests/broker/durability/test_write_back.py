@@ -130,6 +130,18 @@ def test_checkpoint_succeeds_where_the_system_has_no_steps(node, monkeypatch, nu
     assert node.logs.checkpoint(9) == 9
 
 
+@pytest.mark.parametrize("number", [errno.EPERM, errno.EINVAL])
+def test_lost_write_counts_although_its_error_looks_like_a_missing_system_call(node, monkeypatch, number):
+    def lose_write(fd, position, length, flags):
+        linux.ctypes.set_errno(number)
+        return -1 if flags else 0
+
+    monkeypatch.setattr(linux._libc(), "sync_file_range", lose_write)
+    with pytest.raises(SyncFailed):
+        node.logs.checkpoint(9)
+    assert node.log.recovery_point == 0
+
+
 def test_other_systems_take_no_steps(tmp_path, monkeypatch, ranges):
     monkeypatch.setattr(written_file, "IS_LINUX", False)
     node = Node(tmp_path)
