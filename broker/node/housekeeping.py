@@ -158,7 +158,9 @@ class Housekeeping:
         loop = asyncio.get_running_loop()
         while self._journal.wants_spare and not self._logs.disk.reserve.is_in_use:
             next_piece_s = loop.time() + SPARE_PIECE_PERIOD_MS / 1000
-            await in_worker(self._write_spare_piece)
+            async with self._checkpoint_lock:  # `compact_everything` trims the journal, which may delete the spare
+                if self._journal.wants_spare:
+                    await in_worker(self._write_spare_piece)
             if self._grown_bytes >= JOURNAL_BYTES_PER_CHECKPOINT:
                 return
             await asyncio.sleep(next_piece_s - loop.time())

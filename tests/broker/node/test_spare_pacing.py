@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import closing
 from dataclasses import replace
 
@@ -49,6 +50,23 @@ def test_checkpoint_does_not_wait_for_the_spare_and_replaces_it(monkeypatch):
         journal.trim(journal.next_sequence)
         assert not node.disk.exists(SPARE)
         assert not journal.wants_spare
+
+
+def test_no_piece_is_written_while_another_task_makes_a_checkpoint():
+    async def scenario(housekeeping):
+        async with housekeeping._checkpoint_lock:
+            preparing = asyncio.ensure_future(housekeeping._prepare_spare())
+            await asyncio.wait([preparing], timeout=1)
+            assert not node.disk.exists(SPARE)
+        await preparing
+
+    with data_node() as node, closing(VirtualTimeLoop()) as loop:
+        journal = Journal.open(node.disk, "data/other-journal", LIMITS)
+        grow(journal, PIECE_BYTES)
+
+        loop.run(scenario(node.housekeeping(journal)))
+
+        assert node.disk.size(SPARE) == LIMITS.segment_bytes
 
 
 def test_no_piece_is_written_while_the_disk_is_full(tmp_path):
