@@ -5,6 +5,6 @@ It is off unless `schema.registry.enable` is set, and nothing of this package is
 The leader of `_schemas` answers all requests. The other brokers forward theirs. Like the coordinators of groups and
 transactions, it rebuilds its state from the records of the topic, and answers after the commit.
 
-    http_port  →  registry  →  routes  →  registration, lookups, settings, deletion  →  state
+    http_port  →  registry  →  routes  →  registration, matching, settings, deletion  →  state
                                               └─ parsing, compatibility: one module or more for each type of schema
 """

@@ -4,9 +4,12 @@ The value of a union can be written in three ways:
 - Plain: `"a@b.c"`. The value belongs to the first branch that accepts it.
 - With the name of its type, as in Avro's own JSON: `{"string": "a@b.c"}`.
 - As `{"@type": "string", "value": "a@b.c"}`, where the second way could also mean a map or record of the union.
-Dates, times and decimal numbers are text, or the numbers that Avro stores.
 
 Dates, times and decimal numbers are text, or the numbers that Avro stores.
+
+fastavro decodes values, but does not encode them. It chooses other branches of unions, such as a float that rounds the
+number, and writes some wrong values without an error, such as "false" for a boolean. So this module would still have to
+choose each branch, convert each logical type, and check each value to name a wrong field. That is nearly all of it.
 """
 
 from __future__ import annotations
@@ -19,15 +22,13 @@ from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal, InvalidOpera
 from typing import Any
 from uuid import UUID
 
-from millstream.broker.extensions.schemas.avro_schema import AvroType
+from millstream.broker.extensions.schemas.avro_schema import NOT_FINITE, AvroType
 from millstream.protocol.records.varint import encode_varint
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 # Microseconds per unit, by the suffix of a logical type such as `timestamp-millis`.
 _UNITS = {"millis": 1000, "micros": 1}
-# Floats that are written as strings, because JSON has no numbers for them.
-_NOT_FINITE = ("NaN", "Infinity", "-Infinity")
 # A decimal context that never rounds. The default one rounds to 28 digits.
 _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
 DURATION = struct.Struct("<III")
@@ -105,7 +106,7 @@ def _write(out: bytearray, schema: AvroType, value: Any, place: str) -> None:
             if type(number) is not int or not -(1 << bits - 1) <= number < 1 << bits - 1:
                 raise _unfit(schema, value, place)
             out += encode_varint(number)
-        case "float" | "double" if value in _NOT_FINITE or _is_number(value):
+        case "float" | "double" if value in NOT_FINITE or _is_number(value):
             try:
                 out += struct.pack("<f" if schema.kind == "float" else "<d", float(value))
             except OverflowError:

@@ -6,6 +6,7 @@ add defaults for what a schema lacks, and overrides for what it has.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Literal, TypedDict
@@ -56,7 +57,7 @@ class _RuleSet(TypedDict, total=False):
 
 def read_metadata(value: Any) -> Metadata | None:
     """Metadata from a request, without its empty parts. Raises msgspec.ValidationError."""
-    found = msgspec.convert(value, _Metadata | None)
+    found = msgspec.convert(_with_texts(value, "properties"), _Metadata | None)
     if found is None:
         return None
     parts = {
@@ -69,6 +70,9 @@ def read_metadata(value: Any) -> Metadata | None:
 
 def read_rules(value: Any) -> RuleSet | None:
     """Rules from a request, with Confluent's default values. Raises msgspec.ValidationError or RegistryError 42210."""
+    if isinstance(value, dict):
+        lists = {kind: rules for kind, rules in value.items() if isinstance(rules, list)}
+        value = value | {kind: [_with_texts(rule, "params") for rule in rules] for kind, rules in lists.items()}
     found: Any = msgspec.convert(value, _RuleSet | None)
     if found is None:
         return None
@@ -76,6 +80,14 @@ def read_rules(value: Any) -> RuleSet | None:
     _check(parts)
     parts["enableAt"] = found.get("enableAt")
     return {name: part for name, part in parts.items() if part}
+
+
+def _with_texts(value: Any, key: str) -> Any:
+    """`value`, in whose object under `key` numbers and booleans have become strings, as in Confluent's registry."""
+    if not isinstance(value, dict) or not isinstance(value.get(key), dict):
+        return value
+    texts = {name: json.dumps(each) if isinstance(each, int | float) else each for name, each in value[key].items()}
+    return {**value, key: texts}
 
 
 def _with_defaults(rule: Mapping[str, Any]) -> dict[str, Any]:

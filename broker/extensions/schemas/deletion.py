@@ -51,7 +51,7 @@ def delete_subject(state: RegistryState, subject: str, *, permanent: bool) -> Ou
     if not permanent:
         return Outcome(numbers, [records.settings_record("DELETE_SUBJECT", subject, {"version": numbers[-1]})])
     # Delete the newest version first, because it can refer to earlier ones.
-    return Outcome(numbers, [*_removals(state, versions[::-1]), *_without_settings(state, subject)])
+    return Outcome(numbers, [*removals(state, versions[::-1]), *_without_settings(state, subject)])
 
 
 def delete_version(state: RegistryState, subject: str, version: int, *, permanent: bool) -> Outcome:
@@ -73,7 +73,7 @@ def delete_version(state: RegistryState, subject: str, version: int, *, permanen
         raise version_not_soft_deleted(subject, schema.version)
     is_last = len(state.subjects[subject]) == 1
     settings = _without_settings(state, subject) if is_last else []
-    return Outcome(schema.version, [*_removals(state, [schema]), *settings])
+    return Outcome(schema.version, [*removals(state, [schema]), *settings])
 
 
 def delete_context(state: RegistryState, context: str) -> Outcome:
@@ -82,15 +82,13 @@ def delete_context(state: RegistryState, context: str) -> Outcome:
     return Outcome(None, [records.context_record(context, exists=False)])
 
 
-def _removals(state: RegistryState, schemas: Sequence[StoredSchema]) -> list[RegistryRecord]:
+def removals(state: RegistryState, schemas: Sequence[StoredSchema]) -> list[RegistryRecord]:
     """The records that delete `schemas` permanently.
 
     If one of the schemas has the highest id of its context, an extra record saves that id. Otherwise compaction could
     remove all traces of the id, and a new schema could get it again."""
-    context = context_of(schemas[0].subject)
-    highest = state.highest_ids[context]
     written = [records.removal_record(each) for each in schemas]
-    if any(each.id == highest for each in schemas):
+    if any(each.id == state.highest_ids[context_of(each.subject)] for each in schemas):
         written.insert(0, records.highest_ids_record(state.highest_ids))
     return written
 

@@ -26,14 +26,25 @@ MATCHING_TIMEOUT_S = 1.0
 # A problem: its name, and the path to it in the schema.
 JsonProblem = tuple[str, str]
 _Identity = tuple[int, str, str, str, int]
+# The problems that the compatibility policy LENIENT allows.
+_LENIENT = frozenset({
+    "ADDITIONAL_PROPERTIES_NARROWED", "ADDITIONAL_PROPERTIES_REMOVED", "UNEVALUATED_PROPERTIES_NARROWED",
+    "UNEVALUATED_PROPERTIES_REMOVED", "REQUIRED_PROPERTY_WITH_DEFAULT_ADDED_TO_OPEN_CONTENT_MODEL",
+    "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+    "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+    "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+})  # fmt: skip
 
 
-def json_problems(reader: JsonSchema, writer: JsonSchema) -> list[JsonProblem]:
+def json_problems(reader: JsonSchema, writer: JsonSchema, *, is_lenient: bool = False) -> list[JsonProblem]:
     """The incompatibilities of two JSON schemas. Empty if all data that is valid for `writer` is valid for `reader`.
 
-    Raises ValueError if the schemas are too complex to compare."""
-    comparison = _Comparison()
-    return comparison.compare(model_of(writer.content, writer.scope), model_of(reader.content, reader.scope))
+    `is_lenient` lets optional properties come and go. Raises ValueError if the schemas cannot be compared."""
+    comparison = _Comparison(_LENIENT if is_lenient else frozenset())
+    try:
+        return comparison.compare(model_of(writer.content, writer.scope), model_of(reader.content, reader.scope))
+    except (TypeError, AttributeError, ArithmeticError):  # an imported schema was never checked
+        raise ValueError("a keyword has a value of the wrong kind") from None
 
 
 class _Comparison:
@@ -41,7 +52,8 @@ class _Comparison:
 
     `old` is the schema of the writer, and `new` that of the reader. None stands for a missing schema."""
 
-    def __init__(self) -> None:
+    def __init__(self, allowed: frozenset[str]) -> None:
+        self._allowed = allowed
         # Cached results by the `_identity` of the old and the new schema. None marks a pair that is still being
         # compared, so that a recursive reference to it counts as compatible.
         self._results: dict[tuple[_Identity, _Identity], list[JsonProblem] | None] = {}
@@ -62,7 +74,7 @@ class _Comparison:
             if len(self._results) >= COMPARISONS_MAX:
                 raise ValueError("the schemas are too complex to compare")
             self._results[pair] = None
-            self._results[pair] = self._compare(old, new)
+            self._results[pair] = [each for each in self._compare(old, new) if each[0] not in self._allowed]
         problems = self._results[pair] or []
         self._problem_count += len(problems)
         if self._problem_count > PROBLEMS_MAX:

@@ -7,6 +7,8 @@ drafts of JSON Schema. Where the libraries of Confluent's registry accept more t
 - A reference can repeat the name of a listed schema, whatever the `$id` around it is.
 - `#/$defs/a` also finds `#/definitions/a`.
 - `#` can mean the whole document inside a part with an `$id` of its own.
+- A part is found by its `$id`, `id` or `$anchor` wherever it is, in every draft.
+- A pointer can end with a slash, and have `+` for a space.
 
 A *scope* is a resolver of the library `referencing`: the documents, and the address that references are relative to.
 """
@@ -17,20 +19,17 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 from typing import Any
-from urllib.parse import unquote, urljoin
+from urllib.parse import quote, unquote, unquote_plus, urljoin
 
 from jsonschema_specifications import REGISTRY as DRAFTS
-from referencing import Registry, Resource
+from referencing import Registry, Resource, Specification
 from referencing.exceptions import Unresolvable
 from referencing.jsonschema import DRAFT7, DRAFT202012, specification_with
 
 # The base address of a schema without an `$id`. Its path is deep, so that references that begin with `../` resolve.
 _BASE = "http://schema.invalid/1/2/3/4/5/6/7/8/"
-_PARTS = {
-    "additionalItems", "additionalProperties", "allOf", "anyOf", "contains", "else", "if", "items", "not", "oneOf",
-    "prefixItems", "propertyNames", "then", "unevaluatedItems", "unevaluatedProperties",
-}  # fmt: skip
-_PARTS_BY_NAME = {"dependencies", "dependentSchemas", "patternProperties", "properties"}
+# Each part with a name is also known by this address, followed by the name.
+_NAMED = "http://named.invalid/"
 
 
 def scope_of(content: Any, listed: Mapping[str, Any]) -> Any:
@@ -46,9 +45,11 @@ def scope_of(content: Any, listed: Mapping[str, Any]) -> Any:
         documents = documents.with_resources([(address, _resource(each)) for address in dict.fromkeys(addresses)])
     resource = _resource(content)
     documents = documents.with_resources([(_BASE, resource), (own_address, resource)])
+    named = [(_NAMED + quote(name, safe=""), Resource.opaque(part)) for name, part in _named_parts(content).items()]
+    documents = documents.with_resources(named)
     try:
         return documents.crawl().resolver(_BASE)
-    except (TypeError, AttributeError):  # from an old schema that was never checked
+    except (TypeError, AttributeError):  # from a flaw in a part that names a draft of its own
         raise ValueError("this is not a JSON schema") from None
 
 
@@ -62,13 +63,36 @@ def look_up(reference: str, scope: Any) -> tuple[Any, Any]:
     """Resolve a `$ref`. Returns the subschema that it points to, and the resolver for the references in there.
 
     Raises ValueError if the reference cannot be resolved."""
-    for wanted in (reference, unquote(reference), reference.replace("#/$defs/", "#/definitions/")):
+    spellings = (
+        unquote(reference),
+        reference.replace("#/$defs/", "#/definitions/"),
+        unquote_plus(reference).rstrip("/"),
+    )
+    for wanted in dict.fromkeys((reference, *spellings)):
         for base in ("", _BASE):
             # The last three errors come from an address that is not a URL, or a pointer into something that is
             # not a schema.
             with suppress(Unresolvable, ValueError, TypeError, AttributeError):
                 return _find(urljoin(base, wanted), scope)
+    with suppress(Unresolvable):
+        part = scope.lookup(_NAMED + quote(reference, safe="")).contents
+        return part, entered(part, scope)
     raise ValueError(f"the reference {reference!r} cannot be resolved")
+
+
+def _named_parts(content: Any) -> dict[str, Any]:
+    """The parts of a document that have an id or an anchor, by the reference that names them."""
+    named, waiting = {}, [content]
+    while waiting:
+        part = waiting.pop()
+        if isinstance(part, dict):
+            for key, prefix in (("$id", ""), ("id", ""), ("$anchor", "#")):
+                if isinstance(part.get(key), str):
+                    named[prefix + part[key]] = part
+            waiting += part.values()
+        elif isinstance(part, list):
+            waiting += part
+    return named
 
 
 def _find(address: str, scope: Any) -> tuple[Any, Any]:
@@ -95,11 +119,6 @@ def _entered_document(found: Any) -> Any:
     return inside
 
 
-def check_references(content: Any, scope: Any) -> None:
-    """Raises ValueError if a reference cannot be resolved. Definitions that nothing refers to do not count."""
-    _check(content, entered(content, scope), set())
-
-
 def followed(content: Any, scope: Any) -> tuple[Any, Any]:
     """The schema at the end of a chain of references, and its scope. Raises ValueError if there is none."""
     seen = set()
@@ -109,24 +128,6 @@ def followed(content: Any, scope: Any) -> tuple[Any, Any]:
         seen.add(id(content))
         content, scope = look_up(content["$ref"], scope)
     return content, scope
-
-
-def _check(content: Any, scope: Any, checked: set[int]) -> None:
-    if not isinstance(content, dict) or id(content) in checked:
-        return
-    checked.add(id(content))
-    if isinstance(content.get("$ref"), str):
-        _check(*followed(content, scope), checked)
-    for each in _parts(content):
-        _check(each, entered(each, scope), checked)
-
-
-def _parts(content: Mapping[str, Any]) -> Iterator[Any]:
-    for key, value in content.items():
-        if key in _PARTS:
-            yield from value if isinstance(value, list) else [value]
-        elif key in _PARTS_BY_NAME and isinstance(value, dict):
-            yield from value.values()
 
 
 def _own_id(content: Any) -> str:
@@ -140,7 +141,37 @@ def _own_id(content: Any) -> str:
 def _resource(content: Any) -> Resource[Any]:
     dialect = content.get("$schema") if isinstance(content, dict) else None
     specification = specification_with(dialect, default=DRAFT7) if isinstance(dialect, str) else DRAFT7
-    return specification.create_resource(content)
+    return _forgiving(specification).create_resource(content)
+
+
+@cache
+def _forgiving(draft: Specification[Any]) -> Specification[Any]:
+    """The rules of a draft for finding ids and anchors, but past keywords whose values are of the wrong kind."""
+
+    def id_of(content: Any) -> str | None:
+        with suppress(TypeError, AttributeError):
+            found = draft.id_of(content)
+            return found if isinstance(found, str) and not found.startswith("#") else None
+        return None
+
+    def subresources_of(content: Any) -> Iterator[Any]:
+        for key, value in content.items() if isinstance(content, dict) else ():
+            with suppress(TypeError, AttributeError):
+                for each in draft.subresources_of({key: value}):
+                    if isinstance(each, dict) and isinstance(each.get("$schema", ""), str):
+                        yield each
+
+    def anchors_in(_: Specification[Any], content: Any) -> Iterator[Any]:
+        with suppress(TypeError, AttributeError):
+            yield from [each for each in draft.anchors_in(content) if isinstance(each.name, str)]
+
+    return Specification(  # type: ignore[call-arg]  # the library hides the decorator that makes its constructor
+        name=draft.name,
+        id_of=id_of,
+        subresources_of=subresources_of,
+        anchors_in=anchors_in,
+        maybe_in_subresource=draft.maybe_in_subresource,
+    )
 
 
 @cache

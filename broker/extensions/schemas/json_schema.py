@@ -1,4 +1,4 @@
-"""JSON schemas: validation, the canonical text, and a model for compatibility checks.
+"""JSON schemas: the canonical text, and a model for compatibility checks.
 
 The canonical text is the schema without white space. Its keys keep their order, unless the client asks to normalize.
 
@@ -8,17 +8,13 @@ string, object or enum. A schema with several, such as `enum` beside `type`, bec
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from jsonschema import FormatChecker
-from jsonschema.exceptions import SchemaError
-from jsonschema.validators import Draft7Validator, validator_for
-
-from millstream.broker.extensions.schemas.json_references import check_references, entered, followed, scope_of
-from millstream.broker.extensions.schemas.json_text import read_json, sorted_keys, write_json
+from millstream.broker.extensions.schemas.json_checks import check_json_schema
+from millstream.broker.extensions.schemas.json_references import entered, followed, scope_of
+from millstream.broker.extensions.schemas.json_text import read_first_json, sorted_keys, words_in, write_json
 
 # Keywords that show the kind of a schema without a `type`.
 _KEYWORDS = {
@@ -30,8 +26,6 @@ _KEYWORDS = {
     },
     "number": {"minimum", "maximum", "minimumExclusive", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"},
 }  # fmt: skip
-# Turns off format checks when a schema is validated: its patterns are JavaScript's, which Python may refuse.
-_NO_FORMATS = FormatChecker(())
 _EMPTY: Mapping[str, Any] = {}
 _CRITERIA = ("allOf", "anyOf", "oneOf")
 
@@ -63,29 +57,50 @@ class JsonSchema:
     text: str
     scope: Any
 
-    def is_same(self, other: JsonSchema) -> bool:
+    @property
+    def spellings(self) -> tuple[str, ...]:
+        return (self.text,)
+
+    @property
+    def names(self) -> list[str]:
+        return words_in(self.text)
+
+    def is_layout_of(self, other: JsonSchema) -> bool:
         return self.text == other.text
+
+    def check(self, *, is_strict: bool) -> None:
+        """Raises ValueError with the reason, or RecursionError."""
+        check_json_schema(self.content, self.scope)
+        if is_strict and any(name.startswith("$$") for name in self._properties):
+            raise ValueError("the name of a property must not begin with $$")
+
+    def may_be_in(self, text: str) -> bool:
+        return True
+
+    def likeness(self, other: JsonSchema) -> tuple[bool, ...]:
+        """Schemas are the same if their canonical texts are."""
+        return (True,) if self.text == other.text else ()
+
+    def has_field(self, name: str) -> bool:
+        return name in self._properties
 
     def in_format(self, name: str) -> str | None:
         return None
 
+    @property
+    def _properties(self) -> Mapping[str, Any]:
+        found = self.content.get("properties") if isinstance(self.content, dict) else None
+        return found if isinstance(found, dict) else _EMPTY
 
-def parse_json_schema(text: str, references: Mapping[str, str], *, is_new: bool, normalize: bool) -> JsonSchema:
-    """Parse a JSON schema. `references` are the texts of the referenced schemas by name.
 
-    Only new schemas are checked. Raises ValueError with the reason, or RecursionError."""
-    content = read_json(text)
+def parse_json_schema(text: str, references: Mapping[str, str], *, normalize: bool) -> JsonSchema:
+    """Parse a JSON schema, without checking it. `references` are the texts of the referenced schemas by name.
+
+    Raises ValueError with the reason, or RecursionError."""
+    content = read_first_json(text)
     if not isinstance(content, dict | bool):
         raise ValueError("a JSON schema is an object, true or false")
-    if is_new:
-        plain = json.loads(text)
-        try:
-            validator_for(plain, default=Draft7Validator).check_schema(plain, format_checker=_NO_FORMATS)
-        except SchemaError as error:
-            raise ValueError(f"{error.message} (at {error.json_path})") from None
-    scope = scope_of(content, {name: read_json(reference) for name, reference in references.items()})
-    if is_new:
-        check_references(content, scope)
+    scope = scope_of(content, {name: read_first_json(reference) for name, reference in references.items()})
     return JsonSchema(content, write_json(sorted_keys(content) if normalize else content), scope)
 
 

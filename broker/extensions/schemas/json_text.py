@@ -27,6 +27,11 @@ def read_json(text: str) -> Any:
     return json.loads(text, parse_float=Decimal)
 
 
+def read_first_json(text: str) -> Any:
+    """Like `read_json`, but ignores what follows the value, as Confluent's registry does in a JSON schema."""
+    return json.JSONDecoder(parse_float=Decimal).raw_decode(text.lstrip())[0]
+
+
 def read_json_with_comments(text: str) -> Any:
     """Parse JSON that may have Java's comments, as Java's Avro parser does. Raises ValueError and RecursionError."""
     try:
@@ -55,6 +60,11 @@ def _escaped(text: str) -> str:
     return (
         '"' + "".join([_CONTROLS.get(ord(each)) or json.dumps(each, ensure_ascii=False)[1:-1] for each in text]) + '"'
     )
+
+
+def words_in(text: str) -> list[str]:
+    """The strings in a JSON text that are plain words, which no writer escapes."""
+    return list(dict.fromkeys(re.findall(r'"(\w+)"', text, re.ASCII)))
 
 
 def sorted_keys(value: Any) -> Any:

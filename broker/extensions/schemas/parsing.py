@@ -6,14 +6,15 @@ of the extra `schemas`.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from importlib.util import find_spec
 from typing import Any, Protocol
 
 from millstream.broker.extensions.schemas.errors import RegistryError, invalid_schema
+from millstream.broker.extensions.schemas.json_text import read_json
 from millstream.broker.extensions.schemas.records import AVRO, StoredSchema
 from millstream.broker.extensions.schemas.state import RegistryState
 from millstream.broker.extensions.schemas.subjects import qualified
@@ -22,27 +23,49 @@ from millstream.broker.installation import how_to_install_extra
 JSON, PROTOBUF = "JSON", "PROTOBUF"
 # The Python modules that must be installed for each schema type.
 _MODULES = {AVRO: (), JSON: ("jsonschema",), PROTOBUF: ("google.protobuf", "grpc_tools")}
-_FIELD_NUMBER = re.compile(r"\b(\w+)\s*=\s*(-?\d+)")
 # Limits of the cache of parsed schemas: their number, and the length of each text. Producers ask for the same schemas
 # at each start, but a parsed schema takes many times the memory of its text.
 CACHE_MAX = 100
 CACHED_TEXT_MAX = 32 * 1024
 REFERENCES_MAX = 1000
-FORMATS = ("resolved", "serialized")
+FORMATS = ("resolved", "serialized", "ignore_extensions")
+_TOO_DEEP = "it is nested too deeply"
 
 # The names and texts of referenced schemas. Each one comes after those that it refers to.
 References = tuple[tuple[str, str], ...]
 
 
 class SchemaModel(Protocol):
-    """What the schemas of all types have in common."""
+    """What the schemas of all types have in common. The methods raise ValueError with the reason."""
 
     @property
     def text(self) -> str:
         """The canonical text."""
 
-    def is_same(self, other: Any) -> bool:
-        """Whether another schema of this type only differs in how it is written."""
+    @property
+    def spellings(self) -> tuple[str, ...]:
+        """Texts with which a stored schema is certainly this one, the preferred one first."""
+
+    @property
+    def names(self) -> list[str]:
+        """Words that every layout of this schema has in its text."""
+
+    def is_layout_of(self, other: Any) -> bool:
+        """Whether this schema can get the id of another one, whose text is then served for it."""
+
+    def check(self, *, is_strict: bool) -> None:
+        """Make the checks that a schema must pass unless it is imported. `is_strict`: the setting `validateFields`."""
+
+    def may_be_in(self, text: str) -> bool:
+        """False if a stored text is certainly another schema. Much faster than parsing it."""
+
+    def likeness(self, other: Any) -> tuple[bool, ...]:
+        """Decide whether another schema of this type is the same. Empty if it is not.
+
+        A subject can have several versions that are the same. The one with the greatest result is the closest."""
+
+    def has_field(self, name: str) -> bool:
+        """Whether a field at the top level has this name."""
 
     def in_format(self, name: str) -> str | None:
         """The text in one of `FORMATS`. None if the type does not have this format."""
@@ -50,11 +73,20 @@ class SchemaModel(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class ParsedSchema:
-    """A parsed schema of any type. `text` is the canonical text."""
+    """A parsed schema of any type. `text` is the canonical text.
+
+    Without `content`, the schema is nested too deeply to be understood. It is then stored and served as it came."""
 
     type: str
     text: str
-    content: SchemaModel
+    content: SchemaModel | None
+
+    @property
+    def model(self) -> SchemaModel:
+        """Raises RegistryError 42201 if the schema is not understood."""
+        if self.content is None:
+            raise _invalid(self.type, _TOO_DEEP)
+        return self.content
 
 
 def supported_types() -> list[str]:
@@ -70,16 +102,51 @@ def _is_installed(module: str) -> bool:
 
 
 def parse(state: RegistryState, schema: StoredSchema, *, is_new: bool = False, normalize: bool = False) -> ParsedSchema:
-    """Parse a schema with its references.
+    """Parse a schema with its references. Raises RegistryError 42201.
 
-    Raises RegistryError 42201. `is_new` adds checks that old schemas may not pass."""
-    references: dict[str, str] = {}
-    _collect(state, schema, references, may_be_deleted=not is_new)
-    if schema.type == PROTOBUF:
-        # These flags do not affect Protobuf. Clearing them lets all calls share a cache entry, so protoc runs once.
-        is_new = normalize = False
-    parser = parse_text if len(schema.text) <= CACHED_TEXT_MAX else parse_text.__wrapped__
-    return parser(schema.type, schema.text, tuple(references.items()), is_new, normalize)
+    `is_new` is the setting `validateNewSchemas`: references must not be deleted, and Avro's defaults must be valid."""
+    references = _references(state, schema, may_be_deleted=not is_new)
+    parser = _parse_text if len(schema.text) <= CACHED_TEXT_MAX else _parse_text.__wrapped__
+    return parser(schema.type, schema.text, references, is_new and schema.type == AVRO, normalize)
+
+
+def check(parsed: ParsedSchema, *, is_strict: bool = False) -> None:
+    """Make the checks that a schema must pass unless it is imported. Raises RegistryError 42201."""
+    if parsed.content is not None:
+        try:
+            with suppress(RecursionError):
+                parsed.content.check(is_strict=is_strict)
+        except ValueError as error:
+            raise _invalid(parsed.type, error) from None
+
+
+def check_text(kind: str, text: str, references: References) -> None:
+    """Check a new schema without a registry. Raises RegistryError 42201."""
+    check(_parse_text(kind, text, references, kind == AVRO, False))
+
+
+def imported_text(state: RegistryState, schema: StoredSchema) -> str:
+    """The text that mode IMPORT stores: the one that came, because the GUID is derived from it.
+
+    Only a Protobuf descriptor becomes a text. Other registries can hold Avro that Java refuses today, and other clients
+    can read it, so it only has to be JSON. Raises RegistryError 42201 for wrong syntax or a missing reference."""
+    _references(state, schema, may_be_deleted=True)
+    if schema.type in _MODULES and schema.type not in supported_types():
+        return schema.text
+    with suppress(ValueError, RecursionError):
+        if schema.type == AVRO and isinstance(read_json(schema.text), dict | list):
+            return schema.text
+    parsed = parse(state, schema)
+    return parsed.text if getattr(parsed.content, "is_from_descriptor", False) else schema.text
+
+
+def _references(state: RegistryState, schema: StoredSchema, *, may_be_deleted: bool) -> References:
+    found: dict[str, str] = {}
+    try:
+        _collect(state, schema, found, may_be_deleted=may_be_deleted)
+    except RecursionError:
+        raise invalid_schema("the references of the schema form a circle, or are nested too deeply") from None
+    return tuple(found.items())
 
 
 def _collect(state: RegistryState, schema: StoredSchema, found: dict[str, str], *, may_be_deleted: bool) -> None:
@@ -98,8 +165,7 @@ def _collect(state: RegistryState, schema: StoredSchema, found: dict[str, str], 
 
 
 @lru_cache(maxsize=CACHE_MAX)
-def parse_text(kind: str, text: str, references: References, is_new: bool, normalize: bool) -> ParsedSchema:
-    """Parse a schema text. Unlike `parse`, it takes the texts of the references and needs no registry state."""
+def _parse_text(kind: str, text: str, references: References, is_new: bool, normalize: bool) -> ParsedSchema:
     if kind not in _MODULES:
         raise invalid_schema(f"Invalid schema type {kind}")
     if kind not in supported_types():
@@ -111,11 +177,11 @@ def parse_text(kind: str, text: str, references: References, is_new: bool, norma
         if kind == JSON:
             from millstream.broker.extensions.schemas.json_schema import parse_json_schema
 
-            content = parse_json_schema(text, dict(references), is_new=is_new, normalize=normalize)
+            content = parse_json_schema(text, dict(references), normalize=normalize)
         elif kind == PROTOBUF:
             from millstream.broker.extensions.schemas.protobuf_schema import parse_protobuf
 
-            content = parse_protobuf(text, dict(references))
+            content = parse_protobuf(text, dict(references), normalize=normalize)
         else:
             from millstream.broker.extensions.schemas.avro_schema import parse_avro
 
@@ -124,36 +190,38 @@ def parse_text(kind: str, text: str, references: References, is_new: bool, norma
         # Refuse a lone surrogate: a JSON escape can produce one, but UTF-8 cannot encode it.
         content.text.encode()
     except RecursionError:
-        raise invalid_schema(f"Invalid schema of type {kind}, details: it is nested too deeply") from None
+        with suppress(RecursionError, ValueError):
+            read_json(text)
+            return ParsedSchema(kind, text, None)
+        raise _invalid(kind, _TOO_DEEP) from None
     except ValueError as error:
-        raise invalid_schema(f"Invalid schema of type {kind}, details: {error}") from None
+        raise _invalid(kind, error) from None
     return ParsedSchema(kind, content.text, content)
 
 
-def is_same(state: RegistryState, one: ParsedSchema, stored: StoredSchema, *, normalize: bool) -> bool:
-    """Whether two schemas only differ in how they are written."""
-    if one.type != stored.type:
-        return False
-    if one.type == PROTOBUF and field_numbers(one.text) != field_numbers(stored.text):
-        return False  # a cheap check that avoids running protoc for each version of a subject
+def _invalid(kind: str, reason: object) -> RegistryError:
+    return invalid_schema(f"Invalid schema of type {kind}, details: {reason}")
+
+
+def likeness(state: RegistryState, one: ParsedSchema, stored: StoredSchema, *, normalize: bool) -> tuple[bool, ...]:
+    """Whether two schemas only differ in how they are written: see `SchemaModel.likeness`."""
+    if one.type != stored.type or one.content is None or not one.content.may_be_in(stored.text):
+        return ()
     try:
-        other = parse(state, stored, normalize=normalize)
-    except RegistryError:
-        return False  # the stored schema does not parse, so it cannot equal one that does
-    return one.content.is_same(other.content)
+        return one.content.likeness(parse(state, stored, normalize=normalize).model)
+    except (RegistryError, ValueError, RecursionError):
+        return ()  # the stored schema is not understood, so it cannot equal one that is
 
 
-def field_numbers(text: str) -> list[tuple[str, str]]:
-    """The names and numbers of fields and enum values."""
-    return sorted(_FIELD_NUMBER.findall(text))
-
-
-def problems(reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str]) -> list[str]:
+def problems(reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str], *, is_lenient: bool) -> list[str]:
     """Messages that say why `reader` cannot read all data of `writer`.
 
-    `names` are the words for reader and writer in the messages, such as ("new", "old")."""
+    `names` are the words for reader and writer in the messages, such as ("new", "old"). `is_lenient`: the setting
+    `compatibilityPolicy` is LENIENT."""
     if reader.type != writer.type:
         return ["Incompatible because of different schema type"]
+    if reader.content is None or writer.content is None:
+        return [f"the schemas cannot be compared: {_TOO_DEEP}"]
     found: list[tuple[str, str]]
     try:
         if reader.type == AVRO:
@@ -164,7 +232,7 @@ def problems(reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str]) -
 
             assert isinstance(reader.content, JsonSchema)
             assert isinstance(writer.content, JsonSchema)
-            found = json_problems(reader.content, writer.content)
+            found = json_problems(reader.content, writer.content, is_lenient=is_lenient)
         else:
             from millstream.broker.extensions.schemas.protobuf_compatibility import protobuf_problems
             from millstream.broker.extensions.schemas.protobuf_schema import ProtobufSchema
@@ -195,5 +263,12 @@ def _avro_problems(reader: ParsedSchema, writer: ParsedSchema, names: Sequence[s
 
 
 def with_format(state: RegistryState, schema: StoredSchema, name: str) -> str:
-    """The text in another format. Unknown formats are ignored, as in Confluent's registry."""
-    return (parse(state, schema).content.in_format(name) if name in FORMATS else None) or schema.text
+    """The text in another format. As in Confluent's registry, a format that the type lacks gives the usual text.
+
+    Raises RegistryError 42201 if the schema is not understood well enough."""
+    if name not in FORMATS or schema.type == JSON:
+        return schema.text
+    try:
+        return parse(state, schema).model.in_format(name) or schema.text
+    except (ValueError, RecursionError) as error:
+        raise invalid_schema(f"The schema cannot be given in the format {name}: {error}") from None

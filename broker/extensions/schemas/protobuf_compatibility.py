@@ -134,6 +134,8 @@ class _Comparison:
     def _message_field(self, old: str, new: str, path: str) -> Iterator[ProtobufProblem]:
         if self.old.local_name(old) != self.new.local_name(new):
             yield "FIELD_NAMED_TYPE_CHANGED", path
+        elif old not in self.old.messages or new not in self.new.messages:
+            return  # an imported schema can use a type that nothing defines, so that only its name is known
         elif not (self.old.is_own(old) and self.new.is_own(new)) and (old, new) not in self.passed:
             # Only imported messages are compared here. Those that the schema defines are compared by name elsewhere.
             self.passed.add((old, new))

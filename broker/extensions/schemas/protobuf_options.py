@@ -30,23 +30,31 @@ _PARTS: Mapping[int, Any] = {
     3: "tags",
     4: ("rules", {1: "name", 2: "doc", 3: "expr", 4: "sql"}),
 }
+_LISTS = ("params", "tags", "rules")
 
 
 def meta_option(options: Any) -> Iterator[str]:
     """Yield Confluent's option in `options` as an `option` statement. Yields nothing if it is not set."""
-    for number, data in _fields(options.SerializeToString()):
-        if number == META:
-            yield f"option (confluent.{META_NAMES[type(options).__name__]}) = {_text(data, _PARTS)};"
+    # A descriptor can have the option in several pieces, which together are one message.
+    data = b"".join([each for number, each in _fields(options.SerializeToString()) if number == META])
+    name = META_NAMES.get(type(options).__name__)
+    if data and name:
+        yield f"option (confluent.{name}) = {_text(data, _PARTS)};"
 
 
 def _text(data: bytes, parts: Mapping[int, Any]) -> str:
-    texts = []
-    for number, value in _fields(data):
+    values: dict[str, list[str]] = {}
+    for number, value in sorted(_fields(data), key=lambda each: each[0]):
         part = parts.get(number)
         if isinstance(part, str):
-            texts.append(f"{part}: {json.dumps(value.decode(), ensure_ascii=False)}")
+            values.setdefault(part, []).append(json.dumps(value.decode()))
         elif part is not None:
-            texts.append(f"{part[0]}: {_text(value, part[1])}")
+            values.setdefault(part[0], []).append(_text(value, part[1]))
+    if values.get("key") in (['"precision"'], ['"scale"']):  # Confluent's registry writes their value first
+        values = dict(reversed(values.items()))
+    texts = [
+        f"{name}: [{', '.join(each)}]" if name in _LISTS else f"{name}: {each[-1]}" for name, each in values.items()
+    ]
     return f"{{ {', '.join(texts)} }}"
 
 

@@ -1,9 +1,11 @@
-"""Protobuf schemas: compiled by protoc, and the canonical text.
+"""Protobuf schemas: the checks, the canonical text, and whether two are the same.
 
 A client sends either the text of a .proto file or, as the clients for Python and Go do, its descriptor in Base64. Both
-are stored as text without comments, in the layout of Confluent's registry.
+are stored as text without comments.
 
-protoc runs in a process of its own, because it only reads files and prints its errors. It takes a tenth of a second.
+    descriptor ─ protobuf_text ─→ text ─ protobuf_parser ─→ protobuf_tree ─┬─ protobuf_layout ──────→ canonical text
+                                                                           ├─ protobuf_normalizing ─→ another tree
+                                                                           └─ protobuf_descriptors ─→ descriptor
 """
 
 from __future__ import annotations
@@ -11,85 +13,140 @@ from __future__ import annotations
 import base64
 import binascii
 import re
-import subprocess
-import sys
-import tempfile
-from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
-from functools import cache
-from importlib.util import find_spec
-from itertools import pairwise
-from pathlib import Path, PurePosixPath
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from functools import cached_property
 from typing import Any
 
-from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError
 
-from millstream.broker.extensions.schemas.protobuf_options import META, META_NAMES
+from millstream.broker.extensions.schemas.protobuf_descriptors import Descriptors
+from millstream.broker.extensions.schemas.protobuf_layout import canonical_text
+from millstream.broker.extensions.schemas.protobuf_names import Names
+from millstream.broker.extensions.schemas.protobuf_normalizing import normalized, reduced
+from millstream.broker.extensions.schemas.protobuf_parser import TEXT_IN_ERRORS_MAX, parse_proto
 from millstream.broker.extensions.schemas.protobuf_text import text_of_descriptor
+from millstream.broker.extensions.schemas.protobuf_tree import Block, EnumValue, Field, Member, Option
 
-COMPILE_TIMEOUT_S = 10.0
-_MAIN_FILE = "schema.proto"
-_WARNING = re.compile(r"^(?:WARNING: All log|W\d{4} |.*: warning: )")
-_META_OPTION = re.compile(r"\(\.?confluent\.\w+_meta\)")
-_UNKNOWN_META = re.compile(f'Option "{_META_OPTION.pattern}')
-_META_IMPORT = re.compile(r"""import (?:\w+ )?["']confluent/meta\.proto""")
-
-_TOKEN = re.compile(
-    r"""(?P<skipped>\s+|//[^\n]*|/\*.*?\*/)|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|(?P<open>/\*|["'])|"""
-    r"""\.?\d[\w.]*(?:(?<=[eE])[+-]\d+)?|\.?[\w.]+|.""",
-    re.DOTALL,
-)
-# For formatting, statements are grouped by their first word, with an empty line wherever the group changes. Unlisted
-# ones are in the group _DEFINITIONS in a file, and _FIELDS in a message.
-_FILE_GROUPS = {"syntax": 0, "edition": 0, "package": 0, "import": 1, "option": 2, "extend": 4, "service": 5}
-_MESSAGE_GROUPS = {
-    "reserved": 0, "option": 1, "oneof": 3, "extensions": 5, "extend": 6, "message": 7, "enum": 7
-}  # fmt: skip
-_DEFINITIONS, _FIELDS = 3, 2
+# How many names `may_be_in` searches for.
+NAMES_SEARCHED_MAX = 20
+_NUMBERED_NAME = re.compile(r"\b(\w+) = -?\d+;")
 
 
-@dataclass(frozen=True, slots=True)
 class ProtobufSchema:
-    """A compiled Protobuf schema. `files` has the descriptors of all files by name: `file`, and what it imports."""
+    """A parsed Protobuf schema. Its methods and properties raise ValueError with the reason.
 
-    text: str
-    file: Any
-    files: Mapping[str, Any]
+    `text` is the canonical text, or with `normalize` the normalized one."""
 
-    def is_same(self, other: ProtobufSchema) -> bool:
-        return bool(self.file == other.file)
+    def __init__(self, text: str, references: Mapping[str, str], *, normalize: bool) -> None:
+        self._tree, self.is_from_descriptor = _parse(text)
+        self._normalize = normalize
+        self._name = "schema.proto"
+        while self._name in references:
+            self._name = f"_{self._name}"
+        self._trees = {self._name: self._tree}
+        for name, each in references.items():
+            try:
+                self._trees[name] = _parse(each)[0]
+            except ValueError as error:
+                raise ValueError(f"{name}: {error}") from None
+        self._reduced_trees: dict[tuple[bool, bool], Block] = {}
+        self._plain_text = canonical_text(self._tree)
+        self.text = canonical_text(normalized(self._tree, self._definitions())[0]) if normalize else self._plain_text
+
+    def check(self, *, is_strict: bool) -> None:
+        """Check that all types are defined. `is_strict`: also that Protobuf's library can use the schema."""
+        for name in normalized(self._tree, self._definitions())[1]:
+            raise ValueError(f"the type {name[:TEXT_IN_ERRORS_MAX]} is not defined in the schema or its references")
+        if is_strict:
+            pool = DescriptorPool()
+            try:
+                for file in self.files.values():
+                    pool.Add(file)
+            except TypeError as error:
+                raise ValueError(str(error)) from None
+
+    @property
+    def spellings(self) -> tuple[str, ...]:
+        """None, because `likeness` also considers the order of fields that the canonical text does not show."""
+        return ()
+
+    @cached_property
+    def names(self) -> list[str]:
+        return list(_member_names(self._tree))
+
+    def is_layout_of(self, other: ProtobufSchema) -> bool:
+        """A descriptor has no layout of its own, except that the entries of maps count in the indexes of messages."""
+        if self.is_from_descriptor and not self._normalize and not _has_message_beside_map(self._tree):
+            return bool(self.likeness(other))
+        return self.text == other._plain_text
+
+    def may_be_in(self, text: str) -> bool:
+        if not all(name in text for name in self.names[-NAMES_SEARCHED_MAX:]):
+            return False
+        has_comments = "//" in text or "/*" in text
+        return has_comments or self._words.issuperset(_NUMBERED_NAME.findall(text))
+
+    def likeness(self, other: ProtobufSchema) -> tuple[bool, ...]:
+        """Schemas are the same if their canonical texts or their descriptors are, or else their normalized texts.
+
+        A descriptor cannot show whether a map was written with `map<>`, so it is the same as both spellings."""
+        ways = [(False, self.is_from_descriptor), *([(True, True)] if self._normalize else [])]
+        is_same = [self._reduced(*way) == other._reduced(*way) for way in ways]
+        if not any(is_same):
+            return ()
+        has_same_order = self.names == other.names
+        return is_same[0], has_same_order, self._plain_text == other._plain_text, self._tree == other._tree
+
+    def has_field(self, name: str) -> bool:
+        return any(field.name == name for message in self._tree.blocks("message") for field in message.fields())
 
     def in_format(self, name: str) -> str | None:
+        if name == "ignore_extensions":
+            return canonical_text(_without_extensions(self._tree))
         return self.serialized() if name == "serialized" else None
 
     def serialized(self) -> str:
         """The descriptor as clients for Python expect it."""
-        return base64.b64encode(self.file.SerializeToString(deterministic=True)).decode()
+        for problem in self._descriptors.problems:
+            raise ValueError(problem)
+        return base64.b64encode(self.file.SerializePartialToString(deterministic=True)).decode()
+
+    @property
+    def file(self) -> Any:
+        """The descriptor."""
+        return self.files[self._name]
+
+    @property
+    def files(self) -> Mapping[str, Any]:
+        """The descriptors of the schema and of all that it imports, by name. Each one comes after its imports."""
+        return self._descriptors.files
+
+    @cached_property
+    def _descriptors(self) -> Descriptors:
+        return Descriptors(self._definitions(), self._name)
+
+    @cached_property
+    def _words(self) -> frozenset[str]:
+        return frozenset(["key", "value", *re.findall(r"\w+", self._plain_text)])
+
+    def _reduced(self, sorts: bool, joins_maps: bool) -> Block:
+        if (sorts, joins_maps) not in self._reduced_trees:
+            tree = reduced(self._tree, self._definitions(), sorts=sorts, joins_maps=joins_maps)
+            self._reduced_trees[sorts, joins_maps] = tree
+        return self._reduced_trees[sorts, joins_maps]
+
+    def _definitions(self) -> Names:
+        return Names(self._trees, self._name)
 
 
-def parse_protobuf(text: str, references: Mapping[str, str]) -> ProtobufSchema:
-    """Compile a Protobuf schema.
+def parse_protobuf(text: str, references: Mapping[str, str], *, normalize: bool = False) -> ProtobufSchema:
+    """Parse a Protobuf schema.
 
     `references` are the texts of imported schemas by the name of the import. Raises ValueError with the reason."""
-    descriptor = decode_descriptor(text)
-    canonical = format_proto(text if descriptor is None else text_of_descriptor(descriptor))
-    try:
-        files = _compile(canonical, references)
-    except ValueError as error:
-        if not _UNKNOWN_META.search(str(error)):
-            raise
-        # Kafka Connect's converter uses Confluent's options without their import, and Confluent's registry accepts it.
-        files = _compile(_with_meta(canonical), {name: _with_meta(each) for name, each in references.items()})
-    return ProtobufSchema(canonical, files[_MAIN_FILE], files)
-
-
-def _with_meta(text: str) -> str:
-    """The text with an import of confluent/meta.proto, if it uses Confluent's options without importing them.
-
-    The import is added at the end, so that protoc's errors have the original line numbers."""
-    is_needed = _META_OPTION.search(text) and not _META_IMPORT.search(text)
-    return f'{text}\nimport "confluent/meta.proto";\n' if is_needed else text
+    return ProtobufSchema(text, references, normalize=normalize)
 
 
 def decode_descriptor(text: str) -> Any:
@@ -100,155 +157,42 @@ def decode_descriptor(text: str) -> Any:
         return None
 
 
-def _compile(text: str, references: Mapping[str, str]) -> dict[str, Any]:
-    listed = {**references, _MAIN_FILE: text}
-    with tempfile.TemporaryDirectory(prefix="millstream-schema-") as directory:
-        for name, content in {**known_files(listed.values()), **listed}.items():
-            parts = PurePosixPath(name).parts
-            if not parts or name.startswith("/") or ".." in parts or "\\" in name or "\0" in name:
-                raise ValueError(f"{name!r} is not a name that a schema can import")
-            path = Path(directory, *parts)
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(content, encoding="utf-8")
-        output = Path(directory, "descriptors")
-        command = [sys.executable, "-m", "grpc_tools.protoc", f"-I{directory}", "--include_imports"]
-        try:
-            finished = subprocess.run(
-                [*command, f"--descriptor_set_out={output}", _MAIN_FILE],
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                timeout=COMPILE_TIMEOUT_S,
-                check=False,
-            )
-        except subprocess.TimeoutExpired:
-            raise ValueError(f"protoc took longer than {COMPILE_TIMEOUT_S:.0f} s") from None
-        if finished.returncode:
-            lines = finished.stderr.decode(errors="replace").replace(f"{directory}/", "").splitlines()
-            raise ValueError("; ".join([line for line in lines if not _WARNING.match(line)]))
-        return {file.name: file for file in FileDescriptorSet.FromString(output.read_bytes()).file}
+def _parse(text: str) -> tuple[Block, bool]:
+    """The tree of a text or a descriptor, and whether it was a descriptor."""
+    descriptor = decode_descriptor(text)
+    if descriptor is None:
+        return parse_proto(text), False
+    try:
+        return parse_proto(text_of_descriptor(descriptor)), True
+    except (LookupError, TypeError, AttributeError, DecodeError):
+        raise ValueError("it is a damaged descriptor") from None
 
 
-# --- the canonical text ------------------------------------------------------------------------------------------
+def _member_names(block: Block) -> Iterator[str]:
+    """The names of all types, fields and enum values, except those in the entries of maps."""
+    yield from [each.name for each in block.fields()]
+    yield from [each.name for each in block.all(EnumValue)]
+    for inner in sorted(block.types(), key=lambda each: each.kind):
+        if not inner.map_entry():
+            yield inner.name
+            yield from _member_names(inner)
 
 
-def format_proto(text: str) -> str:
-    """The text without comments and byte order mark, with one statement in each line."""
-    lines: list[str] = []
-    # Two stacks with one entry for each open block: the kind of the block, such as "file" or "message", and the
-    # `_group` of its last statement. An empty line separates statements of different groups, such as options and
-    # fields.
-    kinds, groups = ["file"], [-1]
-    for tokens in _statements(text.removeprefix("\ufeff")):
-        first = tokens[0]
-        if first == "}":
-            if len(kinds) > 1:
-                kinds.pop()
-                groups.pop()
-            if lines and lines[-1].endswith("{"):
-                lines[-1] += "}"
-            else:
-                lines.append("  " * (len(kinds) - 1) + "}")
-            continue
-        group = _group(kinds[-1], first)
-        if groups[-1] not in (-1, group):
-            lines.append("")
-        groups[-1] = group
-        lines.append("  " * (len(kinds) - 1) + _join(tokens))
-        if tokens[-1] == "{":
-            kinds.append(first)
-            groups.append(-1)
-    return "\n".join(lines) + "\n"
+def _has_message_beside_map(block: Block) -> bool:
+    messages = block.blocks("message")
+    return len({each.map_entry() is None for each in messages}) > 1 or any(map(_has_message_beside_map, messages))
 
 
-def _group(kind: str, first: str) -> int:
-    if kind == "file":
-        return _FILE_GROUPS.get(first, _DEFINITIONS)
-    return _MESSAGE_GROUPS.get(first, _FIELDS) if kind == "message" else 0
+def _without_extensions(member: Any) -> Any:
+    """A block or a statement without extensions, extension ranges, and custom options other than Confluent's."""
 
+    def is_kept(each: Member) -> bool:
+        if isinstance(each, Option):
+            return not each.is_extension or each.name.startswith("confluent.")
+        return getattr(each, "kind", "") not in ("extend", "extensions")
 
-def _statements(text: str) -> Iterator[list[str]]:
-    """The tokens up to each semicolon or brace. Braces in the values of options do not end a statement.
-
-    Raises ValueError at the first unterminated comment or string, because going on could take quadratic time."""
-    tokens: list[str] = []
-    depth = 0
-    for match in _TOKEN.finditer(text):
-        token = match[0]
-        if match["skipped"] is not None:
-            continue
-        if match["open"] is not None:
-            line = text.count("\n", 0, match.start()) + 1
-            raise ValueError(f"line {line}: a {'comment' if token == '/*' else 'string'} has no end")
-        if not tokens and token == ";":
-            continue  # an empty statement
-        if token == "[" or (token == "{" and (depth or tokens[-1:] == ["="])):
-            depth += 1
-        elif depth and token in ("]", "}"):
-            depth -= 1
-        elif not depth and token == "}":
-            if tokens:
-                yield tokens
-            yield ["}"]
-            tokens = []
-            continue
-        tokens.append(token)
-        if not depth and (token in (";", "{") or (token == "}" and tokens[-1:] == ["="])):
-            yield tokens
-            tokens = []
-    if tokens:
-        yield tokens
-
-
-def _join(tokens: list[str]) -> str:
-    text = tokens[0]
-    for before, token in pairwise(tokens):
-        is_close = token in (";", ",", ")", "]", ">", "<", ":") or before in ("(", "[", "<", "-")
-        text += token if is_close or (before == ")" and token.startswith(".")) else f" {token}"
-    return text
-
-
-# --- what a schema can import without a reference ------------------------------------------------------------------
-# The files of Confluent, and `google/type`. protoc itself has `google/protobuf`.
-
-_GOOGLE_TYPES = "google/type"
-_EXTENSIONS = "\n".join(
-    [f"extend google.protobuf.{options} {{ Meta {name} = {META}; }}" for options, name in META_NAMES.items()]
-)
-_CONFLUENT_FILES = {
-    "confluent/meta.proto": f"""syntax = "proto3";
-package confluent;
-import "google/protobuf/descriptor.proto";
-message Meta {{ string doc = 1; map<string, string> params = 2; repeated string tags = 3; repeated Rule rules = 4; }}
-message Rule {{ string name = 1; string doc = 2; string expr = 3; string sql = 4; }}
-{_EXTENSIONS}
-""",
-    "confluent/type/decimal.proto": """syntax = "proto3";
-package confluent.type;
-message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }
-""",
-    "confluent/type/variant.proto": """syntax = "proto3";
-package confluent.type;
-message Variant { bytes metadata = 1; bytes value = 2; }
-""",
-    "confluent/types/decimal.proto": 'syntax = "proto3"; import public "confluent/type/decimal.proto";',
-}
-
-
-def known_files(texts: Collection[str]) -> dict[str, str]:
-    """The files by name that schemas with these texts may import."""
-    is_needed = any(_GOOGLE_TYPES in text for text in texts)
-    return {**_CONFLUENT_FILES, **_google_types()} if is_needed else _CONFLUENT_FILES
-
-
-@cache
-def _google_types() -> dict[str, str]:
-    """The texts of the `google/type` files, by name.
-
-    Empty if the package `googleapis-common-protos` is not installed."""
-    package = find_spec("google.type")
-    folders = [] if package is None else [Path(each) for each in package.submodule_search_locations or ()]
-    return {
-        f"{_GOOGLE_TYPES}/{file.name}": file.read_text(encoding="utf-8")
-        for folder in folders
-        for file in sorted(folder.glob("*.proto"))
-    }
+    if isinstance(member, Block):
+        return replace(member, members=tuple([_without_extensions(each) for each in member.members if is_kept(each)]))
+    if isinstance(member, Field) and member.body is not None:
+        member = replace(member, body=_without_extensions(member.body))
+    return replace(member, options=tuple(filter(is_kept, member.options))) if hasattr(member, "options") else member

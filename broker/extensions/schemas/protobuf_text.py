@@ -1,5 +1,8 @@
 """Writes the descriptor of a .proto file as text.
 
+As in Confluent's registry, a map stays a repeated field of a nested message with the option `map_entry`. Producers
+count that message in the indexes by which a record names its type.
+
 Options that extensions define are left out, because their definitions are not known here. Confluent's option for tags
 is kept.
 """
@@ -27,6 +30,11 @@ _GROUP, _STRING, _BYTES = (
 )
 # The highest field number and the highest enum value. At the end of a range, they are written as `max`.
 _MESSAGE_MAX, _ENUM_MAX = 536_870_911, 2_147_483_647
+# Confluent's registry writes these options first, and the others in the order of their numbers.
+_FIRST_OPTIONS = (
+    "java_package", "java_outer_classname", "java_multiple_files", "java_generate_equals_and_hash",
+    "java_string_check_utf8", "ctype", "packed", "jstype",
+)  # fmt: skip
 
 
 def text_of_descriptor(file: Any) -> str:
@@ -38,17 +46,20 @@ def text_of_descriptor(file: Any) -> str:
     if file.syntax == "editions":
         lines = [f'edition = "{Edition.Name(file.edition).removeprefix("EDITION_")}";']
     else:
-        lines = [f'syntax = "{file.syntax or "proto2"}";']
+        lines = [f'syntax = "{file.syntax}";'] if file.syntax else []
     if file.package:
         lines.append(f"package {file.package};")
     for index, name in enumerate(file.dependency):
-        lines.append(f"import {'public ' if index in file.public_dependency else ''}{json.dumps(name)};")
+        kind = "public" if index in file.public_dependency else "weak" if index in file.weak_dependency else ""
+        lines.append(f"import {kind} {json.dumps(name)};")
     lines += _options(file.options)
+    groups = _groups(file.extension, file.message_type)
     for message in file.message_type:
-        lines += _message(message, file.syntax)
+        if message.name not in groups:
+            lines += _message(message, file.syntax)
     for enum in file.enum_type:
         lines += _enum(enum)
-    lines += _extensions(file.extension, file.syntax)
+    lines += _extensions(file.extension, file.syntax, groups)
     for service in file.service:
         lines += [f"service {service.name} {{", *_options(service.options)]
         for method in service.method:
@@ -62,15 +73,13 @@ def text_of_descriptor(file: Any) -> str:
 
 def _message(message: Any, syntax: str, *, name: str = "") -> Iterator[str]:
     """The lines of a message definition. For a proto2 group, `name` is the line that replaces `message NAME {`."""
-    entries = {each.name: each for each in message.nested_type if each.options.map_entry}
-    groups = {each.type_name.rpartition(".")[2] for each in message.field if each.type == _GROUP}
     yield name or f"message {message.name} {{"
     yield from _reserved(message.reserved_range, message.reserved_name, _MESSAGE_MAX, last=-1)
     yield from _options(message.options)
-    nested = {each.name: each for each in message.nested_type}
+    groups = _groups([*message.field, *message.extension], message.nested_type)
     members: dict[int, list[str]] = {}
     for field in message.field:
-        lines = list(_field(field, syntax, entries, nested))
+        lines = list(_field(field, syntax, groups))
         if field.HasField("oneof_index") and not field.proto3_optional:
             members.setdefault(field.oneof_index, []).extend(lines)
         else:
@@ -82,30 +91,31 @@ def _message(message: Any, syntax: str, *, name: str = "") -> Iterator[str]:
         yield "}"
     for each in message.extension_range:
         yield f"extensions {_range(each.start, each.end - 1, _MESSAGE_MAX)};"
-    yield from _extensions(message.extension, syntax)
+    yield from _extensions(message.extension, syntax, groups)
     for each in message.nested_type:
-        if each.name not in entries and each.name not in groups:
+        if each.name not in groups:
             yield from _message(each, syntax)
     for enum in message.enum_type:
         yield from _enum(enum)
     yield "}"
 
 
-def _field(field: Any, syntax: str, entries: dict[str, Any], nested: dict[str, Any]) -> Iterator[str]:
-    entry = entries.get(field.type_name.rpartition(".")[2]) if field.label == _REPEATED else None
+def _groups(fields: Iterable[Any], messages: Iterable[Any]) -> dict[str, Any]:
+    """The messages that are the bodies of groups, by name."""
+    names = {each.type_name.rpartition(".")[2] for each in fields if each.type == _GROUP}
+    return {each.name: each for each in messages if each.name in names}
+
+
+def _field(field: Any, syntax: str, groups: dict[str, Any]) -> Iterator[str]:
     options = list(_options(field.options))
     if field.HasField("default_value"):
         is_text = field.type in (_STRING, _BYTES)
         # The default of bytes is already escaped.
         text = json.dumps(field.default_value) if field.type == _STRING else f'"{field.default_value}"'
         options.append(f"option default = {text if is_text else field.default_value};")
-    if field.json_name and field.json_name != _json_name(field.name):
+    if field.HasField("json_name"):
         options.append(f"option json_name = {json.dumps(field.json_name)};")
     ending = _in_brackets(options)
-    if entry is not None:
-        key, value = entry.field
-        yield f"map<{_type(key)}, {_type(value)}> {field.name} = {field.number}{ending};"
-        return
     label = ""
     if field.label == _REPEATED:
         label = "repeated "
@@ -114,7 +124,7 @@ def _field(field: Any, syntax: str, entries: dict[str, Any], nested: dict[str, A
     elif field.proto3_optional or (syntax in ("", "proto2") and not field.HasField("oneof_index")):
         label = "optional "
     if field.type == _GROUP:
-        group = nested[field.type_name.rpartition(".")[2]]
+        group = groups[field.type_name.rpartition(".")[2]]
         yield from _message(group, syntax, name=f"{label}group {group.name} = {field.number}{ending} {{")
     else:
         yield f"{label}{_type(field)} {field.name} = {field.number}{ending};"
@@ -131,11 +141,6 @@ def _type(field: Any) -> str:
     return name
 
 
-def _json_name(name: str) -> str:
-    first, *rest = name.split("_")
-    return first + "".join([word[:1].upper() + word[1:] for word in rest])
-
-
 def _enum(enum: Any) -> Iterator[str]:
     yield f"enum {enum.name} {{"
     yield from _reserved(enum.reserved_range, enum.reserved_name, _ENUM_MAX, last=0)
@@ -145,11 +150,12 @@ def _enum(enum: Any) -> Iterator[str]:
     yield "}"
 
 
-def _extensions(fields: Iterable[Any], syntax: str) -> Iterator[str]:
+def _extensions(fields: Iterable[Any], syntax: str, groups: dict[str, Any]) -> Iterator[str]:
+    lines: dict[str, list[str]] = {}
     for field in fields:
-        yield f"extend {field.extendee} {{"
-        yield from _field(field, syntax, {}, {})
-        yield "}"
+        lines.setdefault(field.extendee, []).extend(_field(field, syntax, groups))
+    for extendee, members in lines.items():
+        yield from [f"extend {extendee} {{", *members, "}"]
 
 
 def _reserved(ranges: Iterable[Any], names: Iterable[str], highest: int, *, last: int) -> Iterator[str]:
@@ -168,16 +174,14 @@ def _range(first: int, last: int, highest: int) -> str:
 
 
 def _options(options: Any) -> Iterator[str]:
+    standard = {field.name: (field, value) for field, value in options.ListFields() if not field.is_extension}
+    for name in dict.fromkeys([*[each for each in _FIRST_OPTIONS if each in standard], *standard]):
+        descriptor, value = standard[name]
+        if name == "features":
+            yield from [line.replace("option ", "option features.", 1) for line in _options(value)]
+        elif descriptor.type == FieldDescriptor.TYPE_ENUM:
+            for number in [value] if isinstance(value, int) else value:
+                yield f"option {name} = {descriptor.enum_type.values_by_number[number].name};"
+        elif descriptor.type != FieldDescriptor.TYPE_MESSAGE:
+            yield f"option {name} = {json.dumps(value)};"
     yield from meta_option(options)
-    for descriptor, value in options.ListFields():
-        if descriptor.is_extension or descriptor.name == "map_entry":
-            continue
-        if descriptor.type == FieldDescriptor.TYPE_ENUM:
-            text = descriptor.enum_type.values_by_number[value].name
-        elif descriptor.type == FieldDescriptor.TYPE_MESSAGE:
-            if descriptor.name == "features":
-                yield from [line.replace("option ", "option features.", 1) for line in _options(value)]
-            continue
-        else:
-            text = json.dumps(value)
-        yield f"option {descriptor.name} = {text};"

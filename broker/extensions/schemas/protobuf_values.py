@@ -6,19 +6,14 @@ identify the type, the object names it in `"@type"`.
 
 The mapping has no form for a time outside the years 1 to 9999, or for an `Any` whose type the schema lacks. In such a
 value, these types are ordinary messages: `{"seconds": "253402300800", "nanos": 0}`, `{"type_url": "…", "value": "…"}`.
-
-The mapping has no form for a time outside the years 1 to 9999, or for an `Any` whose type the schema lacks. In such a
-value, these types are ordinary messages: `{"seconds": "253402300800", "nanos": 0}`, `{"type_url": "…", "value": "…"}`.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache
-from importlib import import_module
 from typing import Any, NamedTuple
 
 from google.protobuf import json_format
@@ -27,6 +22,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, EncodeError
 from google.protobuf.message_factory import GetMessageClass
 
+from millstream.broker.extensions.schemas.protobuf_layout import quoted
 from millstream.broker.extensions.schemas.protobuf_schema import decode_descriptor, parse_protobuf
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records.varint import encode_varint, read_varint
@@ -34,7 +30,6 @@ from millstream.protocol.records.varint import encode_varint, read_varint
 TYPE = "@type"
 BUILT_IN_FILES_MAX = 100
 NAMES_IN_ERRORS_MAX = 20
-_GOOGLE_FILE = re.compile(r"google/(protobuf|type)/([a-z_]+)\.proto")
 # Well-known files whose types an Any can contain, even if the schema does not import them.
 _IN_ANY = [f"google/protobuf/{name}.proto" for name in ("duration", "empty", "struct", "timestamp", "wrappers")]
 _ANY = frozenset({"google.protobuf.Any"})
@@ -241,11 +236,10 @@ def _built_in(name: str) -> Any:
     """The descriptor of a standard file, such as google/protobuf/timestamp.proto. Raises ValueError.
 
     A schema can import these files without listing them as references."""
-    if google := _GOOGLE_FILE.fullmatch(name):
-        with suppress(ImportError):
-            module = import_module(f"google.{google[1]}.{google[2]}_pb2")
-            return FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
-    return parse_protobuf(f'syntax = "proto3"; import "{name}";', {}).files[name]
+    files = parse_protobuf(f"import {quoted(name)};", {}).files
+    if name not in list(files)[:-1]:  # the last one is the importing file
+        raise ValueError(f"it imports {name}, which is not among its references")
+    return files[name]
 
 
 def _with_ordinary(file: Any, form: frozenset[str]) -> Any:

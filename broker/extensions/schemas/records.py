@@ -74,6 +74,12 @@ class StoredSchema:
 
 def new_schema(**fields: Any) -> StoredSchema:
     schema = StoredSchema(**fields)
+    return with_text(schema, schema.text)
+
+
+def with_text(schema: StoredSchema, text: str) -> StoredSchema:
+    """The schema with this text, and with the digest that belongs to it."""
+    schema = replace(schema, text=text)
     return replace(schema, digest=_digest(schema))
 
 
@@ -96,6 +102,8 @@ def decode(key: bytes, value: bytes | None) -> RegistryRecord | None:
 
 def schema_record(schema: StoredSchema) -> RegistryRecord:
     value: dict[str, Any] = {"subject": schema.subject, "version": schema.version, "id": schema.id}
+    if schema.digest != _digest(schema):  # it has kept its GUID from another registry
+        value["md5"] = base64.b64encode(schema.digest).decode()
     if schema.type != AVRO:
         value["schemaType"] = schema.type
     if schema.references:

@@ -6,8 +6,10 @@ These functions only read the state. They return records and a response.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
+from uuid import UUID
 
 from millstream.broker.extensions.schemas import records
 from millstream.broker.extensions.schemas.contracts import (
@@ -27,8 +29,14 @@ from millstream.broker.extensions.schemas.errors import (
     schema_not_found,
     subject_not_found,
 )
-from millstream.broker.extensions.schemas.parsing import ParsedSchema, is_same, parse, problems
-from millstream.broker.extensions.schemas.records import AVRO, RegistryRecord, StoredSchema, new_schema
+from millstream.broker.extensions.schemas.matching import (
+    can_share_id,
+    find_in_context,
+    find_version,
+    with_sorted_references,
+)
+from millstream.broker.extensions.schemas.parsing import ParsedSchema, check, imported_text, parse, problems
+from millstream.broker.extensions.schemas.records import AVRO, RegistryRecord, StoredSchema, with_text
 from millstream.broker.extensions.schemas.state import RegistryState
 from millstream.broker.extensions.schemas.subjects import DEFAULT_CONTEXT, context_of, is_valid, prefix_of, qualified
 
@@ -38,6 +46,9 @@ NO_ID, NO_VERSION, LATEST = -1, 0, -1
 ADDITIONS = {"defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"}
 # Parts of a request that change the text of the schema.
 _TAG_CHANGES = ("schemaTagsToAdd", "schemaTagsToRemove", "propagateSchemaTags")
+_IMPORT_MODES = ("IMPORT", "FORWARD")
+# The property in a schema's metadata that lists the names which no field may have, if `validateFields` is set.
+_RESERVED_PROPERTY = "confluent:reserved"
 SCHEMA_IN_ERRORS_MAX = 10_000
 INT_MAX = 2**31 - 1
 
@@ -58,32 +69,36 @@ def register(
     The response is the schema with its id and version. `force`: it need not be compatible with earlier ones."""
     if not is_valid(subject):
         raise invalid_subject(subject)
-    normalize = normalize or bool(state.config_for(subject).get("normalize"))
+    config = state.config_for(subject)
     requested = _with_versions(state, requested)
     mode = state.mode_for(subject)
-    imports = mode in ("IMPORT", "FORWARD")
+    imports = mode in _IMPORT_MODES
+    # The setting does not change an imported text: a mirror copies the settings, too.
+    normalize = normalize or (bool(config.get("normalize")) and requested.id == NO_ID)
     previous = state.versions(subject)
     next_version = max(state.subjects.get(subject, {0: None})) + 1
-    has_additions = bool(state.config_for(subject).keys() & ADDITIONS)
-    existing = None if has_additions else _find(state, requested, normalize=normalize)
+    candidates = _candidates(requested, previous)
+    has_additions = bool(config.keys() & ADDITIONS) and not imports
+    existing = None if has_additions else find_version(state, requested, candidates, normalize=normalize)
     if existing is None and not imports:
         inherited = _with_inherited(state, requested, previous, next_version)
         if has_additions or inherited != requested:
-            existing = _find(state, inherited, normalize=normalize)
+            existing = find_version(state, inherited, candidates, normalize=normalize)
         requested = inherited
-    if existing is not None and requested.id in (NO_ID, existing.id) and requested.version <= NO_VERSION:
+    if existing is not None:
         return Outcome(existing)
     _check_mode(subject, requested, mode)
     version = requested.version if requested.version > NO_VERSION else next_version
     if version != next_version and not imports:
         raise invalid_schema("Version is not one more than previous version")
-    parsed = parse(state, requested, is_new=not imports, normalize=normalize)
-    if not imports and not force:
-        messages = compatibility_problems(state, subject, parsed, requested, previous)
-        if messages:
+    requested = replace(with_sorted_references(requested) if normalize else requested, version=version)
+    if imports:
+        schema = _imported(state, requested, normalize=normalize)
+    else:
+        parsed = _checked(state, requested, normalize=normalize)
+        if not force and (messages := _compatibility_problems(state, parsed, requested, previous)):
             raise incompatible_schema(subject, messages)
-    schema = _canonical(replace(requested, version=version), parsed, normalize=normalize)
-    schema = replace(schema, id=_choose_id(state, schema, requested.id))
+        schema = _with_id(state, requested, parsed, normalize=normalize)
     written = []
     context = context_of(subject)
     if context != DEFAULT_CONTEXT and context not in state.contexts:
@@ -97,24 +112,47 @@ def register(
     return Outcome(schema, [*written, records.schema_record(schema)])
 
 
-def look_up(
-    state: RegistryState, subject: str, requested: StoredSchema, *, normalize: bool, deleted: bool
-) -> StoredSchema:
-    """The version of the subject that has this schema. Raises RegistryError 40401 or 40403."""
-    normalize = normalize or bool(state.config_for(subject).get("normalize"))
-    if not state.versions(subject, deleted=deleted):
-        parse(state, _with_versions(state, requested))
-        raise subject_not_found(subject)
+def look_up(state: RegistryState, requested: StoredSchema, *, normalize: bool, deleted: bool) -> StoredSchema:
+    """The version of the subject that has this schema. A subject without a context is also found in other contexts.
+
+    Raises RegistryError 40401, 40403 or 42201."""
+    normalize = normalize or bool(state.config_for(requested.subject).get("normalize"))
+    for subject in state.in_any_context(requested.subject):
+        # The references of the schema need not exist in each context. If it is found nowhere, it is parsed again below.
+        with suppress(RegistryError):
+            found = _look_up_in_subject(
+                state, replace(requested, subject=subject), normalize=normalize, deleted=deleted
+            )
+            if found is not None:
+                return found
+    if requested.text.strip():
+        parsed = parse(state, _with_versions(state, requested))
+        if state.mode_for(requested.subject) not in _IMPORT_MODES:
+            check(parsed)
+    is_known = state.versions(requested.subject, deleted=deleted)
+    raise schema_not_found() if is_known else subject_not_found(requested.subject)
+
+
+def _look_up_in_subject(
+    state: RegistryState, requested: StoredSchema, *, normalize: bool, deleted: bool
+) -> StoredSchema | None:
     requested = _with_versions(state, requested)
-    found = _find(state, requested, normalize=normalize, deleted=deleted)
-    if found is None:
-        # A client may have sent the schema without metadata and rules, and the registry then added inherited ones
-        # before storing it. Add them here, too, and search again.
-        inherited = _with_inherited(state, requested, state.versions(subject))
-        found = _find(state, inherited, normalize=normalize, deleted=deleted)
-    if found is None:
-        raise schema_not_found()
-    return found
+    versions = state.versions(requested.subject, deleted=deleted)
+    found = find_version(state, requested, versions, normalize=normalize)
+    if found is not None or not versions:
+        return found
+    # A client may have sent the schema without metadata and rules, and the registry then added inherited ones before
+    # storing it. Add them here, too, and search again.
+    inherited = _with_inherited(state, requested, state.versions(requested.subject))
+    return None if inherited == requested else find_version(state, inherited, versions, normalize=normalize)
+
+
+def _candidates(requested: StoredSchema, previous: Sequence[StoredSchema]) -> Sequence[StoredSchema]:
+    """The versions that make a registration unnecessary if they have its schema."""
+    if requested.version > NO_VERSION:
+        return [each for each in previous if (each.version, each.id) == (requested.version, requested.id)]
+    versions = previous[-1:] if requested.version == LATEST else previous
+    return [each for each in versions if requested.id in (NO_ID, each.id)]
 
 
 def _with_versions(state: RegistryState, requested: StoredSchema) -> StoredSchema:
@@ -126,45 +164,11 @@ def _with_versions(state: RegistryState, requested: StoredSchema) -> StoredSchem
     return replace(requested, references=tuple(references))
 
 
-def _find(
-    state: RegistryState, requested: StoredSchema, *, normalize: bool, deleted: bool = False
-) -> StoredSchema | None:
-    """The newest version of the subject that has this schema."""
-    versions = state.versions(requested.subject, deleted=deleted)[::-1]
-    if not requested.text.strip():
-        return None
-    parsed = parse(state, requested, normalize=normalize)
-    digest = _canonical(requested, parsed, normalize=normalize).digest
-    for each in versions:
-        if each.digest == digest:
-            return each
-    for each in versions:
-        if _fits(requested, each) and is_same(state, parsed, each, normalize=normalize):
-            return each
-    return None
-
-
-def _fits(requested: StoredSchema, stored: StoredSchema) -> bool:
-    """Whether two schemas have the same references, metadata and rules. Their texts are not compared.
-
-    `requested` may leave out the references, and either schema may lack the property `confluent:version`."""
-    metadata, number = requested.metadata, str(stored.version)
-    if version_property(metadata) is None and version_property(stored.metadata) is not None:
-        metadata = with_version(metadata, stored.version)
-    has_number = version_property(metadata) == number and version_property(stored.metadata) is None
-    former = with_version(stored.metadata, stored.version) if has_number else stored.metadata
-    return (
-        requested.references in (stored.references, ())
-        and merge_metadata(metadata) == merge_metadata(former)
-        and merge_rules(requested.rule_set) == merge_rules(stored.rule_set)
-    )
-
-
 def _check_mode(subject: str, requested: StoredSchema, mode: str) -> None:
     where = f"Subject {subject} in context {prefix_of(context_of(subject))}"
     if mode.startswith("READONLY"):
         raise not_permitted(f"{where} is in read-only mode")
-    if requested.id != NO_ID and mode not in ("IMPORT", "FORWARD"):
+    if requested.id != NO_ID and mode not in _IMPORT_MODES:
         raise not_permitted(f"{where} is not in import mode")
     if requested.id == NO_ID and mode != "READWRITE":
         raise not_permitted(f"{where} is not in read-write mode")
@@ -195,31 +199,40 @@ def _with_inherited(
     return replace(requested, metadata=metadata, rule_set=rule_set)
 
 
-def _canonical(requested: StoredSchema, parsed: ParsedSchema, *, normalize: bool) -> StoredSchema:
-    references = requested.references
-    return new_schema(
-        subject=requested.subject,
-        version=requested.version,
-        id=requested.id,
-        type=requested.type,
-        text=parsed.text,
-        references=tuple(sorted(set(references))) if normalize else references,
-        metadata=requested.metadata,
-        rule_set=requested.rule_set,
-    )
+def _checked(state: RegistryState, requested: StoredSchema, *, normalize: bool) -> ParsedSchema:
+    """Parse a new schema, with the checks that the config of its subject asks for."""
+    config = state.config_for(requested.subject)
+    parsed = parse(state, requested, is_new=config.get("validateNewSchemas") is not False, normalize=normalize)
+    check(parsed, is_strict=bool(config.get("validateFields")))
+    return parsed
 
 
-def _choose_id(state: RegistryState, schema: StoredSchema, requested_id: int) -> int:
-    context = context_of(schema.subject)
-    if requested_id == NO_ID:
-        known = state.id_of(context, schema.digest)
-        return known if known is not None else state.highest_ids.get(context, 0) + 1
-    others = state.with_id(context, requested_id)
-    if others and others[0].digest != schema.digest:
-        raise not_permitted(
-            f"Overwrite new schema with id {requested_id} in context {prefix_of(context)} is not permitted."
-        )
-    return requested_id
+def _with_id(state: RegistryState, requested: StoredSchema, parsed: ParsedSchema, *, normalize: bool) -> StoredSchema:
+    known = find_in_context(state, requested, parsed, normalize=normalize)
+    if known is not None:
+        return replace(requested, id=known.id, text=known.text, digest=known.digest)
+    highest = state.highest_ids.get(context_of(requested.subject), 0)
+    return with_text(replace(requested, id=highest + 1), parsed.text)
+
+
+def _imported(state: RegistryState, requested: StoredSchema, *, normalize: bool) -> StoredSchema:
+    """The schema as it came, with its id. It also keeps the GUID in the request, unless another schema has that."""
+    if not requested.text:
+        raise invalid_schema("Empty schema")
+    text = parse(state, requested, normalize=True).text if normalize else imported_text(state, requested)
+    schema = with_text(requested, text)
+    context = context_of(requested.subject)
+    for other in state.with_id(context, requested.id)[:1]:
+        is_equal = with_text(other, other.text).digest == schema.digest
+        if not is_equal and not can_share_id(state, schema, parse(state, schema), other):
+            raise not_permitted(
+                f"Overwrite new schema with id {requested.id} in context {prefix_of(context)} is not permitted."
+            )
+        return replace(schema, text=other.text, digest=other.digest)
+    if requested.digest in (b"", schema.digest):
+        return schema
+    is_taken = any(each.digest == requested.digest and each.text != text for each in state.all_schemas())
+    return schema if is_taken else replace(schema, digest=requested.digest)
 
 
 def referring(state: RegistryState, schema: StoredSchema, *, deleted: bool = True) -> list[StoredSchema]:
@@ -239,27 +252,25 @@ def _refers_to(referrer: StoredSchema, reference: records.Reference, schema: Sto
 # --- compatibility -------------------------------------------------------------------------------------------------
 
 
-def check(
-    state: RegistryState, subject: str, requested: StoredSchema, previous: Sequence[StoredSchema], *, normalize: bool
+def check_compatibility(
+    state: RegistryState, requested: StoredSchema, previous: Sequence[StoredSchema], *, normalize: bool
 ) -> list[str]:
     """Messages that say why `requested` is incompatible with `previous`, under the subject's compatibility level."""
     if not requested.text.strip():
         raise invalid_schema("Empty schema")
-    normalize = normalize or bool(state.config_for(subject).get("normalize"))
+    normalize = normalize or bool(state.config_for(requested.subject).get("normalize"))
     requested = _with_versions(state, requested)
-    parsed = parse(state, requested, is_new=True, normalize=normalize)
-    return compatibility_problems(state, subject, parsed, requested, previous)
+    return _compatibility_problems(state, _checked(state, requested, normalize=normalize), requested, previous)
 
 
-def compatibility_problems(
-    state: RegistryState,
-    subject: str,
-    parsed: ParsedSchema,
-    requested: StoredSchema,
-    previous: Sequence[StoredSchema],
+def _compatibility_problems(
+    state: RegistryState, parsed: ParsedSchema, requested: StoredSchema, previous: Sequence[StoredSchema]
 ) -> list[str]:
-    config = state.config_for(subject)
+    config = state.config_for(requested.subject)
+    if config.get("validateFields") and (found := _reserved_field_problems(parsed, requested, previous)):
+        return found
     level: str = config["compatibilityLevel"]
+    is_lenient = config.get("compatibilityPolicy") == "LENIENT"
     group = config.get("compatibilityGroup")
     if group:
         previous = [each for each in previous if _property(each, group) == _property(requested, group)]
@@ -272,9 +283,9 @@ def compatibility_problems(
         except RegistryError as error:
             return [f"version {former.version} cannot be compared: {error}"]
         if level.startswith(("FORWARD", "FULL")):
-            found += problems(old, parsed, ("old", "new"))
+            found += problems(old, parsed, ("old", "new"), is_lenient=is_lenient)
         if level.startswith(("BACKWARD", "FULL")):
-            found += problems(parsed, old, ("new", "old"))
+            found += problems(parsed, old, ("new", "old"), is_lenient=is_lenient)
         if found:
             text = former.text[:SCHEMA_IN_ERRORS_MAX]
             return [
@@ -284,6 +295,20 @@ def compatibility_problems(
                 f"{{compatibility: '{level}'}}",
             ]
     return []
+
+
+def _reserved_field_problems(
+    parsed: ParsedSchema, requested: StoredSchema, previous: Sequence[StoredSchema]
+) -> list[str]:
+    def reserved(schema: StoredSchema) -> set[str]:
+        return {name.strip() for name in (_property(schema, _RESERVED_PROPERTY) or "").split(",")} - {""}
+
+    names = reserved(requested)
+    removed = reserved(previous[-1]) - names if previous else ()
+    return [
+        *[f"The field {name} is reserved in the old schema, but not in the new one." for name in sorted(removed)],
+        *[f"The new schema has the reserved field {name}." for name in sorted(names) if parsed.model.has_field(name)],
+    ]
 
 
 def _property(schema: StoredSchema, name: str) -> Any:
@@ -311,12 +336,22 @@ def requested_schema(subject: str, request: Mapping[str, Any]) -> StoredSchema:
         references=records.read_references(request.get("references")),
         metadata=read_metadata(request.get("metadata")),
         rule_set=read_rules(request.get("ruleSet")),
+        digest=_guid(request.get("guid")),
     )
 
 
 def _number(value: Any, default: int) -> int:
-    if value is None:
+    """An id or a version, which may be in a string. All negative numbers mean -1."""
+    if value in (None, ""):
         return default
-    if not isinstance(value, int) or not -1 <= value <= INT_MAX:
+    number = int(value) if isinstance(value, str) else value
+    if not isinstance(number, int) or abs(number) > INT_MAX:
         raise ValueError(f"{value!r} is not a valid id or version")
-    return value
+    return max(number, -1)
+
+
+def _guid(value: Any) -> bytes:
+    """The digest that a GUID stands for. Empty if the value is no GUID."""
+    with suppress(ValueError):
+        return UUID(str(value)).bytes
+    return b""

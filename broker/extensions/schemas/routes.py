@@ -6,10 +6,24 @@ Unlike Confluent's registry:
 - no schema is fetched from the address in a reference, because clients could make the broker send requests to any
   host. Register it, and list it in `references`.
 - associations are always empty, because a subject needs none: serializers then use its usual name.
-- tags inside a schema cannot be changed or searched, and logical types and the registry of encryption keys are missing.
-  They are for Confluent's data catalog, and for its encryption of fields.
-- the settings `validateFields`, `validateRules`, `validateNewSchemas`, `compatibilityPolicy` and `aliasForDeks` are
-  refused, so that nobody relies on a check that does not happen.
+- tags inside a schema cannot be changed or searched (`findTags` is refused), and logical types and the registry of
+  encryption keys are missing. They are for Confluent's data catalog, and for its encryption of fields.
+- the settings `validateRules` and `aliasForDeks` cannot be switched on, because nothing would act on them.
+- a config can name its level `compatibilityLevel`, as a response does. One with nothing but unknown fields is refused.
+  A subject with a config of its own still inherits `normalize` and `compatibilityGroup`.
+- mode IMPORT stores a text exactly as it came, with the `guid` in the request if there is one. Confluent's registry
+  formats it again, and refuses Avro that Java cannot parse.
+- more schemas are accepted: all that protoc compiles, such as editions, all that the meta-schema of their JSON Schema
+  draft allows, and Avro names with any letters.
+- more Protobuf schemas are the same without `normalize`: types can have short or full names, options any order, and a
+  descriptor is the same as its source. Of several versions that are the same, a look-up finds the closest spelling.
+- a stored text keeps what Confluent's loses or changes, and then has another GUID. In Protobuf: weak imports, groups,
+  octal numbers, the quotation marks of bytes, and a nested message before a map. In Avro: the name of a type that is
+  nested in a reference. In JSON Schema: `NaN` and `-0.0`. `normalize` rounds no number, and removes no default value
+  and no empty namespace.
+- a schema is found by its id even if the parameter `subject` names a subject that lacks it. `/schemas/ids/ID/versions`
+  lists all versions with the id, not only the last one of each subject.
+- lists are complete unless the request has a `limit`. A schema has no `ts`, and `deleted` only if it is true.
 - the response is JSON, whatever the client accepts, so that a browser can show it. Confluent's registry answers 406.
 - `/v1/metadata/version` has the version of Millstream.
 """
@@ -17,6 +31,7 @@ Unlike Confluent's registry:
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
@@ -47,6 +62,8 @@ from millstream.broker.extensions.schemas.subjects import (
     qualified,
     split,
 )
+
+_ASSOCIATION_FILTERS = {"resourceType", "associationType", "lifecycle"}
 
 
 class PlainText(str):
@@ -86,12 +103,14 @@ def answer(state: RegistryState, request: RegistryRequest) -> Outcome:
     """Route a request, and return its response and records. Raises RegistryError."""
     path = [unquote(each) for each in request.path.split("/") if each]
     parameters = parse_qs(request.query, keep_blank_values=True, errors="replace")
-    context = context_in_path(path[1]) if _has_context(path) else DEFAULT_CONTEXT
+    context = context_in_path(path[1]) if _has_context(path) else None
     segments = request.segments
     call = _Call(state, request, parameters, context)
     allowed = _methods(segments)
     if allowed and request.method not in allowed:
         raise RegistryError(405, "HTTP 405 Method Not Allowed")
+    if any(parameters.get("findTags", ())):
+        raise RegistryError(422, "findTags is not supported: tags in the text of schemas cannot be searched")
     match request.method:
         case "GET":
             return Outcome(_get(call, segments))
@@ -136,12 +155,12 @@ def _has_context(path: list[str]) -> bool:
 class _Call:
     """One request to answer, with the registry's state and the parsed query parameters.
 
-    `context` is the schema context (a namespace of subjects and ids) that the request's path chooses."""
+    `context` is the schema context (a namespace of subjects and ids) that the request's path chooses, if any."""
 
     state: RegistryState
     request: RegistryRequest
     parameters: Mapping[str, list[str]]
-    context: str
+    context: str | None
 
     def parameter(self, name: str, default: str = "") -> str:
         return self.parameters.get(name, [default])[0]
@@ -152,7 +171,7 @@ class _Call:
     def scope(self, names: list[str]) -> str:
         """The full name of the subject that a config or mode request is about. Without a name, it is the context."""
         name = names[0] if names else ""
-        return normalized(name if name.startswith(":.") else prefix_of(self.context) + name)
+        return normalized(name if name.startswith(":.") else prefix_of(self.context or DEFAULT_CONTEXT) + name)
 
     def subject(self, name: str) -> str:
         """The full name of the subject `name`. If its config has an `alias`, the subject that the alias points to."""
@@ -191,7 +210,7 @@ class _Call:
 
     def _number(self, name: str, default: int) -> int:
         try:
-            return max(int(self.parameter(name, str(default))), default)
+            return max(int(self.parameter(name) or default), default)
         except ValueError:
             raise self.not_found() from None
 
@@ -216,9 +235,7 @@ def _get(call: _Call, segments: list[str]) -> Any:
             referring = registration.referring(state, schema, deleted=call.flag("deleted"))
             return call.page(sorted({each.id for each in referring}))
         case ["schemas"]:
-            schemas = _schemas(call, call.parameter("subjectPrefix"))
-            with_rule = [each for each in schemas if _has_rule(each, call.parameter("ruleType"))]
-            return [described(each) for each in call.page(with_rule)]
+            return _described_schemas(call)
         case ["schemas", "types"]:
             return supported_types()
         case ["schemas", "ids", schema_id, *rest]:
@@ -251,9 +268,7 @@ def _post(call: _Call, segments: list[str]) -> Outcome:
             return Outcome({})
         case ["subjects", name]:
             subject = call.subject(name)
-            found = registration.look_up(
-                state, subject, call.schema(subject), normalize=normalize, deleted=call.flag("deleted")
-            )
+            found = registration.look_up(state, call.schema(subject), normalize=normalize, deleted=call.flag("deleted"))
             return Outcome(described(_with_format(call, found)))
         case ["subjects", name, "versions"]:
             subject = call.subject(name)
@@ -301,20 +316,20 @@ def _delete(call: _Call, segments: list[str]) -> Outcome:
 
 
 def described(schema: StoredSchema) -> dict[str, Any]:
-    """A schema as the JSON of a response. Empty fields are left out."""
+    """A schema as the JSON of a response. Even empty metadata and rules are shown: they count in the GUID."""
     fields = {
         "subject": schema.subject,
         "version": schema.version,
         "id": schema.id,
         "guid": schema.guid,
         "schemaType": schema.type,
-        "references": [each._asdict() for each in schema.references],
+        "references": [each._asdict() for each in schema.references] or None,
         "metadata": schema.metadata,
         "ruleSet": schema.rule_set,
         "schema": schema.text,
-        "deleted": schema.deleted,
+        "deleted": schema.deleted or None,
     }
-    return {name: value for name, value in fields.items() if value or name == "subject"}
+    return {name: value for name, value in fields.items() if value is not None}
 
 
 def _without_place(description: dict[str, Any]) -> dict[str, Any]:
@@ -322,7 +337,7 @@ def _without_place(description: dict[str, Any]) -> dict[str, Any]:
 
 
 def _with_format(call: _Call, schema: StoredSchema) -> StoredSchema:
-    name = call.parameter("format")
+    name = call.parameter("format").lower()
     return replace(schema, text=with_format(call.state, schema, name)) if name else schema
 
 
@@ -336,7 +351,7 @@ def _with_references(call: _Call, schema: StoredSchema) -> StoredSchema:
 
 def _has_rule(schema: StoredSchema, kind: str) -> bool:
     """Whether the schema has a rule of the type `kind`. Always true if `kind` is empty."""
-    rules = [rule for group in (schema.rule_set or {}).values() for rule in group or ()]
+    rules = [rule for group in (schema.rule_set or {}).values() if isinstance(group, list) for rule in group]
     return not kind or any(rule.get("type") == kind for rule in rules)
 
 
@@ -344,25 +359,23 @@ def _version_number(text: str) -> int:
     text = text.strip()
     if text.lower() in ("latest", "-1"):
         return LATEST
-    number = _positive(text)
-    if number is None:
+    number = _integer(text)
+    if number is None or number < 1:
         raise invalid_version(text)
     return number
 
 
-def _positive(text: str) -> int | None:
-    """Parse an id or a version. None if the text cannot be one."""
-    is_short = len(text) <= len(str(INT_MAX))
-    return int(text) if is_short and text.isascii() and text.isdecimal() and 0 < int(text) <= INT_MAX else None
+def _integer(text: str) -> int | None:
+    """Parse an id or a version. None if the text is not a number of 32 bits."""
+    return int(text) if re.fullmatch(r"[+-]?[0-9]{1,10}", text) and abs(int(text)) <= INT_MAX else None
 
 
 def _version(call: _Call, name: str, version: str, *, deleted: bool = False) -> StoredSchema:
     """Find one version of a subject. A subject without a context is also found in other contexts."""
     subject, number = call.subject(name), _version_number(version)
     deleted = deleted or call.flag("deleted")
-    contexts = ["", *map(prefix_of, sorted(call.state.contexts))] if context_of(subject) == DEFAULT_CONTEXT else [""]
-    for prefix in contexts:
-        versions = call.state.versions(prefix + subject, deleted=deleted and number != LATEST)
+    for full_name in call.state.in_any_context(subject):
+        versions = call.state.versions(full_name, deleted=deleted and number != LATEST)
         found = next((each for each in reversed(versions) if number in (LATEST, each.version)), None)
         if found is not None:
             return found
@@ -370,28 +383,46 @@ def _version(call: _Call, name: str, version: str, *, deleted: bool = False) -> 
 
 
 def _subject_names(call: _Call) -> list[str]:
-    prefix = call.parameter("subjectPrefix", EVERY_CONTEXT if call.context == DEFAULT_CONTEXT else "")
-    return sorted({each.subject for each in _schemas(call, prefix)})
+    """A subject counts as deleted if all its versions are."""
+    prefix = call.parameter("subjectPrefix", EVERY_CONTEXT if call.context is None else "")
+    names = _with_prefix(call, call.state.subjects, prefix)
+    if call.flag("deletedOnly"):
+        return [name for name in names if not call.state.versions(name)]
+    return [name for name in names if call.state.versions(name, deleted=call.flag("deleted"))]
 
 
-def _schemas(call: _Call, prefix: str) -> list[StoredSchema]:
-    """The schemas whose subject begins with `prefix`.
+def _with_prefix(call: _Call, subjects: Iterable[str], prefix: str) -> list[str]:
+    """The subjects that begin with `prefix`, sorted.
 
     If `prefix` begins with `:*:`, the rest of it is matched against the subjects of every context."""
-    in_every_context = prefix.startswith(EVERY_CONTEXT)
-    prefix = prefix.removeprefix(EVERY_CONTEXT) if in_every_context else call.scope([prefix])
-    only_deleted, only_latest = call.flag("deletedOnly"), call.flag("latestOnly")
+    if prefix.startswith(EVERY_CONTEXT):
+        return sorted([each for each in subjects if split(each)[1].startswith(prefix.removeprefix(EVERY_CONTEXT))])
+    if prefix.startswith(":.") and ":" not in prefix[1:]:  # the beginning of the name of a context
+        return sorted([each for each in subjects if each.startswith(prefix)])
+    prefix = call.scope([prefix])
+    return sorted([each for each in subjects if context_of(each) == context_of(prefix) and each.startswith(prefix)])
+
+
+def _described_schemas(call: _Call) -> list[dict[str, Any]]:
+    """With `aliases`, the prefix also chooses aliases: the subjects that they stand for are listed."""
+    state, prefix = call.state, call.parameter("subjectPrefix")
+    # No subject has an association, so filters for one leave nothing.
+    if call.parameters.keys() & _ASSOCIATION_FILTERS and "NONE" not in call.parameters.get("lifecycle", ()):
+        return []
+    aliases: dict[str, list[str]] = {}
+    for name in _with_prefix(call, state.configs, prefix) if call.flag("aliases") else ():
+        if alias := state.configs[name].get("alias"):
+            aliases.setdefault(normalized(qualified(alias, name)), []).append(name)
+    only_deleted = call.flag("deletedOnly")
     found = []
-    for subject in sorted(call.state.subjects):
-        if not in_every_context and context_of(subject) != context_of(prefix):
-            continue
-        if not (split(subject)[1] if in_every_context else subject).startswith(prefix):
-            continue
-        versions = call.state.versions(subject, deleted=only_deleted or call.flag("deleted"))
-        if only_deleted:
-            versions = [each for each in versions if each.deleted]
-        found += versions[-1:] if only_latest else versions
-    return found
+    for subject in sorted({*_with_prefix(call, state.subjects, prefix), *aliases}):
+        versions = state.versions(subject, deleted=only_deleted or call.flag("deleted"))
+        versions = [each for each in versions if each.deleted or not only_deleted]
+        found += versions[-1:] if call.flag("latestOnly") else versions
+    return [
+        described(each) | ({"aliases": aliases[each.subject]} if each.subject in aliases else {})
+        for each in call.page([each for each in found if _has_rule(each, call.parameter("ruleType"))])
+    ]
 
 
 def _latest_with_metadata(call: _Call, subject: str) -> StoredSchema:
@@ -418,7 +449,7 @@ def _version_numbers(call: _Call, subject: str) -> list[int]:
 
 
 def _by_id(call: _Call, text: str, rest: list[str]) -> Any:
-    schema_id = _positive(text)
+    schema_id = _integer(text)
     if schema_id is None:
         raise call.not_found()
     subject = call.subject(call.parameter("subject"))
@@ -470,7 +501,7 @@ def _compatibility(call: _Call, subject: str, version: str | None = None) -> dic
             raise version_not_found(number)
     requested, is_verbose = call.schema(subject), call.flag("verbose")
     try:
-        messages = registration.check(call.state, subject, requested, previous, normalize=call.flag("normalize"))
+        messages = registration.check_compatibility(call.state, requested, previous, normalize=call.flag("normalize"))
     except RegistryError as error:
         if not is_verbose or error.code != INVALID_SCHEMA:
             raise

@@ -14,7 +14,7 @@ import msgspec
 
 from millstream.broker.extensions.schemas import records
 from millstream.broker.extensions.schemas.contracts import read_metadata, read_rules
-from millstream.broker.extensions.schemas.deletion import check_writable
+from millstream.broker.extensions.schemas.deletion import check_writable, removals
 from millstream.broker.extensions.schemas.errors import (
     RegistryError,
     invalid_compatibility,
@@ -23,22 +23,49 @@ from millstream.broker.extensions.schemas.errors import (
     no_subject_compatibility,
     no_subject_mode,
     not_permitted,
+    reference_exists,
     subject_not_found,
 )
 from millstream.broker.extensions.schemas.registration import Outcome
 from millstream.broker.extensions.schemas.state import DEFAULT_CONFIG, DEFAULT_MODE, RegistryState
-from millstream.broker.extensions.schemas.subjects import GLOBAL_CONTEXT, context_of, is_valid, prefix_of, split
+from millstream.broker.extensions.schemas.subjects import (
+    GLOBAL_CONTEXT,
+    context_of,
+    is_valid,
+    prefix_of,
+    qualified,
+    split,
+)
 
 LEVELS = (
     "NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"
 )  # fmt: skip
 MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT", "FORWARD")
-# The settings other than the compatibility level, each with the function that parses its value. Settings of Confluent's
-# registry that are not listed here are refused.
+POLICIES = ("STRICT", "LENIENT")
+# Nothing here acts on these, so they cannot be switched on. A config from another registry can have them.
+_NOT_SERVED = ("validateRules", "aliasForDeks")
+
+
+def _read_policy(value: Any) -> str | None:
+    if not value:
+        return None
+    if str(value).upper() not in POLICIES:
+        raise RegistryError(42203, f"Invalid compatibility policy. Valid values are {' and '.join(POLICIES)}")
+    return str(value).upper()
+
+
+_read_text = partial(msgspec.convert, type=str)
+_read_flag = partial(msgspec.convert, type=bool, strict=False)
+# The settings other than the compatibility level, each with the function that parses its value.
 _OTHER_SETTINGS: Mapping[str, Callable[[Any], Any]] = {
-    "alias": partial(msgspec.convert, type=str),
-    "normalize": partial(msgspec.convert, type=bool),
-    "compatibilityGroup": partial(msgspec.convert, type=str),
+    "alias": _read_text,
+    "aliasForDeks": _read_text,
+    "normalize": _read_flag,
+    "validateFields": _read_flag,
+    "validateNewSchemas": _read_flag,
+    "validateRules": _read_flag,
+    "compatibilityPolicy": _read_policy,
+    "compatibilityGroup": _read_text,
     "defaultMetadata": read_metadata,
     "overrideMetadata": read_metadata,
     "defaultRuleSet": read_rules,
@@ -60,18 +87,9 @@ def get_config(state: RegistryState, subject: str, *, default_to_global: bool) -
 
 def set_config(state: RegistryState, subject: str, request: Mapping[str, Any]) -> Outcome:
     """Change the config of a subject or context. A null removes a setting."""
-    changes = {}
-    for name, value in request.items():
-        if name == "compatibility":
-            if value is not None and str(value).upper() not in LEVELS:
-                raise invalid_compatibility()
-            changes["compatibilityLevel"] = value and str(value).upper()
-        elif name in _OTHER_SETTINGS:
-            try:
-                changes[name] = None if value is None else _OTHER_SETTINGS[name](value)
-            except msgspec.ValidationError as error:
-                raise RegistryError(400, f"{name}: {error}") from None
-        elif value:
+    changes = _changes(request)
+    for name in _NOT_SERVED:
+        if changes.get(name) and changes[name] != state.config_for(subject).get(name):
             raise RegistryError(422, f"the setting {name} is not supported")
     if not is_valid(subject, for_settings=True):
         raise invalid_subject(subject)
@@ -80,6 +98,30 @@ def set_config(state: RegistryState, subject: str, request: Mapping[str, Any]) -
     config = {name: value for name, value in config.items() if value is not None}
     response = {"compatibility" if name == "compatibilityLevel" else name: value for name, value in config.items()}
     return Outcome(response, [records.settings_record("CONFIG", subject, config)])
+
+
+def _changes(request: Mapping[str, Any]) -> dict[str, Any]:
+    """The settings in a request, by the names that they have in a response.
+
+    Clients write back configs that they have read, and newer ones add fields. So the level can have the name from a
+    response, and unknown fields are only refused if the request has nothing else."""
+    changes = {}
+    if "compatibility" in request or request.get("compatibilityLevel"):
+        level = request.get("compatibility")
+        if level is None:
+            level = request.get("compatibilityLevel") or None
+        if level is not None and str(level).upper() not in LEVELS:
+            raise invalid_compatibility()
+        changes["compatibilityLevel"] = level and str(level).upper()
+    for name, value in request.items():
+        if name in _OTHER_SETTINGS:
+            try:
+                changes[name] = None if value is None else _OTHER_SETTINGS[name](value)
+            except msgspec.ValidationError as error:
+                raise RegistryError(400, f"{name}: {error}") from None
+    if not changes and (unknown := [name for name, value in request.items() if value]):
+        raise RegistryError(422, f"the setting {unknown[0]} is not supported")
+    return changes
 
 
 def delete_config(state: RegistryState, subject: str) -> Outcome:
@@ -101,12 +143,12 @@ def get_mode(state: RegistryState, subject: str, *, default_to_global: bool) -> 
 def set_mode(state: RegistryState, subject: str, request: Mapping[str, Any], *, force: bool) -> Outcome:
     """Set the mode of a subject or context.
 
-    IMPORT lets clients choose ids. Without `force`, it needs an empty subject or context."""
+    A null removes it. IMPORT lets clients choose ids. Without `force`, it needs an empty subject or context."""
     if not is_valid(subject, for_settings=True):
         raise invalid_subject(subject)
     requested = request.get("mode")
     mode = None if requested is None else str(requested).upper()
-    if mode is not None and mode not in MODES:
+    if "mode" not in request or mode not in (None, *MODES):
         raise invalid_mode()
     if mode == "FORWARD" and subject != prefix_of(GLOBAL_CONTEXT):
         raise RegistryError(42204, "Forward mode only supported on global level")
@@ -115,7 +157,8 @@ def set_mode(state: RegistryState, subject: str, request: Mapping[str, Any], *, 
         schemas = [each for each in state.all_schemas() if _is_within(each.subject, subject)]
         if any(not each.deleted for each in schemas):
             raise not_permitted("Cannot import since found existing subjects")
-        written = [records.removal_record(each) for each in schemas]
+        _check_unreferenced(state, subject)
+        written = removals(state, schemas) if schemas else []
     return Outcome(
         {"mode": mode}, [*written, records.settings_record("MODE", subject, None if mode is None else {"mode": mode})]
     )
@@ -129,6 +172,15 @@ def delete_mode(state: RegistryState, subject: str, *, recursive: bool = False) 
     former = {"mode": state.modes.get(subject, DEFAULT_MODE) if is_known else None}
     within = [each for each in state.modes if recursive and each != subject and _is_within(each, subject)]
     return Outcome(former, [records.settings_record("MODE", each, None) for each in (subject, *within)])
+
+
+def _check_unreferenced(state: RegistryState, scope: str) -> None:
+    """Raises RegistryError 42206 if a schema outside of `scope` refers to one within it."""
+    for schema in state.all_schemas():
+        for reference in schema.references:
+            subject = qualified(reference.subject, schema.subject)
+            if _is_within(subject, scope) and not _is_within(schema.subject, scope):
+                raise reference_exists(subject, reference.version)
 
 
 def _is_within(subject: str, scope: str) -> bool:

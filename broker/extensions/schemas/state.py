@@ -10,7 +10,7 @@ from typing import Any
 from millstream.broker.coordination import Decision, TimerKey, TransactionalProducer
 from millstream.broker.extensions.schemas import records
 from millstream.broker.extensions.schemas.records import RegistryRecord, StoredSchema
-from millstream.broker.extensions.schemas.subjects import GLOBAL_CONTEXT, context_of, prefix_of
+from millstream.broker.extensions.schemas.subjects import DEFAULT_CONTEXT, GLOBAL_CONTEXT, context_of, prefix_of
 from millstream.protocol.records import ControlType
 
 logger = logging.getLogger(__name__)
@@ -60,6 +60,11 @@ class RegistryState:
 
     def latest(self, subject: str) -> StoredSchema | None:
         return next(reversed(self.versions(subject)), None)
+
+    def in_any_context(self, subject: str) -> list[str]:
+        """The full names under which a subject is searched: its own, and if it has no context, one for each context."""
+        others = sorted(self.contexts) if context_of(subject) == DEFAULT_CONTEXT else []
+        return [subject, *[prefix_of(context) + subject for context in others]]
 
     def with_id(self, context: str, schema_id: int) -> list[StoredSchema]:
         """All subject versions that have `schema_id` in this context, including soft-deleted ones."""

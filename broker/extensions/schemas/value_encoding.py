@@ -146,7 +146,7 @@ def _avro(text: str, references: Mapping[str, str]) -> _Format:
 def _json(text: str, references: Mapping[str, str]) -> _Format:
     from urllib.parse import urljoin
 
-    from jsonschema.exceptions import ValidationError
+    from jsonschema.exceptions import UnknownType, ValidationError
     from jsonschema.validators import Draft7Validator, validator_for
     from referencing import Registry
     from referencing.exceptions import Unresolvable
@@ -176,6 +176,8 @@ def _json(text: str, references: Mapping[str, str]) -> _Format:
             raise ValueError(f"the schema refers to {error.ref!r}, which it does not list") from None
         except OverflowError:
             raise ValueError("a number is too large to be checked") from None
+        except (UnknownType, TypeError, AttributeError):  # an imported schema was never checked
+            raise ValueError("a keyword of the schema has a value of the wrong kind") from None
         except re.error as error:
             raise ValueError(f"Python cannot read its pattern {error.pattern!r}: {error}") from None
         return b"", data

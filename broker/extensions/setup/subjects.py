@@ -10,7 +10,7 @@ from urllib.parse import quote
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient, RegistryRefused
 from millstream.broker.extensions.schemas.errors import RegistryError
-from millstream.broker.extensions.schemas.parsing import parse_text, supported_types
+from millstream.broker.extensions.schemas.parsing import check_text, supported_types
 from millstream.broker.extensions.schemas.registry_lookups import asking, result_of
 from millstream.broker.extensions.schemas.value_encoding import Encoder
 from millstream.broker.extensions.schemas.value_schemas import ValueSchema, find_references
@@ -124,7 +124,7 @@ class Subjects:
         registered."""
         if subject.type in supported_types():
             try:
-                parse_text(subject.type, subject.text, tuple(self._referred_texts(subject).items()), True, False)
+                check_text(subject.type, subject.text, tuple(self._referred_texts(subject).items()))
             except RegistryError as error:
                 raise SetupError(subject.place, f"schema {subject.name}: {error}") from None
 

@@ -105,7 +105,7 @@ def _parse(kind: str, text: str, references: Mapping[str, str]) -> Any:
     if kind == "JSON":
         from millstream.broker.extensions.schemas.json_schema import parse_json_schema
 
-        return parse_json_schema(text, references, is_new=False, normalize=False)
+        return parse_json_schema(text, references, normalize=False)
     if kind == "PROTOBUF":
         from millstream.broker.extensions.schemas.protobuf_schema import parse_protobuf
 

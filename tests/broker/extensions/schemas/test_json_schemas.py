@@ -13,7 +13,9 @@ from millstream.broker.extensions.schemas.json_schema import JsonSchema, parse_j
 
 def parse(schema: Any, **references: Any) -> JsonSchema:
     texts = {name.replace("_", "."): json.dumps(each) for name, each in references.items()}
-    return parse_json_schema(json.dumps(schema), texts, is_new=True, normalize=False)
+    parsed = parse_json_schema(json.dumps(schema), texts, normalize=False)
+    parsed.check(is_strict=False)
+    return parsed
 
 
 def closed(**properties: Any) -> dict[str, Any]:
@@ -23,12 +25,8 @@ def closed(**properties: Any) -> dict[str, Any]:
 def test_canonical_text_keeps_the_order_of_keys_unless_normalized() -> None:
     text = '{ "type": "number", "maximum": 1.50, "$comment": "é" }'
 
-    assert parse_json_schema(text, {}, is_new=True, normalize=False).text == (
-        '{"type":"number","maximum":1.50,"$comment":"é"}'
-    )
-    assert parse_json_schema(text, {}, is_new=True, normalize=True).text == (
-        '{"$comment":"é","maximum":1.50,"type":"number"}'
-    )
+    assert parse_json_schema(text, {}, normalize=False).text == ('{"type":"number","maximum":1.50,"$comment":"é"}')
+    assert parse_json_schema(text, {}, normalize=True).text == ('{"$comment":"é","maximum":1.50,"type":"number"}')
 
 
 @pytest.mark.parametrize(
@@ -127,7 +125,7 @@ def test_reference_and_name_of_a_listed_schema_are_relative_to_the_id(own_id: st
 
     def parsed(**customer: Any) -> JsonSchema:
         text = json.dumps({**customer, "$id": own_id} if own_id else customer)
-        return parse_json_schema(text, listed, is_new=True, normalize=False)
+        return parse_json_schema(text, listed, normalize=False)
 
     for customer in (parsed(properties={"a": {"$ref": reference}}), parsed(**{"$ref": reference})):
         assert json_problems(customer, customer) == []
@@ -143,7 +141,7 @@ def test_listed_schema_resolves_its_own_references(reference: str) -> None:
     }
     text = json.dumps({"$id": HERE, "properties": {"a": {"$ref": reference}}})
 
-    parsed = parse_json_schema(text, listed, is_new=True, normalize=False)
+    parsed = parse_json_schema(text, listed, normalize=False)
 
     assert json_problems(parsed, parse({"properties": {"a": INTEGER}})) == [("TYPE_CHANGED", "properties/a")]
 
@@ -188,7 +186,6 @@ def test_part_with_an_id_is_compared_with_its_own_references() -> None:
         return parse_json_schema(
             json.dumps({"$id": HERE, "properties": {"parts": parts}}),
             {"parts/amount.json": json.dumps(amount)},
-            is_new=True,
             normalize=False,
         )
 
@@ -247,8 +244,10 @@ def test_folder_in_the_id_of_a_part_counts_once(reference: str) -> None:
     ]
 
 
-def test_references_that_only_lead_to_each_other_are_refused() -> None:
+def test_references_that_only_lead_to_each_other_are_accepted_but_cannot_be_compared() -> None:
     definitions = {"a": {"$ref": "#/definitions/b"}, "b": {"$ref": "#/definitions/a"}}
 
+    schema = parse({"definitions": definitions, "properties": {"x": {"$ref": "#/definitions/a"}}})
+
     with pytest.raises(ValueError, match="refers to itself"):
-        parse({"definitions": definitions, "properties": {"x": {"$ref": "#/definitions/a"}}})
+        json_problems(schema, schema)

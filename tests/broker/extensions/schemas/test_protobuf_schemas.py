@@ -1,12 +1,28 @@
-"""Protobuf schemas: the canonical text, descriptors, references and compatibility. protoc runs in other processes."""
+"""Protobuf schemas: the canonical text, descriptors, references and compatibility."""
 
 from __future__ import annotations
 
-import pytest
+import base64
+from pathlib import Path
+from typing import Any
 
-from millstream.broker.extensions.schemas.parsing import field_numbers
+import grpc_tools
+import pytest
+from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
+from grpc_tools import protoc
+from support.schemas.memory_registry import read_table
+
 from millstream.broker.extensions.schemas.protobuf_compatibility import protobuf_problems
-from millstream.broker.extensions.schemas.protobuf_schema import ProtobufSchema, format_proto, parse_protobuf
+from millstream.broker.extensions.schemas.protobuf_schema import ProtobufSchema, parse_protobuf
+from millstream.broker.extensions.schemas.protobuf_tree import json_name
+from millstream.broker.extensions.schemas.protobuf_values import ProtobufValues
+
+GOOGLE_FILES = Path(grpc_tools.__file__).parent / "_proto"
+
+
+def format_proto(text: str) -> str:
+    return parse_protobuf(text, {}).text
+
 
 # In the layout of Confluent's registry.
 CANONICAL = """syntax = "proto3";
@@ -20,7 +36,10 @@ message Order {
   reserved 6, 7 to 8;
 
   int64 id = 1;
-  repeated string tags = 2 [deprecated = true, json_name = "labels"];
+  repeated string tags = 2 [
+    deprecated = true,
+    json_name = "labels"
+  ];
   map<string, Item> items = 3;
   optional int32 discount = 4;
   google.protobuf.Timestamp at = 5;
@@ -44,16 +63,15 @@ service Orders {
 
 
 def test_canonical_text_does_not_depend_on_comments_and_white_space() -> None:
-    written = "// An order.\n" + CANONICAL.replace("\n", " ").replace("[deprecated", "/* old */\n[ deprecated")
+    written = "// An order.\n" + CANONICAL.replace("\n", " ").replace("deprecated", "/* old */\ndeprecated")
 
     assert format_proto(written) == CANONICAL
     assert format_proto("\ufeff" + CANONICAL) == CANONICAL
-    assert format_proto("option (rule) = { max: 1 };message A{int32 a=1[(rule)={max:1}];}") == (
-        "option (rule) = { max: 1 };\n\nmessage A {\n  int32 a = 1 [(rule) = { max: 1 }];\n}\n"
+    assert format_proto("option (rule) = { max: 1 };message A{optional int32 a=1[(rule)={max:1}];}") == (
+        "\noption (rule) = {\n  max: 1\n};\n\nmessage A {\n  optional int32 a = 1 [(rule) = {\n    max: 1\n  }];\n}\n"
     )
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize("value", ["1e-3", "1.5E+10", "-2e5", ".5e-1", "-inf", "nan", "0x1F", "1."])
 def test_numbers_stay_in_one_piece(value: str) -> None:
     text = f'syntax = "proto2";\n\nmessage M {{\n  optional double rate = 1 [default = {value}];\n}}\n'
@@ -62,7 +80,6 @@ def test_numbers_stay_in_one_piece(value: str) -> None:
     assert parse_protobuf(text, {}).file.message_type[0].field[0].HasField("default_value")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("file", "message"),
     [
@@ -91,11 +108,36 @@ def test_comment_or_string_without_an_end_is_refused_without_searching_it_again(
 
 def test_fields_are_found_in_schemas_with_very_long_names() -> None:
     name = "a" * 500_000
+    text = f'syntax = "proto3"; message {name} {{ int32 {name} = 1; }}'
 
-    assert field_numbers(f"message {name} {{ int32 {name} = 1; }}") == [(name, "1")]
+    assert parse_protobuf(text, {}).may_be_in(text)
 
 
-@pytest.mark.slow
+def test_long_name_that_is_used_very_often_is_refused_before_it_fills_the_memory() -> None:
+    fields = "".join([f"N n{number} = {number};" for number in range(1000)])
+    schema = parse_protobuf(f'syntax = "proto3"; message {"a" * 500_000} {{ message N {{}} {fields} }}', {})
+
+    with pytest.raises(ValueError, match="names are too long"):
+        schema.check(is_strict=False)
+
+
+def test_very_many_ranges_cannot_share_options() -> None:
+    ranges = ", ".join(map(str, range(1, 1000)))
+
+    assert len(parse_protobuf(f"message M {{ extensions {ranges}; }}", {}).file.message_type[0].extension_range) == 999
+    with pytest.raises(ValueError, match="ranges can share their options"):
+        parse_protobuf(f"message M {{ extensions {ranges} [verification = UNVERIFIED]; }}", {})
+
+
+def test_messages_may_be_nested_deeper_than_protoc_allows_but_not_without_end() -> None:
+    def nested(depth: int) -> str:
+        return 'syntax = "proto3";' + "message M { M m = 1; " * depth + "}" * depth
+
+    parse_protobuf(nested(90), {}).check(is_strict=False)
+    with pytest.raises(ValueError, match="nested more than 100 levels"):
+        parse_protobuf(nested(10_000), {})
+
+
 def test_descriptor_is_the_same_schema_as_its_text() -> None:
     schema = parse_protobuf(CANONICAL, {})
 
@@ -103,7 +145,6 @@ def test_descriptor_is_the_same_schema_as_its_text() -> None:
     assert parse_protobuf(schema.serialized(), {}).file == schema.file
 
 
-@pytest.mark.slow
 def test_descriptor_with_an_edition_is_the_same_schema_as_its_text() -> None:
     text = """edition = "2023";
 package shop;
@@ -134,16 +175,90 @@ message Order {
     assert parse_protobuf(schema.serialized(), {}).file == schema.file
 
 
-@pytest.mark.slow
-def test_errors_of_protoc_are_reported() -> None:
-    with pytest.raises(ValueError, match=r'^schema.proto:\d+:\d+: "Missing" is not defined.$'):
-        parse_protobuf('syntax = "proto3"; message Order { Missing item = 1; }', {})
-    with pytest.raises(ValueError, match="is not a name that a schema can import"):
-        parse_protobuf('syntax = "proto3";', {"../item.proto": ""})
+def test_errors_name_the_line_or_the_type() -> None:
+    with pytest.raises(ValueError, match=r"^line 3: expected ';', but found '}'$"):
+        parse_protobuf('syntax = "proto3";\nmessage Order { int32 id = 1\n}', {})
+    with pytest.raises(ValueError, match="the type Missing is not defined"):
+        parse_protobuf('syntax = "proto3"; message Order { Missing item = 1; }', {}).check(is_strict=False)
 
 
-@pytest.mark.exhaustive
-@pytest.mark.slow
+def compiled_by_protoc(text: str, directory: Path) -> Any:
+    """The descriptor, without the JSON names that protoc fills in. None if protoc refuses the text."""
+    (directory / "schema.proto").write_text(text, encoding="utf-8")
+    output = directory / "descriptors"
+    options = [f"-I{directory}", f"-I{GOOGLE_FILES}", "--retain_options", f"--descriptor_set_out={output}"]
+    if protoc.main(["protoc", *options, "schema.proto"]):
+        return None
+    return without_usual_json_names(FileDescriptorSet.FromString(output.read_bytes()).file[0])
+
+
+def without_usual_json_names(part: Any) -> Any:
+    for field in [*getattr(part, "field", ()), *part.extension]:
+        if field.json_name == json_name(field.name):
+            field.ClearField("json_name")
+    for message in getattr(part, "message_type", None) or getattr(part, "nested_type", ()):
+        without_usual_json_names(message)
+    return part
+
+
+def test_descriptors_are_those_of_protoc(tmp_path: Path) -> None:
+    # These have the same meaning in other bytes: a number's digits, an empty list of options, an unpacked list.
+    others = ("custom options", "service", "defaults", "small default", "exponent with a plus")
+    rows = [row for row in read_table("confluent_answers")["schemas"] if row["name"].startswith("PROTOBUF")]
+    texts = [row["schema"] for row in rows if row["name"].removeprefix("PROTOBUF ") not in others]
+    texts += [(GOOGLE_FILES / f"google/protobuf/{name}.proto").read_text() for name in ("api", "struct", "type")]
+    compiled = {text: file for text in texts if (file := compiled_by_protoc(text, tmp_path)) is not None}
+
+    assert len(compiled) > 20
+    for text, file in compiled.items():
+        assert without_usual_json_names(parse_protobuf(text, {}).file) == file, text
+
+
+@pytest.mark.parametrize("members", ["{nested} {map}", "{map} {nested}"])
+def test_nested_message_keeps_its_index_beside_a_map(members: str, tmp_path: Path) -> None:
+    """Serializers take the index from the descriptor that protoc has generated for them."""
+    members = members.format(nested="message Item { string name = 1; }", map="map<string, Item> items = 1;")
+    text = f'syntax = "proto3"; message Order {{ {members} }}'
+    generated = compiled_by_protoc(text, tmp_path)
+
+    for sent in (text, base64.b64encode(generated.SerializeToString()).decode()):
+        served = parse_protobuf(parse_protobuf(sent, {}).text, {}).file
+        assert served.message_type[0].nested_type == generated.message_type[0].nested_type
+
+
+def test_values_are_read_with_a_map_as_java_writes_it_and_a_type_that_is_not_imported() -> None:
+    entry = "message AtEntry { option map_entry = true; string key = 1; google.protobuf.Duration value = 2; }"
+    text = f'syntax = "proto3"; message Order {{ repeated .Order.AtEntry at = 1; {entry} }}'
+    values = ProtobufValues(parse_protobuf(text, {}).serialized(), {})
+
+    assert values.read(b"".join(values.write({"at": {"a": "1s"}}))) == ({"at": {"a": "1s"}}, True)
+
+
+def test_option_in_several_statements_is_the_same_as_in_one_value() -> None:
+    """People write the first form, and Java's serializer the second."""
+
+    def schema(options: str, *, normalize: bool = False) -> ProtobufSchema:
+        rules = "message Rule { Rule text = 1; int32 min = 2; int32 max = 3; repeated Rule all = 4; }"
+        extension = "extend google.protobuf.FieldOptions { Rule rule = 5000; }"
+        text = f'syntax = "proto3"; {rules} {extension} message M {{ string a = 1 [{options}]; }}'
+        return parse_protobuf(text, {}, normalize=normalize)
+
+    several = "(rule).text.min = 1, (rule).text.max = 5"
+    one = schema("(rule) = { text: { min: 1, max: 5 } }")
+
+    assert one.likeness(schema(several))
+    assert one.likeness(parse_protobuf(schema(several, normalize=True).text, {}))
+    assert not one.likeness(schema("(rule).text.min = 1, (rule).text.max = 6"))
+    assert not schema("(rule) = { all: { min: 1, max: 5 } }").likeness(schema("(rule) = { all: [{min: 1}, {max: 5}] }"))
+
+
+def test_damaged_descriptor_is_refused() -> None:
+    file = FileDescriptorProto(message_type=[{"name": "M", "field": [{"name": "a", "number": 1, "oneof_index": 3}]}])
+
+    with pytest.raises(ValueError, match="damaged descriptor"):
+        parse_protobuf(base64.b64encode(file.SerializeToString()).decode(), {})
+
+
 def test_compatibility_follows_the_numbers_of_fields() -> None:
     item = 'syntax = "proto3"; message Item { %s name = 1; }'
 
@@ -180,14 +295,21 @@ def test_imported_messages_that_are_used_in_very_many_places_are_compared_in_lim
         protobuf_problems(schema("string"), schema("double"))
 
 
-@pytest.mark.slow
 def test_tags_of_fields_are_kept_in_the_text_of_a_descriptor() -> None:
     """Serializers encrypt the fields with these tags."""
-    meta = '[(confluent.field_meta) = { params: { key: "a", value: "b" }, tags: "PII" }]'
+    meta = '[(confluent.field_meta) = { params: [{ key: "a", value: "b" }], tags: ["PII"] }]'
     text = (
         'syntax = "proto3";\n\nimport "confluent/meta.proto";\nimport "confluent/type/decimal.proto";\n\n'
         f"message User {{\n  string name = 1 {meta};\n  .confluent.type.Decimal score = 2;\n}}\n"
     )
     schema = parse_protobuf(text, {})
 
-    assert parse_protobuf(schema.serialized(), {}).text == text
+    assert "PII" in schema.text
+    assert parse_protobuf(schema.serialized(), {}).text == schema.text
+
+
+def test_no_descriptor_is_served_without_the_tags_of_its_text() -> None:
+    schema = parse_protobuf('syntax = "proto3"; message M { string a = 1 [(confluent.field_meta).tags = 5]; }', {})
+
+    with pytest.raises(ValueError, match=r"the option confluent\.field_meta cannot be read"):
+        schema.serialized()

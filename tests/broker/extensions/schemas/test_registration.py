@@ -8,53 +8,10 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.schemas.memory_registry import Registry
 
-from millstream.broker.coordination import NO_TRANSACTION
 from millstream.broker.extensions.schemas import records
 from millstream.broker.extensions.schemas.errors import RegistryError
-from millstream.broker.extensions.schemas.routes import RegistryRequest, answer
-from millstream.broker.extensions.schemas.state import RegistryState
-
-
-class Registry:
-    """Applies requests to a state, and keeps the log with the records."""
-
-    def __init__(self) -> None:
-        self.state = RegistryState()
-        self.log: list[tuple[bytes, bytes | None]] = []
-
-    def __call__(self, method: str, target: str, body: Any = None) -> Any:
-        path, _, query = target.partition("?")
-        outcome = answer(self.state, RegistryRequest(method, path, query, json.dumps(body).encode()))
-        for record in outcome.records:
-            self.log.append(records.encode(record))
-            self.state.replay(record, len(self.log), NO_TRANSACTION)
-        return outcome.response
-
-    def refusal(self, method: str, target: str, body: Any = None) -> tuple[int, int]:
-        """The HTTP status and the error code."""
-        with pytest.raises(RegistryError) as error:
-            self(method, target, body)
-        return error.value.status, error.value.code
-
-    def register(self, subject: str, schema: Any, **rest: Any) -> int:
-        """The id of the schema."""
-        schema_id: int = self("POST", f"/subjects/{subject}/versions", {"schema": json.dumps(schema), **rest})["id"]
-        return schema_id
-
-    def reloaded(self, *, compacted: bool = False) -> Registry:
-        """A registry with the records of this one."""
-        other = Registry()
-        other.log = self.log
-        if compacted:
-            last = {key: offset for offset, (key, _) in enumerate(self.log)}
-            kept = [self.log[offset] for offset in sorted(last.values())]
-            other.log = [(key, value) for key, value in kept if value is not None]
-        for offset, (key, value) in enumerate(other.log):
-            record = records.decode(key, value)
-            assert record is not None
-            other.state.replay(record, offset, NO_TRANSACTION)
-        return other
 
 
 def record(*names: str) -> dict[str, Any]:
@@ -369,7 +326,7 @@ def test_contexts_have_their_own_subjects_and_ids() -> None:
         ("POST", "/subjects/a/versions", [], (400, 400)),
         ("POST", "/subjects/a/versions", {"schema": 3}, (400, 400)),
         ("POST", "/subjects/a/versions", {"schema": '"int"', "references": [{"name": "x"}]}, (400, 400)),
-        ("POST", "/subjects/a/versions", {"schema": '"int"', "metadata": {"properties": {"a": 1}}}, (400, 400)),
+        ("POST", "/subjects/a/versions", {"schema": '"int"', "metadata": {"properties": {"a": []}}}, (400, 400)),
         ("POST", "/subjects/a/versions", {"schema": '"int"', "ruleSet": {"domainRules": [1]}}, (400, 400)),
         ("POST", "/subjects/a/versions", {"schema": '"int"', "id": 2**31}, (400, 400)),
         (
@@ -380,7 +337,8 @@ def test_contexts_have_their_own_subjects_and_ids() -> None:
         ),
         ("POST", "/subjects/a/versions", {"schema": '"int"', "propagateSchemaTags": True}, (422, 422)),
         ("PUT", "/config/a", {"alias": 1}, (400, 400)),
-        ("PUT", "/config/a", {"validateFields": True}, (422, 422)),
+        ("PUT", "/config/a", {"validateRules": True}, (422, 422)),
+        ("PUT", "/config/a", {"compatability": "FULL"}, (422, 422)),
         ("POST", "/associations", {}, (404, 404)),
         ("POST", "/subjects/a/versions", None, (422, 422)),
         ("PUT", "/subjects/a", {}, (405, 405)),
