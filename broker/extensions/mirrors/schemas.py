@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import random
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, Protocol
 from urllib.parse import quote
@@ -28,8 +29,10 @@ from millstream.protocol.messages.internal import SchemaRegistryRequest, SchemaR
 # How many schemas one request lists. It is small, so that the response does not block the node's other clients for
 # long.
 PAGE_SCHEMAS = 100
-# The fields of a schema that are copied besides its text. Registries derive the rest, such as GUIDs, from these.
-FIELDS = ("schemaType", "references", "metadata", "ruleSet")
+# The fields of a schema that are copied besides its text. Confluent's registry derives the GUID from the others.
+FIELDS = ("schemaType", "references", "metadata", "ruleSet", "guid")
+# Settings that a registry may refuse. The others, such as the compatibility level, are then copied without them.
+OPTIONAL_SETTINGS = ("validateRules", "aliasForDeks")
 # How many schemas the message names when the target registry cannot be used because it has schemas of its own.
 NAMED_MAX = 3
 DEFAULT_CONTEXT = "."
@@ -378,10 +381,13 @@ def _begin_import(
 
 def _register(target: Registry, version: Version, schema: Schema, skip: Skip) -> None:
     body = {"id": schema["id"], "version": version[1], "schema": schema["schema"]}
-    body |= {name: schema[name] for name in FIELDS if schema.get(name)}
+    body |= {name: schema[name] for name in FIELDS if schema.get(name) not in (None, [])}
     answer = _ask(target, skip, version, "POST", f"{_path('subjects', version[0])}/versions", body)
     if answer is not None and answer.get("id") != schema["id"]:
         why = f"the registry has given it the id {answer.get('id')}, and records have the id {schema['id']}"
+        skip("schema", "version {1} of {0}".format(*version), why)
+    elif answer is not None and "guid" in body and answer.get("guid", body["guid"]) != body["guid"]:
+        why = f"the registry has given it the GUID {answer['guid']}, and records can have the GUID {body['guid']}"
         skip("schema", "version {1} of {0}".format(*version), why)
 
 
@@ -407,6 +413,12 @@ def _copy_config(source: Registry, target: Registry, subject: str, skip: Skip, *
         target.ask("PUT", path, changes)
     except RegistryRefused as error:
         skip("schema setting", subject or "of all subjects", str(error))
+        others = {name: value for name, value in changes.items() if name not in OPTIONAL_SETTINGS}
+        if others != changes and any(
+            (known or {}).get(name) != config[name] for name in config.keys() - OPTIONAL_SETTINGS
+        ):
+            with suppress(RegistryRefused):
+                target.ask("PUT", path, others)
 
 
 def _path_of(version: Version) -> str:

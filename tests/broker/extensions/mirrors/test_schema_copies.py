@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from support.schemas.memory_registry import read_table
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import read_answer
@@ -14,6 +15,7 @@ from millstream.broker.coordination import NO_TRANSACTION
 from millstream.broker.extensions.mirrors.schemas import copy_configs, copy_schemas, end_import, topic_subjects
 from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.schemas.errors import RegistryError
+from millstream.broker.extensions.schemas.records import settings_record
 from millstream.broker.extensions.schemas.registry import error_response
 from millstream.broker.extensions.schemas.routes import RegistryRequest, answer
 from millstream.broker.extensions.schemas.state import RegistryState
@@ -216,3 +218,29 @@ def test_copy_assigns_ids_only_when_nothing_is_copied_any_more() -> None:
     source.register("late", '"float"')
     [(_, name, why)] = copied(source, target, may_begin=False)
     assert (name, "accepts new schemas itself" in why) == ("1 versions", True)
+
+
+def test_awkward_schemas_keep_their_texts_ids_and_guids() -> None:
+    source, target = Registry(), Registry()
+    source.ask("PUT", "/mode", {"mode": "IMPORT"})
+    source.ask("PUT", "/config", {"normalize": True, "validateFields": True, "validateNewSchemas": False})
+    rows = [row for row in read_table("confluent_answers")["schemas"] if isinstance(row["confluent"][0], str)]
+    for number, row in enumerate(rows, 1):
+        source.register(f"s{number}", row["confluent"][0], schemaType=row["name"].split()[0], id=number)
+    source.register("empty-metadata", '"int"', id=1000, metadata={})
+    source.register("foreign-guid", '"long"', id=1001, guid="00000000-0000-0000-0000-000000000001")
+
+    assert copied(source, target) == []
+    for path in ("/schemas", "/config"):
+        assert target.ask("GET", path) == source.ask("GET", path)
+
+
+def test_level_is_copied_although_another_setting_is_refused() -> None:
+    source, target = Registry(), Registry()
+    config = settings_record("CONFIG", "", {"compatibilityLevel": "FULL", "validateRules": True})
+    source._state.replay(config, 0, NO_TRANSACTION)
+
+    [(_, _, why)] = copied(source, target)
+
+    assert "validateRules" in why
+    assert target.ask("GET", "/config") == {"compatibilityLevel": "FULL"}

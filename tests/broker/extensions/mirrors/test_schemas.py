@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -10,7 +11,12 @@ from urllib.request import Request, urlopen
 import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
+from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
+from google.protobuf.descriptor_pb2 import FileDescriptorSet
+from google.protobuf.message_factory import GetMessages
+from grpc_tools import protoc
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import create_topic, deliver, producer, read_partition
 from support.processes.ports import free_ports
@@ -192,3 +198,56 @@ def test_address_of_the_registry_is_checked_and_its_login_not_shown(
     output = capfd.readouterr()
     assert '"schema.registry.url": "http://127.0.0.1:' in output.out
     assert "tr0ub4dor" not in output.out + output.err + target.log_path.read_text()
+
+
+PAYMENT = """syntax = "proto3";
+package shop;
+message Payment {
+  message Line { int64 cents = 1; }
+  oneof method { string card = 2; string account = 3; }
+  map<string, Line> lines = 1;
+  optional string note = 4 [deprecated = true, json_name = "text"];
+}
+"""
+PRICE = '{"type": "record", "name": "Price", "fields": [{"name": "net", "type": "double", %s}]}'
+NAME = '{"title": "Name", "type": "object", "properties": {"first": {"type": "string", "examples": ["Ada"]}}}'
+
+
+def test_records_of_confluents_serializers_stay_readable_with_awkward_schemas(
+    start_broker: StartBroker, tmp_path: Path
+) -> None:
+    """Each serializer writes with `auto.register.schemas`, and with a schema that was registered for it."""
+    source, target = (start_broker(with_registry(), name=name) for name in ("source", "target"))
+    (tmp_path / "payment.proto").write_text(PAYMENT)
+    assert not protoc.main(["protoc", f"-I{tmp_path}", f"--descriptor_set_out={tmp_path}/set", "payment.proto"])
+    payment = GetMessages(FileDescriptorSet.FromString((tmp_path / "set").read_bytes()).file)["shop.Payment"]
+    there, here = (SchemaRegistryClient({"url": of_registry(node)}) for node in (source, target))
+    registered = {"AVRO": PRICE % '"b": 1, "a": 2', "JSON": NAME, "PROTOBUF": PAYMENT}
+    values = {"AVRO": {"net": 1.5}, "JSON": {"first": "Ada"}, "PROTOBUF": payment(card="x", lines={"a": {"cents": 5}})}
+    topics = {f"{kind}-{registers}": (kind, registers) for kind in values for registers in (True, False)}
+    for topic, (kind, registers) in topics.items():
+        if not registers:
+            register(source, f"{topic}-value", {"schemaType": kind, "schema": registered[kind]})
+        settings = {"auto.register.schemas": registers}
+        if kind == "PROTOBUF":
+            serialize = ProtobufSerializer(payment, there, settings)
+        elif kind == "JSON":
+            serialize = JSONSerializer(NAME, there, conf=settings)
+        else:
+            serialize = AvroSerializer(there, PRICE % '"a": 2, "b": 1', conf=settings)
+        value = serialize(values[kind], SerializationContext(topic, MessageField.VALUE))
+        deliver(producer(source.bootstrap), topic, [{"value": value}])
+
+    create = ["mirrors", "create", "main", "--from", source.bootstrap, "--schema-registry", of_registry(source)]
+    assert not run([*create, "-b", target.bootstrap])
+    assert not run(["mirrors", "promote", "main", "-b", target.bootstrap])
+
+    assert ask(target, "/schemas") == ask(source, "/schemas")
+    deserializers = {
+        "AVRO": AvroDeserializer(here),
+        "JSON": JSONDeserializer(None, schema_registry_client=here),
+        "PROTOBUF": ProtobufDeserializer(payment, None, here),
+    }
+    for topic, (kind, _) in topics.items():
+        [record] = read_partition(target.bootstrap, topic)
+        assert deserializers[kind](record.value(), SerializationContext(topic, MessageField.VALUE)) == values[kind]
