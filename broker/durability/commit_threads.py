@@ -121,10 +121,6 @@ class CommitThreads:
         except Exception as error:  # noqa: BLE001 - see `_fail`
             self._fail(error)
 
-    @property
-    def is_writing(self) -> bool:
-        return self._running_count > len(self._written)
-
     def activity(self) -> CommitActivity:
         """A commit counts only while it is being written, so that a busy event loop does not look like a slow disk."""
         writing = [writer.appended_bytes for writer in self._writing()]

@@ -521,8 +521,11 @@ class PartitionTable:
         if finalized(self._image)[METADATA_VERSION] < SEGMENT_ONLY_MIN_LEVEL:
             return None
         # A backup that begins after this check finds the records in the segments, where they are already written.
-        with self._changing_files() as is_allowed:
-            return committer if is_allowed else None
+        try:
+            with self._changing_files() as is_allowed:
+                return committer if is_allowed else None
+        except OSError:  # the lock is not available, as NFS may report. A copy in the journal is always right.
+            return None
 
     @property
     def commit_waiter_count(self) -> int:

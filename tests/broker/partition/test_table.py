@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import itertools
+from contextlib import nullcontext
 
 import pytest
 from simulation import SimulatedFilesystem
@@ -20,6 +21,7 @@ from millstream.broker.event_loop.slices import SLICE_MS, finish
 from millstream.broker.log import LogConfig, LogManager
 from millstream.broker.metadata import (
     EMPTY_IMAGE,
+    METADATA_VERSION,
     BrokerChangeRecord,
     MetadataDelta,
     MetadataRecord,
@@ -34,6 +36,8 @@ from millstream.broker.metadata import (
     RemoveTopicRecord,
     TopicRecord,
 )
+from millstream.broker.metadata.features import NEWEST_LEVEL
+from millstream.broker.metadata.records import FeatureLevelRecord
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.platform.clock import SystemClock
 from millstream.protocol.errors import ErrorCode
@@ -356,3 +360,15 @@ def test_no_storage_error_is_logged_when_a_topic_is_deleted_during_a_write(caplo
 
         assert errors == [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]
         assert caplog.text == ""
+
+
+def test_journal_gets_the_records_when_the_lock_against_backups_is_not_available() -> None:
+    def refuse():
+        raise OSError(errno.ENOLCK, "No locks available")
+
+    with data_node() as node:
+        node.metadata.propose(FeatureLevelRecord(METADATA_VERSION, NEWEST_LEVEL))
+        node.partitions.write_large_once(lambda: nullcontext(True))
+        assert node.partitions.references() is node.committer
+        node.partitions.write_large_once(refuse)
+        assert node.partitions.references() is None
