@@ -28,6 +28,8 @@ REFUSAL = "the disk of this broker does not answer"
 COPY_TIMEOUT_S = 20.0
 # How long it then waits for the controller to remove the followers that still lack some from the in-sync sets.
 REMOVAL_TIMEOUT_S = 3.0
+# How long a node without the broker role serves on. Brokers that stop at the same time need it for their handover.
+BROKERS_TIMEOUT_S = 2.0
 
 
 class Failover:
@@ -64,6 +66,9 @@ class Failover:
         """Begin the stop: hand over as before a preferred election (`controller/handovers.py`), but unasked.
 
         acks=1 waits for the in-sync replicas until the process ends, also where no successor is found."""
+        if not self._core.dynamic_config.static.is_broker:
+            await self._lifecycle.while_others_run(asyncio.Event().wait, BROKERS_TIMEOUT_S)
+            return
         self._status.stop_requested()
         self._act()
         await self._lifecycle.while_others_run(self._may_stop.wait, COPY_TIMEOUT_S)

@@ -110,6 +110,7 @@ class LeaderRole:
         self.removes_lacking = False
         self.promise = Promise(self)
         self.proposal: Proposal | None = None
+        self._was_refused = False
         self.replicas: tuple[int, ...] = ()
         self.isr: tuple[int, ...] = ()
         self._adding_replicas: tuple[int, ...] = ()
@@ -304,9 +305,13 @@ class LeaderRole:
             kept = storing
         if self.removes_lacking:
             kept -= self._lacking()
-        wanted = tuple(node_id for node_id in self.replicas if node_id in kept or self._may_join(node_id, now_ms))
+        # The controller may refuse a new member until this leader has handed over, which those that must leave prevent.
+        if not self._was_refused or kept == set(self.isr):
+            kept |= {node_id for node_id in self.replicas if self._may_join(node_id, now_ms)}
+        wanted = tuple(node_id for node_id in self.replicas if node_id in kept)
         if set(wanted) == set(self.isr):
             return None
+        self._was_refused = False
         epochs = tuple(self._known_epoch(node_id) for node_id in wanted)
         self.proposal = Proposal(wanted, epochs, self.partition_epoch)
         self.isr_or_config_changed()
@@ -337,7 +342,7 @@ class LeaderRole:
     def refused(self, proposal: Proposal) -> None:
         """Drop `proposal`, which the controller has refused for good."""
         if self.proposal == proposal:
-            self.proposal = None
+            self.proposal, self._was_refused = None, True
             self.isr_or_config_changed()
 
     def drop_lagging_joiners(self, now_ms: int) -> None:

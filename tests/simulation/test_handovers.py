@@ -9,11 +9,12 @@ from millstream.broker.controller import Reassignment
 from millstream.protocol.errors import ErrorCode
 from simulation.blocking import SYNCS
 from simulation.clients import admin_move_replicas
-from simulation.cluster import CLIENT_PORT
+from simulation.cluster import CLIENT_PORT, SimulatedCluster
 from simulation.scarce_resources import NarrowLink
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
 from simulation.test_leases import SESSION_S, lose_controller, others, produce
 from simulation.test_transaction_scenarios import create_topic, run
+from simulation.world import World
 
 pytestmark = pytest.mark.slow
 
@@ -140,6 +141,64 @@ def test_reassignment_ends_only_when_the_slow_successor_has_all_records(cluster)
 
     cluster.world.run_until(lambda: slow.leads(TOPIC, 0), within_s=20)
     assert len(slow.records(TOPIC, 0)) == 1
+
+
+@pytest.mark.exhaustive
+def test_follower_that_falls_behind_for_good_does_not_hold_up_a_reassignment(cluster):
+    """It must leave the in-sync set although the leader cannot hand over, because until then the leader never can."""
+    leader = leader_of(cluster)
+    new, slow = sorted(others(cluster, leader), key=lambda each: each is not controller_of(cluster))
+    move(cluster, [leader, slow])
+    cluster.world.network.narrow_links = {(leader.machine.name, slow.machine.name): NarrowLink(cluster.world, 5_000)}
+    assert produce(cluster, leader, acks=1, value=bytes(900_000)) is ErrorCode.NONE
+
+    move(cluster, [slow, new])
+
+    cluster.world.run_until(lambda: new.leads(TOPIC, 0), within_s=60)
+    assert len(new.records(TOPIC, 0)) == 1
+
+
+@pytest.fixture
+def separate():
+    """Three brokers, and a controller without the broker role."""
+    world = World(seed=1)
+    cluster = SimulatedCluster(world, controllers=1)
+    cluster.start()
+    world.run_until(cluster.is_ready, within_s=10)
+    yield cluster
+    assert not world.faults
+    world.close()
+
+
+def test_separate_controller_stops_soon_while_the_brokers_stay(separate):
+    [controller] = separate.controllers.values()
+
+    controller.ask_to_stop()
+
+    separate.world.run_until(lambda: not controller.is_running, within_s=3)
+
+
+@pytest.mark.exhaustive
+def test_separate_controller_serves_the_brokers_that_stop_with_it(separate):
+    """Otherwise the followers would stay in the in-sync set without the records."""
+    world = separate.world
+    create_topic(separate, TOPIC, list(separate.brokers))
+    world.run_for(1)
+    leader = leader_of(separate)
+    build_backlog(separate, leader)
+
+    for node in separate.nodes.values():
+        node.ask_to_stop()
+    world.run_until(lambda: not separate.running_nodes, within_s=10)
+
+    world.network.narrow_links = {}
+    for node in separate.nodes.values():
+        if node is not leader:
+            node.start()
+    world.run_for(2 * SESSION_S)
+    leader.start()
+    world.run_until(separate.is_quiet, within_s=20)
+    assert len(leader.records(TOPIC, 0)) == RECORDS
 
 
 @pytest.mark.exhaustive
