@@ -1,9 +1,10 @@
 """Implementation of `millstream bench`: parses the options, runs the benchmark and writes the results.
 
 Exit codes:
-0  success, and all acknowledged records were read back
-1  the benchmark failed
-2  the command line is wrong; or records were lost, duplicated, out of order or corrupted, or no record was measured
+0    success, and all acknowledged records were read back
+1    the benchmark failed
+2    the command line is wrong; or records were lost, duplicated, out of order or corrupted, or no record was measured
+130  the run was interrupted, and found no such fault in its records
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from millstream.broker.tools.bench.target import describe_target
 from millstream.broker.tools.bench.topic import CLUSTER_DEFAULT, TopicWishes, topic_for_run
 from millstream.protocol import KafkaError, ProtocolError
 
-SUCCESS, FAILURE, USAGE_ERROR, FAULTS_FOUND = 0, 1, 2, 2
+SUCCESS, FAILURE, USAGE_ERROR, FAULTS_FOUND, INTERRUPTED = 0, 1, 2, 2, 130
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,12 +67,14 @@ def execute(arguments: Mapping[str, Any]) -> int:
         _require_writable(outputs)
         exit_code = FAILURE
         wishes = TopicWishes(fields["topic"], fields["partitions"], fields["replication_factor"])
-        result = _run(options, wishes, outputs)
+        result, is_interrupted = _run(options, wishes, outputs)
         _write(result, outputs)
     except (ClientError, KafkaError, ProtocolError) as error:
         return _print_error(str(error), exit_code)
     except OSError as error:
         return _print_error(f"cannot write {error.filename or 'the results'}: {error.strerror or error}", exit_code)
+    if is_interrupted and (result.verification is None or result.verification.is_clean):
+        return INTERRUPTED
     return SUCCESS if result.is_clean else FAULTS_FOUND
 
 
@@ -104,10 +107,9 @@ def _settings(items: list[str]) -> dict[str, str]:
     return found
 
 
-def _run(options: BenchOptions, wishes: TopicWishes, outputs: Outputs) -> BenchResult:
-    """Measure, and print the result. With --json, stdout gets nothing else."""
+def _run(options: BenchOptions, wishes: TopicWishes, outputs: Outputs) -> tuple[BenchResult, bool]:
+    """Measure, and print the result. With --json, stdout gets nothing else. Also returns whether Ctrl-C was pressed."""
     console = Console(highlight=False, markup=False, stderr=outputs.as_json)
-    interrupt = Interrupt()
     progress = Progress(
         console,
         total_s=options.duration_s,
@@ -116,6 +118,7 @@ def _run(options: BenchOptions, wishes: TopicWishes, outputs: Outputs) -> BenchR
         quiet=outputs.quiet,
         verbose=outputs.verbose,
     )
+    interrupt = Interrupt(has_results=lambda: progress.has_measured)
     with interrupt, progress, ExitStack() as stack:
         observer: Observer = progress
         if outputs.prometheus_port is not None:
@@ -123,11 +126,11 @@ def _run(options: BenchOptions, wishes: TopicWishes, outputs: Outputs) -> BenchR
         result = _measure(options, wishes, progress, observer, interrupt.is_set)
     if outputs.as_json:
         sys.stdout.write(json.dumps(result.as_json(), indent=2 if sys.stdout.isatty() else None) + "\n")
-        return result
-    console.print(result_table(result))
-    if outputs.verbose:
-        console.print(workers_table(result))
-    return result
+    else:
+        console.print(result_table(result))
+        if outputs.verbose:
+            console.print(workers_table(result))
+    return result, interrupt.is_set()
 
 
 def _measure(
@@ -153,9 +156,11 @@ def _measure(
 class Interrupt:
     """Handles Ctrl-C. The first one stops the run early and still shows its results; the second one aborts.
 
-    SIGTERM and SIGHUP abort, too. They raise KeyboardInterrupt, so that the run still removes its topic."""
+    SIGTERM, SIGHUP, and a Ctrl-C before there are results, abort too. They raise KeyboardInterrupt, so that the run
+    still removes its topic."""
 
-    def __init__(self) -> None:
+    def __init__(self, has_results: Callable[[], bool] = lambda: True) -> None:
+        self._has_results = has_results
         self._is_set = False
 
     def is_set(self) -> bool:
@@ -166,7 +171,7 @@ class Interrupt:
         # Handle only signals that have their default action, so that SIGHUP stays ignored under nohup.
         self._ending = [each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) is signal.SIG_DFL]
         for number in self._ending:
-            signal.signal(number, signal.default_int_handler)
+            signal.signal(number, self._abort)
 
     def __exit__(self, *exception: object) -> None:
         for number in self._ending:
@@ -176,7 +181,15 @@ class Interrupt:
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
         self._is_set = True
         signal.signal(signal.SIGINT, self._previous_handler)
-        sys.stderr.write("millstream: stopping; the results follow. Press Ctrl-C again to abort.\n")
+        if not self._has_results():
+            self._abort(number, frame)
+        _say("stopping; the results follow. Press Ctrl-C again to abort.")
+
+    def _abort(self, number: int, frame: FrameType | None) -> None:
+        # `timeout` and a closing terminal send their signal twice. The second must not stop the removal of the topic.
+        for each in self._ending:
+            signal.signal(each, lambda *_: None)
+        raise KeyboardInterrupt
 
 
 def _require_writable(outputs: Outputs) -> None:

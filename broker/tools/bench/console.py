@@ -28,7 +28,9 @@ def error_name(name: str) -> str:
 
 
 class Progress:
-    """Shows the progress of a run: one line that is updated on a terminal, else a new line every `interval_s`."""
+    """Shows the progress of a run: one line that is updated on a terminal, else a new line every `interval_s`.
+
+    Each line covers the time since the one before, so the lines of a log cover the whole run."""
 
     def __init__(
         self,
@@ -48,6 +50,8 @@ class Progress:
         self._verbose = verbose
         self._last_line_s = 0.0
         self._failed = 0
+        self._unshown = Second(0.0)  # the sum of the seconds since the last line
+        self.has_measured = False
         self._live = Live(console=console, refresh_per_second=4, transient=True) if console.is_terminal else None
 
     def __enter__(self) -> Progress:
@@ -58,14 +62,16 @@ class Progress:
     def __exit__(self, *exception: object) -> None:
         if self._live is not None:
             self._live.stop()
+        elif exception[0] is None:
+            self._show_seconds()
 
-    def say(self, message: str) -> None:
+    def say(self, message: str, *, style: str = "dim") -> None:
         if self._quiet:
             return
         if self._live is not None:
-            self._live.update(Text(message, style="dim"))
+            self._live.update(Text(message, style=style))
         else:
-            self._console.print(message, highlight=False)
+            self._console.print(message, highlight=False, soft_wrap=True)
 
     def on_plan(self, lines: list[str]) -> None:
         if self._verbose:
@@ -79,25 +85,39 @@ class Progress:
     def on_start(self) -> None:
         self.say(f"Warming up for {self._warmup_s:g} s." if self._warmup_s else "Running.")
 
+    def on_step(self, text: str) -> None:
+        self._show_seconds()
+        self.say(text)
+
     def on_verify(self, records: int) -> None:
         if self._live is not None:
             self.say(f"Checking for lost records: {records:,} read back.")
 
     def on_second(self, second: Second) -> None:
         self._failed += second.failed
-        if self._quiet or not second.elapsed_s:
+        self.has_measured = True
+        unshown = self._unshown
+        unshown.at_s = second.at_s
+        unshown.elapsed_s += second.elapsed_s
+        unshown.records += second.records
+        unshown.bytes += second.bytes
+        unshown.latencies.merge(second.latencies)
+        if self._live is not None or second.at_s - self._last_line_s >= self._interval_s - 0.5:
+            self._show_seconds()
+
+    def _show_seconds(self) -> None:
+        shown, self._unshown = self._unshown, Second(0.0)
+        if self._quiet or not shown.elapsed_s:
             return
-        line = (
-            f"{second.at_s:5.0f}/{self._total_s:.0f} s  Rate: {second.records / second.elapsed_s:,.0f} msg/s | "
-            f"{second.bytes / second.elapsed_s / MEBIBYTE:,.1f} MB/s | "
-            f"p50: {duration_text(second.p50_us)} | "
-            f"p99: {duration_text(second.p99_us)} | errors: {self._failed:,}"
-        )
-        if self._live is not None:
-            self._live.update(Text(line))
-        elif second.at_s - self._last_line_s >= self._interval_s - 0.5:
-            self._last_line_s = second.at_s
-            self._console.print(line, highlight=False, soft_wrap=True)
+        self._last_line_s, latencies = shown.at_s, shown.latencies
+        parts = [
+            f"{shown.at_s:5.0f}/{self._total_s:.0f} s  Rate: {shown.records / shown.elapsed_s:,.0f} msg/s",
+            f"{shown.bytes / shown.elapsed_s / MEBIBYTE:,.1f} MB/s",
+        ]
+        if latencies.count:
+            parts += [f"p{share}: {duration_text(latencies.percentile_us(share))}" for share in (50, 99)]
+            parts.append(f"max: {duration_text(latencies.max_us)}")
+        self.say(" | ".join([*parts, f"errors: {self._failed:,}"]), style="")
 
 
 def result_table(result: BenchResult) -> RenderableType:
@@ -163,7 +183,8 @@ def _acks_text(options: BenchOptions, target: Target | None) -> str:
 def _records_text(result: BenchResult) -> str:
     options = result.options
     if options.mode == "consume":
-        return f"{result.total_bytes // max(result.total_messages, 1):,} B on average, as fetched"
+        size = f"{result.total_bytes // max(result.total_messages, 1):,} B on average"
+        return f"{size}, estimated from a sample of the batches" if options.client == "raw" else size
     payload = options.payload
     kind = "lines of a file" if payload.file else payload.pattern
     parts = [f"{payload.mean_size:,} B{' on average' if payload.varies else ''}", kind]

@@ -14,6 +14,7 @@ from millstream.broker.tools.bench.cluster import Connect
 from millstream.broker.tools.bench.fetch_frames import (
     FetchFrame,
     TimestampReader,
+    ValueSampler,
     next_offset,
     parse_fetch_response,
     walk_batches,
@@ -101,7 +102,9 @@ class ConsumeConnection:
 
 
 class ConsumeLoop:
-    """Runs consumers for the time of a `Window`. `on_tick` receives the counts of each interval."""
+    """Runs consumers for the time of a `Window`. `on_tick` receives the counts of each interval.
+
+    `mean_value_bytes` is None if the records are not those of this run."""
 
     def __init__(
         self,
@@ -109,12 +112,15 @@ class ConsumeLoop:
         reconnector: Reconnector[ConsumeConnection],
         *,
         timestamps: bool,
+        mean_value_bytes: int | None,
         on_tick: Callable[[Tally], None],
     ) -> None:
         self.connections = connections
         self.on_tick = on_tick
         self.errors: dict[str, int] = {}
         self._timestamps = TimestampReader() if timestamps else None
+        self._mean_value_bytes = mean_value_bytes
+        self._sampler = ValueSampler()
         self._poller = new_poller()
         self._by_fd: dict[int, ConsumeConnection] = {}
         self._reconnector = reconnector
@@ -208,7 +214,10 @@ class ConsumeLoop:
             connection.offsets[index] = offset
             connection.records_left -= count
             tally.records += count
-            tally.bytes += batches[-1] - position
+            if self._mean_value_bytes is None:
+                tally.bytes += self._sampler.value_bytes(buffer, batches)
+            else:
+                tally.bytes += count * self._mean_value_bytes
             if self._timestamps is not None:
                 sent = self._timestamps.read(buffer, batches)
                 tally.latencies_us.extend([(arrived - instant) // 1000 for instant in sent])

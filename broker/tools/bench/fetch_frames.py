@@ -6,17 +6,25 @@ every request names all partitions of its connection.
 
 from __future__ import annotations
 
+import bisect
 import itertools
+import random
 import struct
+import time
+from contextlib import suppress
 
 from millstream.broker.tools.bench.payload import IdentityReader, is_compressed
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError, encode
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import RequestHeader, encode_request_header
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from millstream.protocol.records import read_batch_header, read_records
 
 FETCH_VERSION = 11
 CLIENT_ID = "millstream-bench"
+# A consumer spends at most this share of its time on decoding batches, and decodes none that is larger.
+SAMPLING_SHARE_MAX = 0.02
+SAMPLE_BYTES_MAX = 64 << 20
 
 _CORRELATION_ID_AT = 8
 _PLACEHOLDER = 0x7A5B_3C1D_0000_0000  # marks the offset fields; occurs nowhere else in the request
@@ -135,3 +143,32 @@ class TimestampReader:
             if not is_compressed(buffer, start)
         ]
         return [identity[2] for identity in identities if identity is not None]
+
+
+class ValueSampler:
+    """Estimates the size of the values in fetched batches, which every mode counts.
+
+    Decoding all batches would make the consumer slower than the broker. So a sample gives the ratio of the values to
+    the fetched bytes."""
+
+    def __init__(self) -> None:
+        self._value_bytes = self._batch_bytes = 0
+        self._due_s = 0.0
+
+    def value_bytes(self, buffer: bytearray | bytes, positions: list[int]) -> int:
+        """The estimate for the batches at `positions`, as `walk_batches` returns them."""
+        if (began_s := time.monotonic()) >= self._due_s:
+            # Any byte is as likely to be sampled, so that small batches such as transaction markers do not dominate.
+            place = bisect.bisect(positions, random.randrange(positions[0], positions[-1]))
+            self._sample(bytes(buffer[positions[place - 1] : positions[place]]))
+            self._due_s = began_s + (time.monotonic() - began_s) / SAMPLING_SHARE_MAX
+        fetched = positions[-1] - positions[0]
+        return round(fetched * self._value_bytes / self._batch_bytes) if self._batch_bytes else fetched
+
+    def _sample(self, batch: bytes) -> None:
+        with suppress(KafkaError):  # a batch that cannot be decoded is no sample
+            header = read_batch_header(batch)
+            if not header.is_control:
+                records = read_records(batch, 0, header, decompressed_bytes_max=SAMPLE_BYTES_MAX)
+                self._value_bytes += sum([len(record.value or b"") for record in records])
+                self._batch_bytes += len(batch)

@@ -38,6 +38,7 @@ class Second:
     ended_ns: int = 0  # CLOCK_MONOTONIC
     p50_us: int = 0
     p99_us: int = 0
+    latencies: LatencyHistogram = field(default_factory=LatencyHistogram)  # emptied when the next second is added
 
 
 @dataclass(slots=True)
@@ -66,15 +67,19 @@ class LoadResult:
     cpu_us_per_request: float = 0.0
     workers: list[dict[str, float]] = field(default_factory=list)  # CPU shares of each worker
     overdue: int = 0  # with a fixed rate: requests that were due before the end, but never sent
+    backlog: int = 0  # with acks=0: records that were sent, but not stored yet at the end
+    backlog_s: float = 0.0  # how long the run then waited for them
     gaps: list[tuple[int, int]] = field(default_factory=list)  # periods without acknowledgements: start, end in ns
 
     def add_second(self, second: Second, counts: list[dict[int, int]]) -> None:
-        """Add a second with the latency counts of its workers. Only its percentiles are kept, to save memory."""
-        latencies = LatencyHistogram()
+        """Add a second with the latency counts of its workers. Earlier ones keep only percentiles, to save memory."""
+        latencies = second.latencies
         for found in counts:
             latencies.add_counts(found)
         second.p50_us, second.p99_us = latencies.percentile_us(50), latencies.percentile_us(99)
         self.latencies.merge(latencies)
+        if self.seconds:
+            self.seconds[-1].latencies = LatencyHistogram()
         self.seconds.append(second)
 
 

@@ -5,19 +5,20 @@ from __future__ import annotations
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+from millstream.broker.extensions.admin.text_format import CONTENT_TYPE, single
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.load import Second
 from millstream.broker.tools.bench.results import Observer
 
-# Name, type, help text.
+# Name and help text.
 _METRICS = (
-    ("records_total", "counter", "Records since the end of the warm-up."),
-    ("bytes_total", "counter", "Bytes in the values of these records."),
-    ("failed_requests_total", "counter", "Failed requests since the end of the warm-up."),
-    ("records_per_second", "gauge", "Records in the last second."),
-    ("latency_p50_seconds", "gauge", "Median latency in the last second."),
-    ("latency_p99_seconds", "gauge", "99th percentile of the latency in the last second."),
-    ("records_read_back", "gauge", "Acknowledged records that were read back so far."),
+    ("records_total", "Records since the end of the warm-up."),
+    ("bytes_total", "Bytes in the values of these records."),
+    ("failed_requests_total", "Failed requests since the end of the warm-up."),
+    ("records_per_second", "Records in the last second."),
+    ("latency_p50_seconds", "Median latency in the last second."),
+    ("latency_p99_seconds", "99th percentile of the latency in the last second."),
+    ("records_read_back", "Acknowledged records that were read back so far."),
 )
 _PREFIX = "millstream_bench_"
 
@@ -28,7 +29,7 @@ class PrometheusGauges:
     def __init__(self, port: int, observer: Observer) -> None:
         self._port = port
         self._observer = observer
-        self._values = {name: 0.0 for name, _, _ in _METRICS}
+        self._values = {name: 0.0 for name, _ in _METRICS}
 
     def __enter__(self) -> PrometheusGauges:
         try:
@@ -52,11 +53,7 @@ class PrometheusGauges:
 
     def page(self) -> str:
         """The metrics in Prometheus' text format."""
-        lines = []
-        for name, kind, help_text in _METRICS:
-            full = _PREFIX + name
-            lines += [f"# HELP {full} {help_text}", f"# TYPE {full} {kind}", f"{full} {self._values[name]}"]
-        return "\n".join(lines) + "\n"
+        return "".join(line for name, text in _METRICS for line in single(_PREFIX + name, text, self._values[name]))
 
     def on_plan(self, lines: list[str]) -> None:
         self._observer.on_plan(lines)
@@ -73,6 +70,9 @@ class PrometheusGauges:
         values["latency_p50_seconds"] = second.p50_us / 1e6
         values["latency_p99_seconds"] = second.p99_us / 1e6
         self._observer.on_second(second)
+
+    def on_step(self, text: str) -> None:
+        self._observer.on_step(text)
 
     def on_verify(self, records: int) -> None:
         self._values["records_read_back"] = records
@@ -93,7 +93,7 @@ class _Page(BaseHTTPRequestHandler):
             return
         body = self.server.gauges.page().encode()
         self.send_response(200)
-        self.send_header("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
+        self.send_header("Content-Type", CONTENT_TYPE)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)

@@ -21,6 +21,7 @@ MEBIBYTE = 1 << 20
 BUSY_LIMIT = 0.9
 STARVED_LIMIT = 0.25
 OVERDUE_LIMIT = 0.001  # warn above this share of unsent records; not 0, as the last may be due just before the end
+BACKLOG_LIMIT = 0.05  # with acks=0, warn above this share of records that were not stored at the end
 
 
 class Observer(Protocol):
@@ -29,6 +30,7 @@ class Observer(Protocol):
     def on_plan(self, lines: list[str]) -> None: ...
     def on_start(self) -> None: ...
     def on_second(self, second: Second) -> None: ...
+    def on_step(self, text: str) -> None: ...
     def on_verify(self, records: int) -> None: ...
 
 
@@ -42,6 +44,9 @@ class SilentObserver:
         pass
 
     def on_second(self, second: Second) -> None:
+        pass
+
+    def on_step(self, text: str) -> None:
         pass
 
     def on_verify(self, records: int) -> None:
@@ -83,6 +88,8 @@ class BenchResult:
     generator_us_per_request: float
     workers: list[dict[str, float]] = field(default_factory=list)
     overdue_messages: int = 0  # open loop: records that were due before the end, but never sent
+    backlog_messages: int = 0  # acks=0: records that were sent, but not stored yet at the end
+    backlog_secs: float = 0.0  # how long the run then waited for them
     verification: Verification | None = None
     extra: dict[str, Any] = field(default_factory=dict)
     target: Target | None = None  # set by the command line
@@ -106,6 +113,12 @@ class BenchResult:
             found.append(
                 f"the rate was not reached: {self.overdue_messages:,} records were due but never sent, and are missing "
                 "from the latencies; reduce --rate-limit, or increase --concurrency"
+            )
+        if self.backlog_messages > self.total_messages * BACKLOG_LIMIT:
+            waited = f", and the run waited {self.backlog_secs:.1f} s for them" if self.backlog_secs else ""
+            found.append(
+                f"with --acks 0, a record counts when it is sent: {self.backlog_messages:,} were not stored yet at the "
+                f"end{waited}. Use --acks 1 to measure the broker"
             )
         if self._missing_of_the_count:
             found.append(
@@ -241,6 +254,8 @@ def result_of(options: BenchOptions, load: LoadResult, verification: Verificatio
         generator_us_per_request=load.cpu_us_per_request,
         workers=load.workers,
         overdue_messages=load.overdue * per_request,
+        backlog_messages=load.backlog,
+        backlog_secs=load.backlog_s,
         verification=verification,
     )
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
+import math
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
@@ -32,7 +34,7 @@ from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.messages.produce import ACKS_ALL
 
-# With acks=0, how long to wait at the end until all records have arrived.
+# With acks=0, the wait for the last records ends when none has arrived for this time.
 ACKS_0_WAIT_S = 10.0
 # Limits on the records that consume mode first writes to its own topic, unless --message-count is given.
 FILL_RECORDS_MAX, FILL_BYTES_MAX = 1_000_000, 200 << 20
@@ -157,7 +159,7 @@ def run_produce(
     """Produce mode. The topic must exist."""
     prepared = _prepare_producers(client, options, observer)
     load = run_load(prepared.specs, on_second=observer.on_second, on_start=observer.on_start, should_stop=should_stop)
-    return ProduceResult(load, _verify_run(client, options, prepared, load, observer))
+    return ProduceResult(load, _verify_run(client, options, prepared, load, observer, should_stop))
 
 
 def run_consume(
@@ -189,7 +191,7 @@ def run_round_trip(
         consumers = consumer_specs(options, plans, timestamps=True)
     specs = [*prepared.specs, *consumers]
     load = run_load(specs, on_second=observer.on_second, on_start=observer.on_start, should_stop=should_stop)
-    return ProduceResult(load, _verify_run(client, options, prepared, load, observer))
+    return ProduceResult(load, _verify_run(client, options, prepared, load, observer, should_stop))
 
 
 def _prepare_producers(client: Client, options: BenchOptions, observer: Observer) -> PreparedProducers:
@@ -204,14 +206,30 @@ def _prepare_producers(client: Client, options: BenchOptions, observer: Observer
 
 
 def _verify_run(
-    client: Client, options: BenchOptions, prepared: PreparedProducers, load: LoadResult, observer: Observer
+    client: Client,
+    options: BenchOptions,
+    prepared: PreparedProducers,
+    load: LoadResult,
+    observer: Observer,
+    should_stop: Callable[[], bool],
 ) -> Verification | None:
     """Read back and count the records of this run. Returns None with --no-validate."""
+    accounts = _read_accounts(load, acks=options.acks)
+
+    def count_unstored() -> int:
+        _, ends = topic_offsets(client, options.topic, LATEST)
+        sent = sum(account.sent for account in accounts) * options.records_per_frame
+        return max(sent - sum(ends.values()) + sum(prepared.start_offsets.values()), 0)
+
+    if options.acks == 0:
+        with suppress(ClientError, KafkaError):  # the figures of the run are still of use
+            load.backlog = count_unstored()
     if not options.verify:
         return None
-    accounts = _read_accounts(load, acks=options.acks)
-    if options.acks == 0:
-        _wait_for_arrival(client, options, prepared.start_offsets, accounts)
+    if load.backlog:
+        observer.on_step(f"With --acks 0, {load.backlog:,} records are sent but not stored yet. Waiting for them.")
+        load.backlog_s = _wait_for_arrival(count_unstored, should_stop)
+    observer.on_step("Reading the records back, to check for lost ones.")
     records_per_batch = options.records_per_request if options.client == "raw" else 1
     try:
         return verify(
@@ -242,14 +260,14 @@ def _read_accounts(load: LoadResult, *, acks: int) -> list[Account]:
     ]
 
 
-def _wait_for_arrival(
-    client: Client, options: BenchOptions, start_offsets: Mapping[int, int], accounts: list[Account]
-) -> None:
-    """With acks=0, wait until the last records have arrived. Some may never arrive."""
-    expected = sum(account.sent * options.records_per_frame for account in accounts)
-    deadline = time.monotonic() + ACKS_0_WAIT_S
-    while time.monotonic() < deadline:
-        _, ends = topic_offsets(client, options.topic, LATEST)
-        if sum(ends.values()) - sum(start_offsets.values()) >= expected:
-            return
+def _wait_for_arrival(count_unstored: Callable[[], int], should_stop: Callable[[], bool]) -> float:
+    """With acks=0, wait while records arrive from the sockets' buffers. Some may never arrive. Returns the seconds."""
+    began_s = arrived_s = time.monotonic()
+    fewest = math.inf
+    while (unstored := count_unstored()) and not should_stop():
+        if unstored < fewest:
+            fewest, arrived_s = unstored, time.monotonic()
+        elif time.monotonic() > arrived_s + ACKS_0_WAIT_S:
+            break
         time.sleep(0.05)
+    return time.monotonic() - began_s

@@ -13,14 +13,15 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, TimedOut
 from millstream.broker.client.topics import create_topic, delete_topic
-from millstream.broker.tools.bench.cluster import wait_for_leaders
+from millstream.broker.tools.bench.cluster import RETRY_INTERVAL_S, wait_for_leaders
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.run import prepare_topic, require_topic
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError
@@ -29,6 +30,8 @@ CLUSTER_DEFAULT = -1
 # The first version of CreateTopics that accepts -1 for the cluster's default replication factor (KIP-464).
 DEFAULTS_MIN_VERSION = 4
 REPLICAS_ON_OLD_BROKERS_MAX = 3
+# For how long the removal of the topic is tried again, whatever --request-timeout-ms is.
+REMOVAL_S_MAX = 30.0
 # Errors of CreateTopics after which the topic may exist nevertheless.
 _UNCERTAIN = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.UNKNOWN_SERVER_ERROR)
 
@@ -55,7 +58,7 @@ class ChosenTopic:
 def topic_for_run(
     client: Client, options: BenchOptions, wishes: TopicWishes, warn: Callable[[str], None]
 ) -> Iterator[ChosenTopic]:
-    """A topic that exists during the `with` block. `warn` is called if it cannot be removed afterwards.
+    """A topic that exists during the `with` block. `warn` is called if it cannot be removed completely.
 
     Metadata mode creates its own topics. It gets a sample topic of the same size, which the result describes."""
     options = _sized_for_cluster(client, options, wishes)
@@ -67,8 +70,11 @@ def topic_for_run(
             options = _create_temporary(client, options, own)
         elif options.mode == "consume":
             require_topic(client, options.topic)
-        elif prepare_topic(client, options) and options.delete_topic_after:
-            own.append(options.topic)
+        else:
+            if options.delete_topic_after and not exists:
+                own.append(options.topic)
+            if not prepare_topic(client, options):
+                own.clear()
         # This function creates and deletes the topic, so the run itself must not.
         for_run = dataclasses.replace(options, create_topic=False, delete_topic_after=False)
         yield ChosenTopic(for_run, is_new=not exists, is_temporary=is_temporary)
@@ -135,10 +141,38 @@ def _remove(client: Client, topic: str, warn: Callable[[str], None]) -> None:
     client.disconnect()  # an interrupt may have left a response unread
     remains = f"To remove it, run: millstream topics delete {topic}"
     try:
-        delete_topic(client, topic)
+        absent = _absent_replicas(client, topic)
+        _delete(client, topic)
     except (ClientError, KafkaError, ProtocolError) as error:
-        if not isinstance(error, KafkaError) or error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            warn(f"cannot remove the topic of this run: {error}. {remains}")
+        warn(f"cannot remove the topic of this run: {error}. {remains}")
+        return
     except KeyboardInterrupt:
         warn(f"the topic of this run may remain. {remains}")
         raise
+    for node_id in absent:
+        warn(f"broker {node_id} is down, and may keep its copy of the topic as {topic}-*-stray. You can delete that")
+
+
+def _absent_replicas(client: Client, topic: str) -> list[int]:
+    """The brokers that have a replica of the topic, and are down. Empty if that is unknown."""
+    with suppress(ClientError, KafkaError):
+        [found] = client.metadata([topic]).topics
+        return sorted({node_id for partition in found.partitions for node_id in partition.offline_replicas})
+    client.disconnect()
+    return []
+
+
+def _delete(client: Client, topic: str) -> None:
+    """Delete the topic if it exists. The load may have left the cluster busy, or without a controller."""
+    deadline = time.monotonic() + REMOVAL_S_MAX
+    while True:
+        try:
+            delete_topic(client, topic)
+            return
+        except (TimedOut, KafkaError) as error:
+            if isinstance(error, KafkaError) and error.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                return
+            if (isinstance(error, KafkaError) and not error.code.retriable) or time.monotonic() > deadline:
+                raise
+        client.disconnect()
+        time.sleep(RETRY_INTERVAL_S)

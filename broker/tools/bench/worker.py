@@ -239,7 +239,11 @@ class _Consumer:
             spec.bootstrap_servers, spec.topic, with_producer_ids=False, command_config=spec.command_config
         )
         self.loop = ConsumeLoop(
-            connections, Reconnector(self._watch), timestamps=spec.timestamps, on_tick=reporter.report
+            connections,
+            Reconnector(self._watch),
+            timestamps=spec.timestamps,
+            mean_value_bytes=spec.payload.mean_size if spec.timestamps else None,
+            on_tick=reporter.report,
         )
 
     def run(self, window: Window) -> dict[str, object]:

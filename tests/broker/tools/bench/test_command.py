@@ -10,6 +10,7 @@ import sys
 from contextlib import closing
 
 import pytest
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.offsets import end_offsets
@@ -19,6 +20,7 @@ from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.results import SilentObserver
 from millstream.broker.tools.bench.run import run_benchmark
 from millstream.broker.tools.bench.target import NO_LIMIT, UNKNOWN_DURABILITY, durability_of
+from millstream.broker.tools.bench.topic import TopicWishes, topic_for_run
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
 pytestmark = pytest.mark.slow
@@ -129,7 +131,7 @@ def test_topic_is_removed_when_the_run_fails(command, client):
 @pytest.mark.parametrize(
     ("arguments", "number", "status"),
     [
-        (["--rate-limit", "50"], signal.SIGINT, 0),
+        (["--rate-limit", "50"], signal.SIGINT, 130),
         (["--rate-limit", "50"], signal.SIGTERM, 130),
         (["--mode", "metadata", "--metadata-step", "create"], signal.SIGTERM, 130),
     ],
@@ -145,6 +147,42 @@ def test_topics_are_removed_when_the_run_is_interrupted(command, client, argumen
 
     assert process.returncode == status
     assert topics_of(client) == []
+
+
+@pytest.mark.exhaustive
+def test_ctrl_c_shows_the_result_so_far_and_ends_with_130(command, client):
+    arguments = [*ENDLESS, "--rate-limit", "50", "--report-interval-secs", "1"]
+    with subprocess.Popen([*command, *arguments], stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert any("Rate:" in line for line in process.stdout)
+        finally:
+            process.send_signal(signal.SIGINT)
+        printed = process.stdout.read()
+
+    assert process.returncode == 130
+    assert "every acknowledged record" in printed
+    assert topics_of(client) == []
+
+
+@pytest.mark.exhaustive
+def test_run_names_the_broker_that_keeps_a_copy_of_the_removed_topic():
+    warnings = []
+    with millstream.Cluster(3) as cluster, closing(new_client(cluster.bootstrap)) as client:
+        options = BenchOptions(bootstrap_servers=cluster.bootstrap)
+        with topic_for_run(client, options, TopicWishes(), warnings.append):
+            pass
+        assert warnings == []
+
+        with topic_for_run(client, options, TopicWishes(), warnings.append) as topic:
+            cluster.stop(2)
+            for address in cluster.bootstrap.split(",")[::2]:
+                with closing(new_client(address)) as other:
+                    wait_until(
+                        lambda other=other: other.topics([topic.options.topic])[0].partitions[0].offline_replicas
+                    )
+
+    [warning] = warnings
+    assert warning.startswith("broker 2 is down") and f"{topic.options.topic}-*-stray" in warning
 
 
 @pytest.mark.exhaustive

@@ -8,6 +8,7 @@ import signal
 import time
 import urllib.request
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from queue import SimpleQueue
 from types import SimpleNamespace
@@ -31,8 +32,10 @@ from millstream.broker.tools.bench.prometheus import PrometheusGauges
 from millstream.broker.tools.bench.results import BenchResult, SilentObserver, generator_warnings, result_of
 from millstream.broker.tools.bench.run import run_benchmark, run_produce
 from millstream.broker.tools.bench.spec import ConnectionPlan
+from millstream.broker.tools.bench.topic import TopicWishes, topic_for_run
 from millstream.broker.tools.bench.window import Window, overdue
 from millstream.protocol import ErrorCode
+from millstream.protocol.messages.topics import DeletableTopicResult
 
 
 def test_warning_names_the_generator_as_bottleneck_when_it_is_always_busy() -> None:
@@ -181,12 +184,61 @@ def test_first_interrupt_ends_the_run_with_a_result() -> None:
 def test_progress_includes_the_errors_when_the_terminal_is_narrow() -> None:
     screen = io.StringIO()
     console = Console(file=screen, force_terminal=True, width=80, highlight=False)
-    second = Second(at_s=3.0, failed=7, records=1_234_567, bytes=1 << 30, elapsed_s=1.0, p50_us=3980, p99_us=12_330)
+    second = Second(at_s=3.0, failed=7, records=1_234_567, bytes=1 << 30, elapsed_s=1.0)
+    second.latencies.add_counts({3980: 90, 12_330: 10})
 
     with Progress(console, total_s=300.0, warmup_s=0.0, interval_s=1.0, quiet=False) as progress:
         progress.on_second(second)
 
     assert "errors: 7" in " ".join(screen.getvalue().split())
+
+
+def test_progress_lines_in_a_pipe_cover_every_second() -> None:
+    log, load = io.StringIO(), LoadResult()
+
+    with Progress(Console(file=log), total_s=7.0, warmup_s=0.0, interval_s=5.0, quiet=False) as progress:
+        for at, latencies in enumerate([{1000: 300}, {}, {2_000_000: 1}, {1000: 199}, {}, {500: 10}, {500: 30}], 1):
+            load.add_second(Second(float(at), records=sum(latencies.values()), elapsed_s=1.0), [latencies])
+            progress.on_second(load.seconds[-1])
+
+    assert log.getvalue().splitlines() == [
+        "    5/7 s  Rate: 100 msg/s | 0.0 MB/s | p50: 1.00 ms | p99: 1.00 ms | max: 2.00 s | errors: 0",
+        "    7/7 s  Rate: 20 msg/s | 0.0 MB/s | p50: 500 µs | p99: 500 µs | max: 500 µs | errors: 0",
+    ]
+
+
+def test_first_interrupt_aborts_the_run_when_nothing_is_measured_yet() -> None:
+    with Interrupt(has_results=lambda: False), pytest.raises(KeyboardInterrupt):
+        signal.raise_signal(signal.SIGINT)
+
+
+def test_repeated_sigterm_does_not_abort_the_removal_of_the_topic() -> None:
+    aborts = 0
+    with Interrupt():
+        for _ in range(2):
+            try:
+                signal.raise_signal(signal.SIGTERM)
+            except KeyboardInterrupt:
+                aborts += 1
+
+    assert aborts == 1
+
+
+@pytest.mark.parametrize(
+    ("error", "remains"), [(ErrorCode.NOT_CONTROLLER, False), (ErrorCode.TOPIC_DELETION_DISABLED, True)]
+)
+def test_removal_of_the_topic_is_repeated_only_after_a_retriable_error(error: ErrorCode, remains: bool) -> None:
+    errors, warnings = [error], []
+
+    class Refusing(WireServer):
+        def _delete(self, name: str) -> DeletableTopicResult:
+            return DeletableTopicResult(name=name, error_code=errors.pop()) if errors else super()._delete(name)
+
+    with Refusing() as server, closing(new_client(server.bootstrap)) as client:
+        with topic_for_run(client, options_of(server), TopicWishes(), warnings.append):
+            assert server.topics
+
+        assert len(server.topics) == len(warnings) == remains
 
 
 def test_second_interrupt_aborts_the_run() -> None:

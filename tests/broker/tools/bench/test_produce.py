@@ -11,10 +11,13 @@ from pathlib import Path
 import pytest
 from support.bench.wire_server import Store, WireServer, keep, options_of, produce
 from support.exhaustive import mostly_exhaustive
+from support.waiting import wait_until
 
+from millstream.broker.tools.bench.load import Second
 from millstream.broker.tools.bench.payload import IDENTITY
 from millstream.broker.tools.bench.report import write_report
-from millstream.broker.tools.bench.results import CSV_COLUMNS, append_csv, result_of, write_json
+from millstream.broker.tools.bench.results import CSV_COLUMNS, SilentObserver, append_csv, result_of, write_json
+from millstream.broker.tools.bench.run import run_benchmark
 from millstream.broker.tools.bench.verify import MISSING_WAIT_S
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.records import Record, build_batch
@@ -164,6 +167,28 @@ def test_run_ends_when_no_record_arrives_and_acks_is_0(monkeypatch: pytest.Monke
 
     assert found is not None and found.is_clean
     assert (found.acknowledged, found.unacknowledged_found) == (0, 0)
+
+
+@pytest.mark.parametrize("is_late", [True, False])
+def test_run_says_why_it_waits_when_records_with_acks_0_are_not_stored_yet(is_late: bool) -> None:
+    held: list[tuple[bytes, list[bytes]]] = []
+    steps: list[str] = []
+
+    class Releasing(SilentObserver):
+        def on_second(self, second: Second) -> None:
+            wait_until(lambda: server.produce_count == 40 and (len(held) == 40 or not is_late))
+
+        def on_step(self, text: str) -> None:
+            steps.append(text)
+            while held:
+                keep(*held.pop(0))
+
+    with WireServer(store=(lambda *stored: held.append(stored)) if is_late else keep) as server:
+        result = run_benchmark(options_of(server, acks=0), Releasing())
+
+    assert result.verification is not None and result.verification.unacknowledged_found == 40
+    assert any("40 records are sent but not stored yet" in step for step in steps) == is_late
+    assert any("40 were not stored yet" in warning for warning in result.warnings) == is_late
 
 
 def test_records_of_an_earlier_run_are_ignored() -> None:

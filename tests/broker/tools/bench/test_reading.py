@@ -15,6 +15,7 @@ from millstream.broker.tools.bench.fetch_frames import (
     FETCH_VERSION,
     FetchFrame,
     TimestampReader,
+    ValueSampler,
     next_offset,
     parse_fetch_response,
     walk_batches,
@@ -28,7 +29,7 @@ from millstream.protocol import ErrorCode, KafkaError, ProtocolError, decode, en
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import decode_request_header, response_header
 from millstream.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
-from millstream.protocol.records import Record, build_batch
+from millstream.protocol.records import Compression, Record, build_batch
 
 
 def batch_sent_at(instant_ns: int, *, base_offset: int = 0, records: int = 1) -> bytes:
@@ -103,6 +104,20 @@ def test_timestamp_reader_skips_batches_without_a_send_time() -> None:
     assert TimestampReader().read(data, walk_batches(data, 0, len(data))) == []
 
 
+@pytest.mark.parametrize("codec", [Compression.NONE, Compression.ZSTD])
+def test_sampler_counts_only_the_values_as_they_were_produced(codec: Compression) -> None:
+    records = [Record(index, 1, b"key", bytes(100), [("name", b"header")]) for index in range(10)]
+    data = build_batch(records, compression=codec) * 3
+
+    assert ValueSampler().value_bytes(data, walk_batches(data, 0, len(data))) == 3000
+
+
+def test_sampler_counts_the_fetched_bytes_when_it_cannot_decode_them() -> None:
+    data = batch_sent_at(5)[:-30] + b"\xff" * 30
+
+    assert ValueSampler().value_bytes(data, [0, len(data)]) == len(data)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "changes", mostly_exhaustive([{"consumers": 1}, {"consumers": 2}, {"consumers": 2, "processes": 2}]), ids=str
@@ -112,7 +127,7 @@ def test_consumers_together_read_message_count_records(changes: dict[str, object
         run_benchmark(options_of(server), SilentObserver())
         result = run_benchmark(options_of(server, mode="consume", **changes), SilentObserver())
 
-    assert result.total_messages == 40
+    assert (result.total_messages, result.total_bytes) == (40, 40 * 32)
     assert result.latency_us["max"] > 0
 
 
@@ -152,7 +167,7 @@ def test_round_trip_measures_latency_and_verifies_records() -> None:
         result = run_benchmark(options, observer, should_stop=lambda: observer.records > 0)
 
     assert result.verification is not None and result.verification.is_clean
-    assert result.total_messages > 0
+    assert result.total_bytes == 32 * result.total_messages > 0
     assert result.latency_us["p50"] > 0
 
 
