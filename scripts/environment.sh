@@ -47,26 +47,65 @@ ensure_environment() {
         ensure_parsers
         return
     fi
+    local step=1 steps=2 force=""
     if [ "$(cat "$VENV/millstream-root" 2>/dev/null)" != "$ROOT" ] || ! "$VENV/bin/python" -c '' 2>/dev/null; then
         local python
         python="$(find_python)" || exit 1
-        echo "Creating ${VENV##*/} with $("$python" --version) ..." >&2
+        steps=3
+        echo "[$((step++))/$steps] Creating ${VENV##*/} with $("$python" --version) ..." >&2
         "$python" -m venv --clear "$VENV" || fail "cannot create a virtual environment; on Debian and Ubuntu, \
 install python3-venv"
         printf '%s' "$ROOT" > "$VENV/millstream-root"
     fi
-    echo "Installing Millstream${extras:+ and the dependencies of its ${extras}s} in ${VENV##*/} ..." >&2
-    install_editable "$ROOT${extras:+[$extras]}" || fail "the installation failed; see pip's error message above"
+    # A build from before this environment may be that of another system.
+    [ -f "$VENV/millstream-parsers" ] || force=--force
+    echo "[$((step++))/$steps] Installing the build tools ..." >&2
+    install_build_tools || fail "the installation failed; see pip's error message above"
+    echo "[$step/$steps] Compiling Millstream, and installing its dependencies${extras:+ and $extras tools} ..." >&2
+    # pip mostly waits for the network, so the compiler runs beside it.
+    start_compiler $force
+    if ! MILLSTREAM_BUILT_IN_PLACE=1 pip_install --no-build-isolation --editable "$ROOT${extras:+[$extras]}"; then
+        kill "$COMPILER" 2>/dev/null || true
+        fail "the installation failed; see pip's error message above"
+    fi
+    echo "      installed the dependencies" >&2
+    wait_for_compiler
     rm -f "$stamp"  # copies of the environment may share the file by a hard link
     cp "$ROOT/pyproject.toml" "$stamp"
 }
 
-install_editable() {
-    local status=0
-    "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check --editable "$@" >&2 || status=$?
-    rm -f "$VENV/millstream-parsers"
+# pip_install ARGUMENTS: leaves the bytecode to the first import, if Python may write it. Most modules are never used.
+pip_install() {
+    local bytecode=--no-compile
+    [ -z "${PYTHONDONTWRITEBYTECODE:-}" ] || bytecode=--compile
+    "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check "$bytecode" "$@" >&2
+}
+
+install_build_tools() {
+    local read='import sys, tomllib; print(*tomllib.load(sys.stdin.buffer)["build-system"]["requires"], sep="\n")'
+    "$VENV/bin/python" -c "$read" < "$ROOT/pyproject.toml" > "$VENV/millstream-build-tools"
+    pip_install --requirement "$VENV/millstream-build-tools" "$@"
+}
+
+# start_compiler [--force]: compiles the modules that have changed, or all, in the background. Sets COMPILER to its pid.
+start_compiler() {
+    local build="$VENV/millstream-build"
+    (cd "$ROOT" && exec "$VENV/bin/python" setup.py --quiet build_ext --inplace -b "$build" -t "$build" "$@") \
+        >&2 2> "$build.log" &
+    COMPILER=$!
+    trap 'kill "$COMPILER" 2>/dev/null || true; exit 130' INT  # a background job ignores Ctrl-C
+}
+
+# wait_for_compiler: an outdated build never runs, so a failure only costs speed.
+wait_for_compiler() {
+    wait "$COMPILER" || true
+    trap 'exit 130' INT
+    rm -rf "$VENV/millstream-build" "$VENV/millstream-parsers"
     inputs_of_parsers > "$VENV/millstream-parsers"
-    return "$status"
+    local check='import sys, millstream.compiled as compiled; sys.exit(not compiled.is_compiled())'
+    if ! (cd "$ROOT" && MILLSTREAM_NO_EXTENSIONS="" "$VENV/bin/python" -c "$check"); then
+        echo "      not compiled, so the sources run. The reason is in $VENV/millstream-build.log" >&2
+    fi
 }
 
 # inputs_of_parsers: a checksum of the sources that are compiled, and of where the compiler is. Without a build, it also
@@ -83,12 +122,12 @@ inputs_of_parsers() {
     } | cksum
 }
 
-# ensure_parsers: try once to compile them after their inputs have changed. An outdated build never runs, so a failure
-# only costs speed.
+# ensure_parsers: try once to compile them after their inputs have changed.
 ensure_parsers() {
     if [ "$(inputs_of_parsers)" != "$(cat "$VENV/millstream-parsers" 2>/dev/null)" ]; then
         echo "Compiling the parsers ..." >&2
-        install_editable "$ROOT" --no-deps --retries 1 \
-            || echo "Their sources run instead. To try it again, delete $VENV/millstream-parsers" >&2
+        install_build_tools --retries 1 || true
+        start_compiler
+        wait_for_compiler
     fi
 }
