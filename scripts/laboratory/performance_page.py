@@ -17,6 +17,8 @@ Stored = Mapping[str, Any]
 _OPERATIONS = ("start", "memory", "failover")
 # The loads that the README shows, in its order.
 _HEADLINE = ("cluster", "equal", "batches", "zstd", "latency")
+# The loads of the README's first table, with their titles there.
+_THREE_NODES = {"headline": "acks=1", "headline-all": "acks=all"}
 # The rows of the first table.
 _LOADS = [scenario for scenario in SCENARIOS if scenario.name not in _OPERATIONS]
 
@@ -39,7 +41,7 @@ def render_consumers(page: str, stored: Stored) -> str:
 
 
 def render_single_records(page: str, stored: Stored) -> str:
-    return _fill(page, {"single-records": _single_records}, stored)
+    return _fill(page, {"single-records": _single_records, "three-nodes": _three_nodes}, stored)
 
 
 def _fill(page: str, makers: Mapping[str, Callable[[Stored], str]], stored: Stored) -> str:
@@ -110,6 +112,17 @@ def _consumers(stored: Stored) -> str:
 
 def _single_records(stored: Stored) -> str:
     return _row_for_each_metric(stored, SINGLE_RECORD_SCENARIOS, {"records_per_s": "rate", **LATENCIES})
+
+
+def _three_nodes(stored: Stored) -> str:
+    def cells(rounds: Rounds) -> list[str]:
+        metrics = ("records_per_s", "p99_us")
+        figures = [value_text(median(rounds, side, each), each) for side in ("durable", "kafka") for each in metrics]
+        return [*figures, ratio_text(ratios(rounds, "durable", "kafka", "records_per_s"))]
+
+    titles = ["three nodes, 128 connections, 256 B", "Millstream", "p99", "Kafka as shipped", "p99", "ratio of rates"]
+    rows = [[title, *cells(stored["scenarios"][name])] for name, title in _THREE_NODES.items()]
+    return _table(titles, rows) + "\nMeasured on {date} with commit {commit}.\n".format(**stored["about"])
 
 
 def _row_for_each_metric(stored: Stored, scenarios: Sequence[Scenario], names: Mapping[str, str]) -> str:

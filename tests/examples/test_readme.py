@@ -60,7 +60,10 @@ def test_benchmark_loses_nothing_while_a_node_is_killed(clone):
             output = second.stdout.read()
             print(output)
             assert second.wait() == 0
+        # A node that is down while the benchmark removes its topic keeps a copy. A busy machine may start it that late.
+        is_back_in_time = "node 2 is ready" in output.partition("Reading the records back")[0]
+        assert not (is_back_in_time and list(clone.glob("cluster-data/**/*-stray")))
 
     expected = comparable(shown)
-    assert {"node 2 was killed", "Lost 0", "hello"} <= set(expected)
+    assert {"node 2 was killed", "Lost 0", "hello"} <= set(expected) and "start-node 2" in commands
     assert [line for line in comparable(output) if line in expected] == expected

@@ -148,3 +148,4 @@ def test_page_shows_the_stored_results(page):
 
     assert missing(stored) == []
     assert render(text, stored) == text
+    assert render_single_records(text, results.load(ROOT / "docs" / "performance-single-records.json")) == text
