@@ -60,11 +60,13 @@ install python3-venv"
     # A build from before this environment may be that of another system.
     [ -f "$VENV/millstream-parsers" ] || force=--force
     echo "[$((step++))/$steps] Installing the build tools ..." >&2
-    install_build_tools || fail "the installation failed; see pip's error message above"
+    install_listed build || fail "the installation failed; see pip's error message above"
     echo "[$step/$steps] Compiling Millstream, and installing its dependencies${extras:+ and $extras tools} ..." >&2
     # pip mostly waits for the network, so the compiler runs beside it.
     start_compiler $force
-    if ! MILLSTREAM_BUILT_IN_PLACE=1 pip_install --no-build-isolation --editable "$ROOT${extras:+[$extras]}"; then
+    # In two steps, because a dependency without a wheel needs build tools of its own.
+    if ! install_listed "${extras:-program}" \
+        || ! MILLSTREAM_BUILT_IN_PLACE=1 pip_install --no-deps --no-build-isolation --editable "$ROOT"; then
         kill "$COMPILER" 2>/dev/null || true
         fail "the installation failed; see pip's error message above"
     fi
@@ -81,10 +83,15 @@ pip_install() {
     "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check "$bytecode" "$@" >&2
 }
 
-install_build_tools() {
-    local read='import sys, tomllib; print(*tomllib.load(sys.stdin.buffer)["build-system"]["requires"], sep="\n")'
-    "$VENV/bin/python" -c "$read" < "$ROOT/pyproject.toml" > "$VENV/millstream-build-tools"
-    pip_install --requirement "$VENV/millstream-build-tools" "$@"
+# install_listed WHAT [ARGUMENTS]: installs what pyproject.toml lists for the "build", the "program", or it and an extra.
+install_listed() {
+    "$VENV/bin/python" -c '
+import sys, tomllib
+what, file = sys.argv[1], tomllib.load(sys.stdin.buffer)
+program = file["project"]["dependencies"] + file["project"]["optional-dependencies"].get(what, [])
+print(*(file["build-system"]["requires"] if what == "build" else program), sep="\n")
+' "$1" < "$ROOT/pyproject.toml" > "$VENV/millstream-requirements" \
+        && pip_install --requirement "$VENV/millstream-requirements" "${@:2}"
 }
 
 # start_compiler [--force]: compiles the modules that have changed, or all, in the background. Sets COMPILER to its pid.
@@ -126,7 +133,7 @@ inputs_of_parsers() {
 ensure_parsers() {
     if [ "$(inputs_of_parsers)" != "$(cat "$VENV/millstream-parsers" 2>/dev/null)" ]; then
         echo "Compiling the parsers ..." >&2
-        install_build_tools --retries 1 || true
+        install_listed build --retries 1 || true
         start_compiler
         wait_for_compiler
     fi
