@@ -38,7 +38,11 @@ def build_wheel(built: Path, environment: dict[str, str]) -> Path:
 @pytest.mark.exhaustive
 @pytest.mark.skipif(not IS_COMPILED, reason="needs a C compiler")
 def test_wheel_has_compiled_parsers_when_a_compiler_is_present(tmp_path: Path) -> None:
-    install(build_wheel(tmp_path, {}), tmp_path / "environment")
+    # Optimizing takes most of the time, and the installation of the tests has done that already.
+    compiler = tmp_path / "compiler"
+    compiler.write_text(f'#!/bin/sh\nexec {os.environ.get("CC", sysconfig.get_config_var("CC"))} "$@" -O0\n')
+    compiler.chmod(0o755)
+    install(build_wheel(tmp_path, {"CC": str(compiler)}), tmp_path / "environment")
 
     version = subprocess.check_output([tmp_path / "environment" / "bin" / "millstream", "--version"], cwd=tmp_path)
 

@@ -65,4 +65,4 @@ def test_failed_build_is_named_and_not_tried_again(tmp_path: Path) -> None:
 
     assert result.returncode == 0, result.stderr
     assert result.stderr.count("Compiling the parsers") == result.stderr.count("so the sources run") == 1
-    assert "no-such-compiler" in (tmp_path / "millstream-build.log").read_text()
+    assert "the parsers are not compiled" in (tmp_path / "millstream-build.log").read_text()

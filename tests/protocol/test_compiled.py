@@ -151,18 +151,16 @@ def test_sources_run_when_the_build_is_outdated_or_incomplete(tmp_path, change):
     assert (Path(path).suffix, said) == ((".so", "True") if change == "nothing" else (".py", "False"))
 
 
-QUICK = ["protocol/records/test_records_check.py", "protocol/test_produce_bytes.py", "broker/log/test_append_plain.py"]
-ALL = ["protocol", "broker/log", "broker/network", "broker/handlers/produce"]
+PACKAGES = ["protocol", "broker/log", "broker/network", "broker/handlers/produce"]
 
 
 @pytest.mark.exhaustive
 @needs_build
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("paths", [QUICK, pytest.param(ALL, marks=pytest.mark.exhaustive)], ids=["parsers", "all"])
-def test_tests_of_compiled_packages_pass_with_the_sources(paths, tmp_path):
+def test_tests_of_compiled_packages_pass_with_the_sources(tmp_path):
     command = [sys.executable, "-m", "pytest", "-q", "-m", "not slow", f"--basetemp={tmp_path}"]
-    command += [f"tests/{path}" for path in paths]
+    command += [f"tests/{path}" for path in PACKAGES]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
 
     run = subprocess.run(

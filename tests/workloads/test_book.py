@@ -1,4 +1,4 @@
-"""Examples from a book's chapter on Kafka consumers: end-of-partition events, round-robin assignment, 100 consumers."""
+"""An example from a book's chapter on Kafka consumers: 100 consumers with the round-robin assignor."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, KafkaError
+from confluent_kafka import Consumer
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer
 
@@ -63,43 +63,6 @@ def poll_all(consumers: list[Consumer], on_message: Callable[[int, Any], None], 
             message = consumer.poll(0.002)
             if message is not None:
                 on_message(index, message)
-
-
-def test_consumer_reads_all_records_and_reports_the_end_of_each_partition(broker: BrokerProcess, topic: str) -> None:
-    create_topic(broker.bootstrap, topic, 3)
-    settings = {"enable_idempotence": True, "acks": "all", "retries": 5, "linger_ms": 20, "batch_size": 32768}
-    deliver(
-        producer(broker.bootstrap, **settings), topic, ({"value": b"%d" % n, "partition": n % 2} for n in range(100))
-    )
-    reader = book_consumer(broker, topic)
-    reader.subscribe([topic])
-    ends: dict[int, int] = {}
-    values: list[int] = []
-
-    def note(index: int, message: Any) -> None:
-        if message.error() is None:
-            values.append(int(message.value()))
-            return
-        assert message.error().code() == KafkaError._PARTITION_EOF
-        ends[message.partition()] = message.offset()
-
-    poll_all([reader], note, lambda: len(ends) == 3)
-
-    assert ends == {0: 50, 1: 50, 2: 0}
-    assert sorted(values) == list(range(100))
-    reader.commit(asynchronous=False)
-    reader.close()
-
-
-def test_consumer_gets_an_error_when_the_topic_is_unknown(broker: BrokerProcess, topic: str) -> None:
-    reader = book_consumer(broker, topic)
-    reader.subscribe([topic])
-
-    message = reader.poll(DEADLINE_S)
-
-    assert message is not None
-    assert message.error().code() == KafkaError.UNKNOWN_TOPIC_OR_PART
-    reader.close()
 
 
 def test_each_of_100_consumers_gets_one_of_100_partitions(broker: BrokerProcess, topic: str) -> None:

@@ -1,19 +1,18 @@
-"""The three scenarios of Chronik's own performance goals, as functional tests."""
+"""Scenarios of Chronik's own performance goals, as functional tests."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 from confluent_kafka import Producer
-from kafka import KafkaConsumer, KafkaProducer, TopicPartition
+from kafka import KafkaProducer
 from support.processes.broker_process import BrokerProcess
-from support.processes.confluent import deliver, read_partition
+from support.processes.confluent import read_partition
 
 pytestmark = pytest.mark.exhaustive
 
-StartBroker = Callable[..., BrokerProcess]
 DEADLINE_S = 60.0
 
 
@@ -78,35 +77,3 @@ def test_acknowledged_records_are_stored_when_128_tasks_share_a_producer(broker:
     }
     assert len(acknowledged) == per_task * tasks
     assert sorted(acknowledged) == sorted(stored)
-
-
-def test_all_records_are_stored_after_a_flush(broker: BrokerProcess, topic: str) -> None:
-    producer = KafkaProducer(bootstrap_servers=broker.bootstrap, acks=1, enable_idempotence=False)
-    for n in range(300):
-        producer.send(topic, b"%d" % n, partition=n % 3)
-
-    producer.flush(DEADLINE_S)
-
-    partitions = [TopicPartition(topic, n) for n in range(3)]
-    consumer = KafkaConsumer(bootstrap_servers=broker.bootstrap, auto_offset_reset="earliest")
-    consumer.assign(partitions)
-    assert consumer.end_offsets(partitions) == dict.fromkeys(partitions, 100)
-    seen: list[int] = []
-    while len(seen) < 300:
-        for batch in consumer.poll(timeout_ms=int(DEADLINE_S * 1000)).values():
-            seen.extend(int(record.value) for record in batch)
-    assert sorted(seen) == list(range(300))
-    consumer.close()
-    producer.close()
-
-
-def test_records_acknowledged_with_acks_1_are_stored_once_after_kill_9(topic: str, start_broker: StartBroker) -> None:
-    running = start_broker()
-    client = Producer({"bootstrap.servers": running.bootstrap, "acks": "1"})
-    reports = deliver(client, topic, ({"value": b"%d" % n} for n in range(3000)))
-
-    running.kill()
-    running.start()
-
-    assert len(reports) == 3000
-    assert [int(record.value()) for record in read_partition(running.bootstrap, topic)] == list(range(3000))

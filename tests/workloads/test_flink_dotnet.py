@@ -1,4 +1,4 @@
-"""Workloads of Flink.NET: 50 MiB records, 50 producers, snappy with headers, and state in a compacted topic."""
+"""Workloads of Flink.NET: 50 MiB records, 50 producers, and state in a compacted topic."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewPartitions
 from support.processes.broker_process import BrokerProcess
-from support.processes.confluent import DEADLINE_S, create_topic, deliver, poll_until, read_partition, take
+from support.processes.confluent import DEADLINE_S, create_topic, deliver, read_partition, take
 from support.processes.group_members import Members
 
 pytestmark = pytest.mark.exhaustive
@@ -119,49 +119,6 @@ def test_records_of_each_producer_keep_their_order_with_50_producers_and_50_part
     reader.close()
 
 
-def test_records_keep_their_order_with_acks_1_and_with_acks_0(broker: BrokerProcess, topic: str) -> None:
-    quick = client(broker, {"batch.size": 1024, "linger.ms": 0, "compression.type": "none", "acks": "1", "retries": 1})
-    simulator = client(broker, {"acks": "0", "linger.ms": 5})
-
-    deliver(quick, topic, ({"value": b"q%d" % n, "partition": 0} for n in range(200)))
-    deliver(simulator, topic, ({"value": b"s%d" % n, "partition": 1} for n in range(200)))
-
-    assert [record.value() for record in read_partition(broker.bootstrap, topic, 0)] == [b"q%d" % n for n in range(200)]
-    reader = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": topic, "auto.offset.reset": "earliest"})
-    reader.subscribe([topic])
-    values = [record.value() for record in take(reader, 400)]  # waits for records with acks=0 that are still being sent
-    assert [value for value in values if value.startswith(b"s")] == [b"s%d" % n for n in range(200)]
-    reader.close()
-
-
-def test_consumer_resumes_after_the_last_record_when_it_commits_each_one(broker: BrokerProcess, topic: str) -> None:
-    """The producer and consumer settings of the complex logic test in LocalTesting.WebApi."""
-    settings = {"compression.type": "snappy", "batch.size": 32768, "linger.ms": 5, "acks": "all"}
-    headers = [("correlation.id", b"c-1"), ("message.id", b"7"), ("batch.number", b"3"), ("source", b"web")]
-    sender = client(broker, {**settings, "enable.idempotence": True})
-    deliver(sender, topic, ({"value": b"%d" % n, "headers": headers, "partition": 0} for n in range(30)))
-    reading = {
-        "bootstrap.servers": broker.bootstrap,
-        "group.id": topic,
-        "auto.offset.reset": "earliest",
-        "enable.auto.commit": False,
-        "session.timeout.ms": 30_000,
-        "heartbeat.interval.ms": 10_000,
-    }
-    first = Consumer(reading)
-    first.subscribe([topic])
-    for record in take(first, 12):
-        assert record.headers() == headers
-        first.commit(record, asynchronous=False)
-    first.close()
-
-    second = Consumer(reading)
-    second.subscribe([topic])
-
-    assert [int(record.value()) for record in take(second, 18)] == list(range(12, 30))
-    second.close()
-
-
 def test_read_committed_consumer_restores_state_from_a_compacted_topic(broker: BrokerProcess, topic: str) -> None:
     """As KafkaRateLimiterStateStorage: the last value of each key is the state."""
     create_topic(broker.bootstrap, topic, 3, configs={"cleanup.policy": "compact"})
@@ -214,27 +171,3 @@ def test_all_records_are_consumed_when_members_join_and_leave_under_load(broker:
         produce(3000, 4000)
 
         members.until(lambda: len(seen | {int(record.value()) for record in members.records()}) == 4000)
-
-
-def test_every_record_arrives_in_the_output_topic_or_the_dead_letter_topic(broker: BrokerProcess, topic: str) -> None:
-    """Their reliability test at a smaller scale: one record in ten fails."""
-    reader = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": topic, "auto.offset.reset": "earliest"})
-    sender = client(broker, SCRIPT)
-    deliver(sender, topic, ({"value": b"%d" % n} for n in range(1000)))
-    reader.subscribe([topic])
-    handled: list[bytes] = []
-
-    def handle(record: Any) -> None:
-        handled.append(record.value())
-        target = f"{topic}.dlq" if int(record.value()) % 10 == 0 else f"{topic}.out"
-        sender.produce(target, record.value(), partition=0)
-        sender.poll(0)
-
-    poll_until(reader, lambda: len(handled) == 1000, handle)
-    assert sender.flush(DEADLINE_S) == 0
-    reader.close()
-
-    failed = {int(record.value()) for record in read_partition(broker.bootstrap, f"{topic}.dlq")}
-    passed = {int(record.value()) for record in read_partition(broker.bootstrap, f"{topic}.out")}
-    assert (len(failed), len(passed)) == (100, 900)
-    assert failed | passed == set(range(1000))

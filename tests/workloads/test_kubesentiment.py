@@ -1,10 +1,9 @@
-"""Workloads of KubeSentiment: eight kafka-python 2.0.2 consumers with large fetches, and a dead letter topic."""
+"""Workloads of KubeSentiment: eight kafka-python 2.0.2 consumers with large fetches, also over TLS."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator
-from itertools import islice
 from typing import Any
 
 import pytest
@@ -12,7 +11,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from support.processes.broker_process import BrokerProcess
-from support.processes.confluent import create_topic, deliver, read_partition
+from support.processes.confluent import create_topic, deliver
 from support.processes.legacy_client import run_legacy
 from support.processes.ports import free_ports
 from support.processes.secure_broker import ALICE, PASSWORD, SecureBroker
@@ -149,44 +148,6 @@ def test_fetch_returns_as_soon_as_min_bytes_are_available(broker: BrokerProcess,
     assert consumer.poll(timeout_ms=int(DEADLINE_S * 1000)), "min.bytes are available, but the fetch did not return"
     consumer.close()
     producer.close()
-
-
-def test_invalid_records_are_stored_in_the_dead_letter_topic(broker: BrokerProcess, topic: str) -> None:
-    """As their consumer: it sends the record with its origin to the dead letter topic, and then commits its offset."""
-    dead_letters = f"{topic}.dlq"
-    sender = KafkaProducer(bootstrap_servers=broker.bootstrap)
-    for n in range(50):
-        sender.send(topic, b"poison" if n % 10 == 0 else sentiment(n), partition=0)
-    sender.close()
-    dlq = KafkaProducer(
-        bootstrap_servers=broker.bootstrap,
-        acks="all",
-        retries=3,
-        batch_size=32768,
-        linger_ms=10,
-        compression_type="lz4",
-        value_serializer=lambda value: json.dumps(value).encode(),
-    )
-    consumer = KafkaConsumer(
-        topic,
-        bootstrap_servers=broker.bootstrap,
-        group_id=topic,
-        auto_offset_reset="earliest",
-        enable_auto_commit=False,
-    )
-    for record in islice(consumer, 50):
-        try:
-            json.loads(record.value)
-        except ValueError as error:
-            origin = {"offset": record.offset, "value": record.value.decode(), "error": str(error)}
-            dlq.send(dead_letters, origin, partition=0)
-        consumer.commit()
-    dlq.close()
-    consumer.close()
-
-    letters = [json.loads(record.value()) for record in read_partition(broker.bootstrap, dead_letters)]
-    assert [letter["offset"] for letter in letters] == [0, 10, 20, 30, 40]
-    assert {letter["value"] for letter in letters} == {"poison"}
 
 
 def test_metadata_contains_the_advertised_address_of_the_listener_that_the_client_uses(

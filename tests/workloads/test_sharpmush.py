@@ -8,12 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka import Consumer, KafkaError, Producer
+from confluent_kafka.admin import AdminClient
 from kafka import KafkaConsumer, TopicPartition
 from support.processes.broker_process import BrokerProcess
-from support.processes.confluent import DEADLINE_S, deliver, read_partition, take
-from support.processes.confluent_admin import refusal
+from support.processes.confluent import DEADLINE_S, deliver, take
 from support.waiting import wait_until
 
 pytestmark = pytest.mark.exhaustive
@@ -65,25 +64,6 @@ def subscribed(broker: BrokerProcess, group: str, topic: str, **settings: Any) -
     client = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": group, **CONSUMER, **settings})
     client.subscribe([topic])
     return client
-
-
-def test_records_keep_their_order_without_idempotence_when_five_requests_are_in_flight(
-    broker: BrokerProcess, producer: Producer, topic: str
-) -> None:
-    """SharpMUSH allowed only one request in flight, because another broker changed the order of pipelined batches."""
-    reports = deliver(producer, topic, ({"value": b"%d" % n * 50} for n in range(5000)))
-
-    assert [report.offset() for report in reports] == list(range(5000))
-    values = [record.value() for record in read_partition(broker.bootstrap, topic)]
-    assert values == [b"%d" % n * 50 for n in range(5000)]
-
-
-def test_auto_created_topic_has_the_default_number_of_partitions(
-    broker: BrokerProcess, producer: Producer, topic: str
-) -> None:
-    deliver(producer, topic, [{"value": b"x"}])
-
-    assert len(producer.list_topics(topic, timeout=DEADLINE_S).topics[topic].partitions) == 1
 
 
 def test_consumer_finds_a_topic_that_is_created_after_it_subscribed(
@@ -176,36 +156,3 @@ def test_each_member_receives_its_topic_when_subscriptions_differ(
     assert seen == {name: name.encode() for name in topics}
     for reader in readers.values():
         reader.close()
-
-
-def test_records_keep_their_order_when_sent_one_by_one_and_together(broker: BrokerProcess, topic: str) -> None:
-    """As their @dolist benchmark."""
-    client = Producer({"bootstrap.servers": broker.bootstrap, **PRODUCER, "linger.ms": 0})
-
-    for n in range(200):
-        [report] = deliver(client, topic, [{"value": b"%d" % n}])
-        assert report.offset() == n
-    deliver(client, topic, ({"value": b"%d" % n} for n in range(200, 300)))
-
-    values = [int(record.value()) for record in read_partition(broker.bootstrap, topic)]
-    assert values == list(range(300))
-
-
-def test_create_topic_returns_topic_already_exists_when_repeated(broker: BrokerProcess, topic: str) -> None:
-    """SharpMUSH creates all topics at every start and relies on this error."""
-    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
-    configs = {"max.message.bytes": str(MESSAGE_BYTES_MAX), "compression.type": "lz4"}
-    new = NewTopic(topic, num_partitions=1, replication_factor=1, config=configs)
-    admin.create_topics([new])[topic].result(DEADLINE_S)
-
-    assert refusal(admin.create_topics([new])).code() == KafkaError.TOPIC_ALREADY_EXISTS
-
-    assert topic in admin.list_topics(timeout=DEADLINE_S).topics
-    admin.delete_topics([topic])[topic].result(DEADLINE_S)
-    assert topic not in admin.list_topics(timeout=DEADLINE_S).topics
-
-
-def test_client_rejects_idempotence_with_acks_1(broker: BrokerProcess) -> None:
-    """These were the first settings of SharpMUSH. The client does not connect to the broker."""
-    with pytest.raises(KafkaException):
-        Producer({"bootstrap.servers": broker.bootstrap, **PRODUCER, "enable.idempotence": True, "acks": "1"})

@@ -6,12 +6,15 @@ there is one, the newest tag. Without the git history, the test is skipped with 
 
 from __future__ import annotations
 
+import atexit
 import io
 import os
 import shutil
 import subprocess
 import tarfile
+from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -31,7 +34,17 @@ def former_refs() -> list[str]:
 
 
 def former_version(ref: str, directory: Path) -> Path:
-    """Extract the code of `ref` into `directory` and return the directory."""
+    """Make `directory` a link to the code of `ref`, and return it. Tests share that code, and must not change it."""
+    directory.parent.mkdir(parents=True, exist_ok=True)
+    if directory.exists():
+        directory.rmdir()
+    directory.symlink_to(_extracted(ref).name)
+    return directory
+
+
+@cache
+def _extracted(ref: str) -> TemporaryDirectory[str]:
+    """Once for each test process, because the first start of a node takes seconds to make the bytecode."""
     if not (PROJECT / ".git").exists() or shutil.which("git") is None:
         pytest.skip(f"there is no git history to take {ref} from")
     archive = _git("archive", "--format=tar", ref)
@@ -39,8 +52,10 @@ def former_version(ref: str, directory: Path) -> Path:
         pytest.skip(
             f"the git history does not contain {ref} (a shallow clone?): fetch it, or set MILLSTREAM_UPGRADE_FROM"
         )
+    directory = TemporaryDirectory(prefix="millstream-former-")
+    atexit.register(directory.cleanup)
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        tar.extractall(directory, filter="data")
+        tar.extractall(directory.name, filter="data")
     return directory
 
 
