@@ -14,6 +14,7 @@
     scripts/soak cluster --availability                          require writes while one node stays sick
     scripts/soak cluster --clocks                                set the clock of one node far off, while data expires
     scripts/soak cluster --layouts                               use separate controllers, and start nodes at once
+    scripts/soak cluster --large                                 write most appends only to the segments, as large ones
     scripts/soak cluster --scarcity                              overload a cluster in which nothing fails
     scripts/soak cluster --maintenance                           stop nodes, move leaders and restart proxies
 
@@ -44,6 +45,8 @@ from simulation.users import SECURE_SETTINGS, start_users
 from simulation.workload import start_clients
 from simulation.wrong_clocks import run_clock_seed
 
+from millstream.broker.partition import record_writer
+
 
 def run_seed(
     seed: int,
@@ -63,8 +66,11 @@ def run_seed(
     layouts: bool,
     scarcity: bool,
     maintenance: bool,
+    large: bool,
     verbose: bool,
 ) -> int:
+    if large:
+        record_writer.SEGMENT_ONLY_BYTES_MIN = 300  # the clients of the simulation write small records
     if operator:
         return run_operator_seed(seed, verbose=verbose).faults
     if availability:
@@ -98,5 +104,7 @@ def run_seed(
 
 if __name__ == "__main__":
     kinds = ("transactions", "users", "groups", "sharing", "queues", "tiered", "mirrors", "operator", "availability")
-    switches = dict.fromkeys((*kinds, "expiring", "clocks", "layouts", "scarcity", "maintenance", "verbose"), False)
+    switches = dict.fromkeys(
+        (*kinds, "expiring", "clocks", "layouts", "scarcity", "maintenance", "large", "verbose"), False
+    )
     soak(run_seed, about=__doc__, amounts={"faults_max": 8, **switches})

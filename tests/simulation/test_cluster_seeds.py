@@ -33,20 +33,22 @@ from simulation.workload import start_clients
 pytestmark = pytest.mark.timeout(600)
 
 PROJECT = Path(__file__).resolve().parents[2]
+# Further seeds belong to `scripts/soak cluster`.
+SEEDS = 40
 SEEDS_PER_TEST = 5
-SEEDS_OF_OTHER_CLIENTS = mostly_exhaustive(range(0, 20, 5))
-# Short runs with few faults: a few hundred of them find as many bugs as a few long ones.
+SEEDS_OF_OTHER_CLIENTS = range(0, 10, 5)
+# Short runs with few faults: many of them find as many bugs as a few long ones.
 FAULTS_MAX = 3
 
 
-@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 200, SEEDS_PER_TEST)))
+@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, SEEDS, SEEDS_PER_TEST)))
 def test_cluster_keeps_all_invariants_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         run_cluster_seed(seed, faults_max=FAULTS_MAX)
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("first_seed", range(0, 200, SEEDS_PER_TEST))
+@pytest.mark.parametrize("first_seed", range(0, SEEDS, SEEDS_PER_TEST))
 def test_transactions_keep_all_invariants_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         run_cluster_seed(seed, start_clients=start_transactional_clients, faults_max=FAULTS_MAX)
@@ -73,7 +75,7 @@ def test_share_group_accepts_every_record_once_under_faults(first_seed: int) -> 
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 6, 2)))
+@pytest.mark.parametrize("first_seed", range(0, 6, 2))
 def test_no_job_is_early_or_lost_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 2):
         run_cluster_seed(seed, start_clients=start_workers, settings=SHARE_SETTINGS, faults_max=FAULTS_MAX)

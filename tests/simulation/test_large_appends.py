@@ -1,11 +1,11 @@
 """Clusters in which most appends are only in the segments, as appends of 256 KB are.
 
-The clients of the simulation write small records, so the limit is lower here."""
+The clients of the simulation write small records, so the limit is lower here. `scripts/soak cluster --large` runs
+further seeds."""
 
 from __future__ import annotations
 
 import pytest
-from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.durability import commit_policy
 from millstream.broker.log.segments.synced_entries import SegmentSync
@@ -22,7 +22,7 @@ def _low_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commit_policy, "SATURATED_SEGMENT_ONLY_BYTES_MIN", 100)
 
 
-@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(2000, 2040, 2)))
+@pytest.mark.parametrize("first_seed", range(2000, 2010, 2))
 def test_cluster_keeps_all_invariants_when_the_journal_lacks_appends(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 2):
         start = start_transactional_clients if seed % 2 else start_clients
