@@ -30,6 +30,8 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 # The time of an example depends on the computer and its load, so there is no deadline.
 settings.register_profile("default", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("fast", settings.get_profile("default"), max_examples=25)
+# .ci/run gives this to the properties of protocol, wal and raft. Its examples are seeded, so a failure can be repeated.
+settings.register_profile("thorough", settings.get_profile("default"), max_examples=300, derandomize=True)
 settings.load_profile("default")
 
 # Tests run thousands of commands in their own process. Typer would inspect all options again for each of them.
