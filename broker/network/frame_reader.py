@@ -18,6 +18,7 @@ import struct
 from contextlib import suppress
 from typing import Protocol
 
+from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.network.produce_bursts import BURST_BYTES_MIN
 from millstream.broker.network.request_budget import FREE_BYTES_MAX, OVERHEAD_BYTES, Account, RequestBudget
 from millstream.broker.network.short_tls_reads import shorten_tls_reads
@@ -110,6 +111,8 @@ class FrameReader:
     def end(self) -> None:
         self.discard_frame()
         self._budget.leave(self.account)
+        # Without reference cycles, the connection is freed as soon as its last request is done.
+        self._connection = self.account.reader = _ENDED
 
     def discard_frame(self) -> None:
         if self.received_bytes >= FREE_BYTES_MAX:
@@ -274,6 +277,19 @@ class _BufferedReads(asyncio.BufferedProtocol):
 
     def resume_writing(self) -> None:
         self._connection.resume_writing()
+
+
+class _Ended:
+    """Takes the place of a connection that has ended, and of its reader."""
+
+    is_active = False
+    unanswered_requests = received_bytes = 0
+    data_received = join_burst = frame_received = pause_or_resume_reading = read_by = ignore
+    is_node = client_progress = drop_stalled = close_with_warning = reservation_changed = shorten_reads = ignore
+    eof_received = connection_lost = pause_writing = resume_writing = ignore
+
+
+_ENDED = _Ended()
 
 
 def _buffer_with(pieces: list[bytes | bytearray], size_bytes: int) -> bytearray:

@@ -45,13 +45,18 @@ class Reauthentication:
         self.pipelined_keys = dispatcher.pipelined_keys
         self.begin_response = dispatcher.begin_response
         self.flush_soon = dispatcher.flush_soon
-        self._connection = connection
+        # None after the connection has ended, so that no reference cycle keeps it.
+        self._connection: Connection | None = connection
         self._dispatcher = dispatcher
         self._rules = rules
         self._mechanism = first.mechanism
         self._user = first.user
         self._exchange: ServerExchange | None = None
         self._renew(first)
+        connection.session.when_disconnected(self, self._disconnected)
+
+    def _disconnected(self) -> None:
+        self._connection = None
 
     def _renew(self, exchange: ServerExchange) -> None:
         self._began_ms = self.clock.monotonic_ms()
@@ -76,8 +81,8 @@ class Reauthentication:
         return response
 
     async def authenticate(self, request: SaslAuthenticateRequest) -> SaslAuthenticateResponse:
-        exchange = self._exchange
-        if exchange is None:
+        connection, exchange = self._connection, self._exchange
+        if connection is None or exchange is None:
             return SaslAuthenticateResponse(
                 error_code=ErrorCode.ILLEGAL_SASL_STATE, error_message="SaslHandshake must come first"
             )
@@ -87,11 +92,11 @@ class Reauthentication:
             if exchange.is_complete and exchange.user != self._user:
                 raise LoginFailed("the user is another one than before")
         except LoginFailed as error:
-            host = self._connection.session.client_host
+            host = connection.session.client_host
             self.closing_warnings.write("client %s: the new login with %s failed: %s", host, self._mechanism, error)
             await asyncio.sleep(self._rules.failure_delay_ms / 1000)  # slows down password guessing
-            self._connection.drain()
-            self._connection.stop_reading()
+            connection.drain()
+            connection.stop_reading()
             return SaslAuthenticateResponse(
                 error_code=ErrorCode.SASL_AUTHENTICATION_FAILED,
                 error_message=error.message_for_client(self._mechanism),
@@ -99,7 +104,7 @@ class Reauthentication:
         if exchange.is_complete:
             # Update the session, because the new login may differ from the first, for example by a newer delegation
             # token.
-            identify(self._connection.session, exchange)
+            identify(connection.session, exchange)
             self._renew(exchange)
             response.session_lifetime_ms = self._session_ms
         return response

@@ -121,12 +121,13 @@ class TlsAcceptor:
                     handshake.add_done_callback(partial(self._handshake_ended, client, connection))
                 else:
                     client.close()
+                    connection.connection_lost(None)
 
     def _handshake_ended(self, client: socket.socket, connection: Connection, handshake: asyncio.Task[None]) -> None:
         self._handshakes.pop(handshake, None)
         if handshake.cancelled():
             client.close()
-            connection.listener.remove(connection)
+            connection.connection_lost(None)
 
     async def _encrypt(self, client: socket.socket, connection: Connection, protocol: asyncio.Protocol) -> None:
         rules = self.rules
@@ -146,10 +147,10 @@ class TlsAcceptor:
                 except ssl.SSLError as error:
                     self._refused(connection, _handshake_problem(error))
                     await self._send_alert(copy, handshake.alert)
-                    connection.listener.remove(connection)
+                    connection.connection_lost(None)
         except OSError as error:  # includes the TimeoutError of a slow handshake
             self._refused(connection, _handshake_problem(error))
-            connection.listener.remove(connection)
+            connection.connection_lost(None)
         finally:
             handshake.end()
 

@@ -14,7 +14,7 @@ import uvloop
 from support.garbage import only_new_objects
 from support.network.served import LIMITS, Client, NewLoop, Served, serve, until
 
-from millstream.broker.network import Api, TlsRules
+from millstream.broker.network import Api, Connection, TlsRules
 from millstream.broker.network.tls import _Handshake
 from millstream.broker.request import RequestContext
 from millstream.broker.security.der import subject_of
@@ -119,6 +119,23 @@ def test_client_without_a_certificate_learns_why_it_is_refused(new_loop: NewLoop
         await until(lambda: not served.listener.connections)
 
     serve(Encrypted(), scenario, new_loop=new_loop)
+
+
+def test_connection_is_freed_when_its_handshake_fails() -> None:
+    """With uvloop, which a node uses. asyncio's own loop keeps the error of a handshake in a reference cycle."""
+
+    async def scenario(served: Encrypted) -> None:
+        with only_new_objects():
+            for _ in range(5):
+                client = await served.connect()
+                client.send_heartbeat(1)
+                await client.reader.read()
+                client.writer.close()
+            await until(lambda: not served.listener.connections)
+            # The task that accepts still has the last one.
+            await until(lambda: sum(type(thing) is Connection for thing in gc.get_objects()) <= 1)
+
+    serve(Encrypted(), scenario, new_loop=uvloop.new_event_loop)
 
 
 def test_unfinished_handshake_leaves_no_reference_cycle() -> None:
