@@ -215,8 +215,8 @@ def _end_by_signal(number: int, frame: FrameType | None) -> NoReturn:
 def _tune_garbage_collector() -> None:
     """Make the garbage collector run rarely, and skip all objects that exist now.
 
-    Requests create no reference cycles, and the existing objects live as long as the process. With the default settings
-    the collector takes about a tenth of the CPU time of a small produce request.
+    Requests create no reference cycles, and partitions, connections and coordinators break theirs when they close. With
+    the default settings the collector takes about a tenth of the CPU time of a small produce request.
     """
     gc.freeze()
     # Collect the second generation often. Otherwise the objects of a large request cause one long pause.

@@ -124,6 +124,11 @@ class RecordDeletions:
             if not waiting.done():
                 waiting.set_exception(KafkaError(error, reason))
 
+    def close(self) -> None:
+        """Drop the reference to the partition, which has no role any more."""
+        log = self._log
+        self._least_log_start = lambda: log.log_start_offset
+
 
 def _complete(done: asyncio.Future[None]) -> None:
     if not done.done():

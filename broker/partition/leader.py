@@ -390,6 +390,11 @@ class LeaderRole:
         self._end_promise(error)
         self.committed.fail(error)
 
+    def close(self, error: ErrorCode) -> None:
+        """This node stopped leading: end every wait with `error`."""
+        self.fail_waiters(error)
+        self.promise.role = None  # no request takes this promise, and it would be a reference cycle
+
     def least_log_start(self) -> int:
         """Return the lowest log start offset of the leader and all live followers. All have deleted earlier records."""
         starts = [

@@ -53,6 +53,7 @@ class MirroredRecords:
             raise
         self._appended_end = log.log_end_offset
         self._unjournalled_bytes += len(records)
+        self._partition.forget_replicated_transactions()
 
     @property
     def needs_sync(self) -> bool:

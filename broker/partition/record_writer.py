@@ -11,6 +11,7 @@ from typing import Protocol
 
 from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.durability import Committer, Durability, Reference
+from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.log import PartitionLog, journal_entries
 from millstream.broker.partition.committed_bytes import CommittedBytes
 from millstream.broker.platform.volume_budget import STEP_BYTES_MIN
@@ -127,6 +128,9 @@ class RecordWriter:
             logger.error("%s refuses writes: %s", self._log, self._log.failure)
         else:
             logger.error("%s refuses writes until its disk accepts one: %s", self._log, error)
+
+    def close(self) -> None:
+        self._on_durable = ignore
 
     def truncation_begins(self) -> None:
         self._truncation_count += 1

@@ -476,7 +476,7 @@ class PartitionTable:
         self.durability.wake()
 
     def _close(self, partition: Partition, error: ErrorCode) -> None:
-        partition.resign(error)
+        partition.close(error)
         self._announce(partition, None)
         self._announce_role(partition)
         self._logs.delete(partition.log, self.clock.monotonic_ms())

@@ -28,6 +28,7 @@ from functools import partial
 
 from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, GroupConfig
 from millstream.broker.event_loop.background import growing_pause_s, in_worker
+from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX
 from millstream.broker.log import awaited
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
@@ -155,6 +156,7 @@ class DeadLetters:
         self._waiting.clear()
         if self._writing is not None:
             self._writing.cancel()
+        self._confirm = self._on_written = self._on_idle = ignore
 
     async def _write_all(self) -> None:
         attempts = 0

@@ -20,6 +20,7 @@ from itertools import takewhile
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.background import in_worker
+from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, Steps
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import DIFFERENCE_MS_MAX, ExpiryClock
@@ -109,6 +110,7 @@ class DeliveryDelays:
         if self._timer is not None:
             self._timer.cancel()
         self._log.close()
+        self._on_free = self._on_dead = ignore
 
     def end(self) -> None:
         """Free all delayed jobs, because the group does not delay jobs any more."""

@@ -192,7 +192,7 @@ class _DueTimes:
         self._delayed: list[Delayed] = []
 
     def close(self) -> None:
-        self._log.close()
+        self._log.cancel_remote_read()  # a count that waits for the disk still ends
 
     async def within(self, wanted: Sequence[Span], now_ms: int) -> _Known:
         """Return what is known about the offsets in `wanted`. Forgets all other offsets, and the jobs that are due."""

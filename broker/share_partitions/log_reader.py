@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from millstream.broker.config.group_configs import GroupConfig
+from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log import AbortedTransaction, ColdRead, NotCached, PartitionLog, TimestampOffset, is_damaged_at
 from millstream.broker.partition import IsolationLevel, Partition, RemoteBatches, RemoteRecords
@@ -135,9 +136,16 @@ class LogReader:
             return None
         return self.remote.search(now_ms - duration_ms(reset))
 
-    def close(self) -> None:
+    def cancel_remote_read(self) -> None:
         if self.remote is not None:
             self.remote.close()
+
+    def close(self) -> None:
+        """`on_read` is not called any more."""
+        self.cancel_remote_read()
+        self._on_read = ignore
+        if self.remote is not None:
+            self.remote.on_read = ignore
 
 
 def require_intact(log: PartitionLog, records: bytes | memoryview, offset: int, records_max: int) -> None:
@@ -197,7 +205,7 @@ class RemoteReads:
     ) -> None:
         self._records = records
         self._partition = partition
-        self._on_read = on_read
+        self.on_read = on_read
         self._loop = loop
         self._offset = -1
         self._reading: asyncio.Task[RemoteBatches] | None = None
@@ -229,7 +237,7 @@ class RemoteReads:
     def _ended(self, reading: asyncio.Task[RemoteBatches]) -> None:
         if not reading.cancelled():
             reading.exception()  # Mark any error as retrieved, so that asyncio does not log it. `take` raises it.
-            self._on_read()
+            self.on_read()
 
     def search(self, timestamp: int) -> asyncio.Future[TimestampOffset | None]:
         return self._loop.create_task(self._search(timestamp))

@@ -12,6 +12,7 @@ The next request has the following epoch.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, TypeAlias
@@ -108,12 +109,13 @@ class ShareSessions:
         self._sessions_max = sessions_max
         self._on_ended = on_ended
         self._sessions: dict[tuple[str, str], ShareSession] = {}
+        self._counts_by_group: Counter[str] = Counter()
 
     def __len__(self) -> int:
         return len(self._sessions)
 
     def has_group(self, group_id: str) -> bool:
-        return any(group == group_id for group, _ in self._sessions)
+        return group_id in self._counts_by_group
 
     def begin(
         self, group_id: str, member_id: str, partitions: Iterable[TopicIdPartition], connection: Session
@@ -133,6 +135,8 @@ class ShareSessions:
             raise _too_many_partitions()
         if former is not None:
             former.end()
+        if key not in self._sessions:
+            self._counts_by_group[group_id] += 1
         session = self._sessions[key] = ShareSession(group_id, member_id, named, connection, added=tuple(named))
         connection.when_disconnected(key, lambda: self.end(session))
         return session
@@ -183,6 +187,9 @@ class ShareSessions:
         key = (session.group_id, session.member_id)
         if self._sessions.get(key) is session:
             del self._sessions[key]
+            self._counts_by_group[session.group_id] -= 1
+            if not self._counts_by_group[session.group_id]:
+                del self._counts_by_group[session.group_id]
             session.end()
             session.connection.forget_callback(key)
             self._on_ended(session)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.background import shared
@@ -55,6 +56,7 @@ class SharePartitionTable:
         self._by_id: dict[SharePartitionId, SharePartition] = {}
         # The inner dicts are used as ordered sets.
         self._by_partition: dict[Partition, dict[SharePartition, None]] = {}
+        self._by_group: dict[str, dict[SharePartition, None]] = {}
         self._loading: set[asyncio.Task[None]] = set()
         self._releasing = asyncio.Semaphore(RELEASES_AT_ONCE)
         self._skipped: list[SkippedTime] = []
@@ -69,10 +71,10 @@ class SharePartitionTable:
 
     @property
     def groups(self) -> set[str]:
-        return {identity.group_id for identity in self._by_id}
+        return set(self._by_group)
 
     def of_group(self, group_id: str) -> list[SharePartition]:
-        return [each for identity, each in self._by_id.items() if identity.group_id == group_id]
+        return list(self._by_group.get(group_id, ()))
 
     def waiting_letters(self) -> dict[SharePartitionId, WaitingLetters]:
         """The records of each share partition that still have to be written to a dead-letter topic."""
@@ -136,6 +138,7 @@ class SharePartitionTable:
         )
         self._by_id[identity] = share_partition
         self._by_partition.setdefault(partition, {})[share_partition] = None
+        self._by_group.setdefault(identity.group_id, {})[share_partition] = None
         return share_partition
 
     async def _load(self, group_id: str, missing: Sequence[SharePartition]) -> None:
@@ -153,10 +156,8 @@ class SharePartitionTable:
     def _remove(self, share_partition: SharePartition) -> None:
         if self._by_id.get(share_partition.identity) is share_partition:
             del self._by_id[share_partition.identity]
-        others = self._by_partition.get(share_partition.partition, {})
-        others.pop(share_partition, None)
-        if not others:
-            self._by_partition.pop(share_partition.partition, None)
+        _discard(self._by_partition, share_partition.partition, share_partition)
+        _discard(self._by_group, share_partition.identity.group_id, share_partition)
 
     async def load(self, group_id: str, partitions: Iterable[Partition]) -> list[SharePartition]:
         """Load and return the share partitions that are not open yet.
@@ -207,6 +208,13 @@ class SharePartitionTable:
             task.cancel()
         for share_partition in tuple(self._by_id.values()):
             share_partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+
+def _discard(index: dict[Any, dict[SharePartition, None]], key: object, share_partition: SharePartition) -> None:
+    others = index.get(key, {})
+    others.pop(share_partition, None)
+    if not others:
+        index.pop(key, None)
 
 
 def _load_all(

@@ -20,6 +20,7 @@ The checkpoint files have lines for all logs, and each change rewrites them. So 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 from millstream.broker.log.files.disk import Disk
@@ -61,6 +62,15 @@ class OffsetFiles(Protocol):
     def restarted(self, disk: Disk, logs: Sequence[RecoverableLog]) -> None: ...
 
 
+@dataclass(slots=True)
+class _ClosedLog:
+    topic: str
+    partition: int
+    log_start_offset: int
+    disk: Disk
+    is_closed: bool = True
+
+
 class RecoveryPoint:
     """The recovery point of one log: all records below `offset` are synced to its segment files."""
 
@@ -77,6 +87,10 @@ class RecoveryPoint:
         self.files: OffsetFiles | None = None
         # Whether the log dropped all records and restarted at another offset since the last checkpoint.
         self.has_new_start = False
+
+    def close(self) -> None:
+        """Drop the reference to the log, which is closed. A thread may still use this recovery point."""
+        self.log = _ClosedLog(self.log.topic, self.log.partition, self.log.log_start_offset, self.log.disk)
 
     @property
     def synced_end_offset(self) -> int:

@@ -17,8 +17,10 @@ Also finds gaps, fenced epochs and open transactions. In Kafka, `ProducerStateMa
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from itertools import chain, islice
+from operator import itemgetter
 from typing import NamedTuple
 
 from millstream.broker.event_loop.slices import Steps
@@ -433,13 +435,17 @@ class ProducerStates:
         unreplicated = self._unreplicated
         if not unreplicated and not self._ongoing:
             return None
-        while unreplicated and unreplicated[0][1] < high_watermark:
-            del unreplicated[0]
+        self.forget_replicated(high_watermark)
         first = self.first_ongoing_offset
         if not unreplicated:
             return first
         oldest = min(start for start, _ in unreplicated)
         return oldest if first is None else min(first, oldest)
+
+    def forget_replicated(self, high_watermark: int) -> None:
+        """Forget the transactions whose marker is below the high watermark."""
+        if self._unreplicated:
+            del self._unreplicated[: bisect_left(self._unreplicated, high_watermark, key=itemgetter(1))]
 
     def expire(self, now_ms: int, expiration_ms: int, end_offset: int, uptime_ms: int) -> Steps[int]:
         """Remove producers that were idle for `expiration_ms` and have no open transaction. Returns their number.

@@ -356,6 +356,10 @@ class LogAppender:
         self._clear_pending()
         self.journalled_end_offset = self.written_end_offset
 
+    def refer_to(self, log: AppendableLog) -> None:
+        """Replace the reference to the log by a weak one, when the log is closed."""
+        self._log = log
+
     def _clear_pending(self) -> None:
         self._written, self._parts_bytes = [], 0
         self.pending.clear(self.written_end_offset)

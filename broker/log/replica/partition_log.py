@@ -26,6 +26,7 @@ Everything runs on the event loop, unless a method says otherwise.
 from __future__ import annotations
 
 import logging
+import weakref
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TypeVar
@@ -64,6 +65,7 @@ class PartitionLog:
     """An open log. Created by `open_log` and `create_log` in recovery.py."""
 
     __slots__ = (
+        "__weakref__",
         "_leader_epochs",
         "_segment_sync",
         "appender",
@@ -216,6 +218,9 @@ class PartitionLog:
         self.segments.forget_reads()
         self.producer_snapshots.close()
         self.disk.close()
+        # Without reference cycles, the log is freed as soon as its last user is done.
+        self.appender.refer_to(weakref.proxy(self))
+        self.recovery.close()
 
     # --- writing ---------------------------------------------------------------------------------------------------
 
@@ -277,7 +282,7 @@ class PartitionLog:
         sync, files = self._segment_sync, self.recovery.files
         assert files is not None, "the log manager has adopted the log"
         if sync is None:
-            sync = self._segment_sync = SegmentSync(self.disk, lambda: files.sync_failure, self.sync_failed)
+            sync = self._segment_sync = SegmentSync(self.disk, lambda: files.sync_failure, files.sync_failed)
         return sync
 
     def write_pending(self) -> None:
