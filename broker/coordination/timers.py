@@ -12,7 +12,11 @@ from collections import deque
 from collections.abc import Callable
 
 from millstream.broker.coordination.decision import TimerKey
+from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.platform.clock import Clock
+
+# The entries of cancelled timers are dropped when they outnumber the others by more than this.
+OBSOLETE_ENTRIES_KEPT = 2
 
 
 class Timers:
@@ -47,10 +51,13 @@ class Timers:
 
     def cancel(self, key: TimerKey) -> None:
         self._deadlines.pop(key, None)
+        if len(self._heap) > 2 * len(self._deadlines) + OBSOLETE_ENTRIES_KEPT:
+            self._drop_obsolete()
 
     def close(self) -> None:
         """Cancel all timers, and ignore later schedules."""
         self._closed = True
+        self._on_expired = ignore
         self._deadlines.clear()
         self._entries.clear()
         self._heap.clear()
@@ -61,6 +68,11 @@ class Timers:
         heapq.heappush(self._heap, (deadline, key))
         if self._armed is None or deadline < self._armed_for:
             self._arm(deadline)
+
+    def _drop_obsolete(self) -> None:
+        self._entries = {key: entry for key, entry in self._entries.items() if key in self._deadlines}
+        self._heap = [(entry, key) for key, entry in self._entries.items()]
+        heapq.heapify(self._heap)
 
     def _arm(self, deadline: int) -> None:
         self._disarm()

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import Callable, Iterable, Iterator, Mapping, Set
+from collections.abc import Callable, Iterator, Mapping, Set
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -29,7 +29,6 @@ from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.records import ControlType
 
 if TYPE_CHECKING:
@@ -101,10 +100,10 @@ class GroupCoordinator:
     def on_partitions_added(self, topic_ids: Set[bytes]) -> None:
         """Create share states for the new partitions of these topics, so that share groups read them from offset 0."""
         if topic_ids:
-            self._runtime.run_on_all(lambda shard, _: self._add_share_partitions(shard.groups.values(), topic_ids))
+            self._runtime.run_on_all(lambda shard, _: self._add_share_partitions(shard.share_groups, topic_ids))
 
-    def _add_share_partitions(self, groups: Iterable[Group], topic_ids: Set[bytes]) -> None:
-        if shared := [group for group in groups if group.group_type == SHARE_PROTOCOL]:
+    def _add_share_partitions(self, groups: Mapping[str, Group], topic_ids: Set[bytes]) -> None:
+        if shared := list(groups.values()):
             task = self._loop.create_task(self.share.add_partitions(shared, topic_ids), name="add-share-partitions")
             self._adding.add(task)
             task.add_done_callback(self._adding.discard)

@@ -52,6 +52,8 @@ Partitions = dict[int, CommittedOffset]
 class OffsetStore:
     def __init__(self) -> None:
         self._groups: dict[str, dict[str, Partitions]] = {}
+        # The ids of the groups that have offsets for a topic, as an ordered set.
+        self._groups_of_topic: dict[str, dict[str, None]] = {}
         # Offsets that were committed in open transactions: by producer id, then by group id, topic and partition.
         self._pending: dict[int, dict[tuple[str, str, int], CommittedOffset]] = {}
         # How many transactions have a pending offset for a partition, by group id.
@@ -70,13 +72,19 @@ class OffsetStore:
         topics = self._groups.get(record.group_id, {})
         partitions = topics.get(record.topic, {})
         partitions.pop(record.partition, None)
-        if not partitions:
-            topics.pop(record.topic, None)
+        if not partitions and topics.pop(record.topic, None) is not None:
+            del self._groups_of_topic[record.topic][record.group_id]
+            if not self._groups_of_topic[record.topic]:
+                del self._groups_of_topic[record.topic]
         if not topics:
             self._groups.pop(record.group_id, None)
 
     def _commit(self, group_id: str, topic: str, partition: int, committed: CommittedOffset) -> None:
-        self._groups.setdefault(group_id, {}).setdefault(topic, {})[partition] = committed
+        try:
+            self._groups[group_id][topic][partition] = committed
+        except KeyError:
+            self._groups.setdefault(group_id, {})[topic] = {partition: committed}
+            self._groups_of_topic.setdefault(topic, {})[group_id] = None
 
     # --- transactions ----------------------------------------------------------------------------------------------
 
@@ -137,15 +145,15 @@ class OffsetStore:
     def of_topic(self, group_id: str, topic: str) -> Partitions:
         return self._groups.get(group_id, {}).get(topic, {})
 
-    def topics(self) -> set[str]:
+    def topics(self) -> Set[str]:
         """All topics for which any group has an offset."""
-        return {topic for topics in self._groups.values() for topic in topics}
+        return self._groups_of_topic.keys()
 
     def of_topics(self, topics: Set[str]) -> Iterator[tuple[str, str, int, CommittedOffset]]:
         """Yields group id, topic, partition and offset for all offsets of `topics`."""
-        for group_id, by_topic in self._groups.items():
-            for topic in topics & by_topic.keys():
-                for partition, committed in by_topic[topic].items():
+        for topic in topics:
+            for group_id in self._groups_of_topic.get(topic, ()):
+                for partition, committed in self._groups[group_id][topic].items():
                     yield group_id, topic, partition, committed
 
     def __contains__(self, group_id: str) -> bool:

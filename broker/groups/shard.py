@@ -55,6 +55,8 @@ class GroupShard:
 
         `clock` decides when offsets expire. `check_new_group` raises KafkaError if the node has too many groups."""
         self.groups: dict[str, ClassicGroup | AssignedGroup[Any, Any]] = {}
+        # Those of `groups` that are share groups.
+        self.share_groups: dict[str, AssignedGroup[Any, Any]] = {}
         self.offsets = OffsetStore()
         self.broker_config = broker_config
         self.group_config = group_configs
@@ -101,6 +103,7 @@ class GroupShard:
             return
         if not isinstance(group, ClassicGroup):
             group = self.groups[record.group_id] = self._new_classic_group(record.group_id)
+            self.share_groups.pop(record.group_id, None)
         group.replay(record.value)
 
     def _new_classic_group(self, group_id: str) -> ClassicGroup:
@@ -112,8 +115,12 @@ class GroupShard:
             if record.value is None:
                 return
             group = self.groups[record.group_id] = _class_of(record.group_type)(record.group_id, self.cluster_topics)
+            self.share_groups.pop(record.group_id, None)
+            if record.group_type == SHARE_PROTOCOL:
+                self.share_groups[record.group_id] = group
         if record.value is None and record.part is Part.GROUP:
             del self.groups[record.group_id]
+            self.share_groups.pop(record.group_id, None)
         else:
             group.replay(record)
 

@@ -155,16 +155,19 @@ class TransactionShard:
     def _delete_expired_ids(self, decision: TransactionDecision) -> None:
         decision.may_be_split = True
         now_ms, expiration_ms = self._clock.expiry_ms(), self._config.transactional_id_expiration_ms
-        decision.records += [
-            TransactionRecord(transactional_id, None)
-            for transactional_id, transaction in self.transactions.items()
-            if rules.is_expired(transaction, now_ms, expiration_ms, self._clock.dated_by_node)
-        ]
+        for transactional_id, transaction in self.transactions.items():
+            if rules.is_expired(transaction, now_ms, expiration_ms, self._clock.dated_by_node):
+                self._delete(transactional_id, decision)
+
+    @staticmethod
+    def _delete(transactional_id: str, decision: TransactionDecision) -> None:
+        decision.records.append(TransactionRecord(transactional_id, None))
+        decision.cancel((_TIMEOUT, transactional_id))  # of its last transaction, which is complete
 
     def forget(self, transactional_id: str, decision: TransactionDecision, reply: Reply) -> None:
         """Delete an idle id before it expires."""
         assert transactional_id in self.complete or transactional_id in self.empty, "its transaction would never end"
-        decision.records.append(TransactionRecord(transactional_id, None))
+        self._delete(transactional_id, decision)
         decision.reply(reply, None)
 
     # --- requests of producers -----------------------------------------------------------------------------------

@@ -77,7 +77,7 @@ class AssignedGroup(ABC, Generic[M, A]):
         self.static_members: dict[str, str] = {}
         self.targets: dict[str, frozenset[A]] = {}
         # Not replicated: the cluster's topics when `metadata_hash` was last checked. While they stay the same object,
-        # the hash need not be computed again.
+        # the hash need not be computed again. A group without members must not keep old metadata in memory.
         self.topics_seen: Mapping[str, TopicImage] | None = None
         # Not replicated either. Copies of the group share it.
         self.history = GroupHistory()
@@ -238,6 +238,7 @@ class AssignedGroup(ABC, Generic[M, A]):
                 self.static_members[member.instance_id] = member_id
         elif member is not None:
             self._release(member)
+            self.topics_seen = None
 
     def _replay_assignment(self, member_id: str, value: Any) -> None:
         member = self.members.get(member_id)
@@ -366,7 +367,7 @@ def update_epoch(draft: Draft[G], group_config: GroupConfig, *, is_changed: bool
     if is_changed or newest_hash != group.metadata_hash:
         draft.write(*group.next_epoch(newest_hash, group_config))
         draft.note_rebalance("a subscription or a setting changed" if is_changed else "a subscribed topic changed")
-    else:
+    elif group.members:
         group.topics_seen = topics
 
 

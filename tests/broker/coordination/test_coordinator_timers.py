@@ -136,3 +136,14 @@ def test_random_schedules_expire_like_a_plain_table_of_deadlines(world: Expiries
             world.loop.advance(until - world.loop.now_ms)
             assert set(world.expired) == expected
     assert len(world.expired) == len(expected)
+
+
+def test_remaining_timers_expire_in_time_when_most_others_are_cancelled(world: Expiries) -> None:
+    for number in range(50):
+        world.timers.schedule((str(number),), 100 - number)
+    world.timers.schedule(("7",), 200)
+    for number in set(range(50)) - {3, 7, 20}:
+        world.timers.cancel((str(number),))
+    world.timers.schedule(("8",), 150)
+    world.loop.advance(1000)
+    assert world.expired == [(80, "20"), (97, "3"), (150, "8"), (200, "7")]
