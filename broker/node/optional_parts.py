@@ -260,6 +260,7 @@ def build_admin_port(
 
     replica_changes = ReplicaChanges(services.node_id)
     services.metadata.subscribe(replica_changes.metadata_updated)
+    services.metadata.subscribe(meter.metadata_updated)
     sources = MetricsSources(
         services=services,
         listeners=listeners,

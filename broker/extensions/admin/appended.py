@@ -7,8 +7,8 @@ noted when it becomes leader or follower, and later subtracted from the current 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container
 from dataclasses import dataclass, field
+from typing import Any
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.partition import Partition, PartitionTable
@@ -44,15 +44,14 @@ class Appended:
 
 class AppendCounts:
     def __init__(self, partitions: PartitionTable) -> None:
+        self._partitions = partitions
         self._roles: dict[Partition, _Role] = {}
         self._former = Appended()
         partitions.on_role(self._role_changed)
 
-    def total(self, topics: Container[str]) -> Steps[Appended]:
-        """The records and bytes appended since the node started. `topics` are the names of the existing topics."""
+    def total(self) -> Steps[Appended]:
+        """The records and bytes appended since the node started. Topics that it no longer has count as the topic ""."""
         former = self._former
-        merge_deleted(former.records, topics)
-        merge_deleted(former.bytes, topics)
         total = Appended(former.records.copy(), former.bytes.copy(), former.bytes_as_follower)
         for partition in tuple(self._roles):
             role = self._roles.get(partition)
@@ -69,9 +68,12 @@ class AppendCounts:
             self._roles[partition] = _Role(
                 partition.is_leader, partition.log.journalled_end_offset, partition.written_bytes
             )
+        elif not self._partitions.of_topic(partition.topic):
+            merge_deleted(self._former.records, partition.topic)
+            merge_deleted(self._former.bytes, partition.topic)
 
 
-def merge_deleted(counts: Counter[str], topics: Container[str]) -> None:
-    """Move the counts of deleted topics to the topic "", so that they take no memory and the sum stays."""
-    for topic in [topic for topic in counts if topic and topic not in topics]:
-        counts[""] += counts.pop(topic)
+def merge_deleted(counts: Counter[Any], topic: str | bytes) -> None:
+    """Move the count of a deleted topic to the topic "", so that it takes no memory and the sum stays."""
+    if count := counts.pop(topic, 0):
+        counts[""] += count

@@ -14,8 +14,10 @@ from time import perf_counter
 from typing import Any, ClassVar
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.extensions.admin.appended import merge_deleted
 from millstream.broker.extensions.admin.timings import Timings
 from millstream.broker.fetching import EncodedFetch
+from millstream.broker.metadata import MetadataDelta, MetadataImage
 from millstream.broker.network import Api, BeginFast, Connection, Encoder, PendingResponse
 from millstream.broker.network.pending_response import ResponseConnection, StartedRequest
 from millstream.broker.request import CloseConnection, EncodedResponse
@@ -55,6 +57,11 @@ class NodeMeter:
     def count_commit(self, took_s: float) -> None:
         self.commits.add(took_s)
         self.commit_count += 1
+
+    def metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> None:
+        for topic in delta.deleted_topics:
+            merge_deleted(self.fetched_bytes, topic.name)
+            merge_deleted(self.fetched_bytes, topic.topic_id)
 
     def apis(self, apis: Mapping[int, Api]) -> dict[int, Api]:
         """The same APIs, with handlers that count their requests."""

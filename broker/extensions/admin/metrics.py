@@ -71,7 +71,7 @@ class MetricsPage:
         image = services.metadata.image
         for counts in self._sources.meter.counts:
             counts.settle()
-        appended = await run(self._sources.appended.total(image.topics_by_name))
+        appended = await run(self._sources.appended.total())
         timeout_max_ms = services.config.transaction_max_timeout_ms
         replicas = await run(survey_replicas(tuple(services.partitions), services.clock.now_ms(), timeout_max_ms))
         topics = await run(_count_topics(image)) if services.quorum.is_leader else _Topics()

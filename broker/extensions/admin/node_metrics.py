@@ -196,7 +196,10 @@ def process_families(data_directory: str) -> Iterator[str]:
             resident_bytes = int(statm.read().split()[1]) * resource.getpagesize()
         yield from single("process_resident_memory_bytes", "Memory of this process in bytes.", resident_bytes)
     yield from _disk_traffic()
-    disk = os.statvfs(data_directory)
+    try:
+        disk = os.statvfs(data_directory)
+    except OSError:
+        return  # the directory was removed, or its disk has failed. The other metrics must still arrive
     yield from single("millstream_disk_size_bytes", "Size of the data directory's disk.", disk.f_blocks * disk.f_frsize)
     yield from single(
         "millstream_disk_free_bytes", "Free space on the data directory's disk.", disk.f_bavail * disk.f_frsize

@@ -73,5 +73,5 @@ class TrafficHistory:
             )
 
     async def _totals(self) -> tuple[int, int]:
-        total = await self._services.slices.run(self._appended.total(self._services.metadata.image.topics_by_name))
+        total = await self._services.slices.run(self._appended.total())
         return sum(total.records.values()), sum(total.bytes.values())
