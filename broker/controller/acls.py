@@ -46,6 +46,8 @@ def decide_delete_acls(image: MetadataImage, acls: Iterable[Acl]) -> list[Remove
 
 def find_acls(image: MetadataImage, acl_filter: AclFilter) -> Steps[list[Acl]]:
     """The matching entries in a stable order."""
+    if (only := acl_filter.only_match()) is not None:
+        return [only] if only in image.acls else []
     parts: list[list[Acl]] = []
     acls: Sequence[Acl] = tuple(image.acls)
     for first in range(0, len(acls), COMPARED_PER_STEP):

@@ -122,6 +122,17 @@ class AclFilter(msgspec.Struct, frozen=True):
             return f"unknown permission type {self.effect}"
         return None
 
+    def only_match(self) -> Acl | None:
+        """The one entry that can match, if the filter names all of its fields."""
+        if self.name is None or self.principal is None or self.host is None:
+            return None
+        try:
+            resource, pattern = Resource(self.resource), PatternType(self.pattern)
+            operation, effect = Operation(self.operation), AclEffect(self.effect)
+        except ValueError:
+            return None  # ANY or MATCH
+        return Acl(resource, pattern, self.name, self.principal, self.host, operation, effect)
+
     def matches(self, acl: Acl) -> bool:
         return (
             self.resource in (ANY, acl.resource)

@@ -53,7 +53,9 @@ class Authorizer:
         self._decisions: dict[tuple[str, str, Operation, Resource, str], bool] = {}
         self._writable: dict[tuple[str, str], set[bytes]] = {}
         self._writable_count = 0
-        self._names_hosts = False
+        self._decisions_for_any: dict[tuple[str, str, Operation, Resource], bool] = {}
+        # The number of entries for particular hosts.
+        self._host_entry_count = 0
         # Decisions stay the same until this number changes.
         self.update_count = 0
 
@@ -63,12 +65,14 @@ class Authorizer:
         former = self._acls or frozenset()
         for acl in former - acls:
             self._entries[acl.resource].remove(acl)
+            self._host_entry_count -= acl.host != WILDCARD
         for acl in acls - former:
             self._entries[acl.resource].add(acl)
+            self._host_entry_count += acl.host != WILDCARD
         self._acls = acls
         self.update_count += 1
-        self._names_hosts = any(acl.host != WILDCARD for acl in acls)
         self._decisions.clear()
+        self._decisions_for_any.clear()
         self._writable.clear()
         self._writable_count = 0
 
@@ -86,7 +90,7 @@ class Authorizer:
 
     def client(self, principal: str, host: str) -> tuple[str, str]:
         """Cache key: clients with the same key get the same decisions."""
-        return principal, canonical_host(host) if self._names_hosts else WILDCARD
+        return principal, canonical_host(host) if self._host_entry_count else WILDCARD
 
     def writable_topics(self, principal: str, host: str) -> Collection[bytes]:
         """The encoded names or ids of topics for which `may_write` has returned True for this client.
@@ -144,7 +148,14 @@ class Authorizer:
         As in Kafka, implied operations do not count here: an entry for READ does not allow DESCRIBE."""
         if principal in self._super_users:
             return True
-        host = canonical_host(host)
+        key = (*self.client(principal, host), operation, resource)
+        if key not in self._decisions_for_any:
+            if len(self._decisions_for_any) >= DECISIONS_MAX:
+                self._decisions_for_any.clear()
+            self._decisions_for_any[key] = self._decide_for_any(principal, canonical_host(host), operation, resource)
+        return self._decisions_for_any[key]
+
+    def _decide_for_any(self, principal: str, host: str, operation: Operation, resource: Resource) -> bool:
         entries = self._entries[resource]
         matching = [acl for acl in entries if _applies_exactly(acl, principal, host, operation)]
         denied = {(acl.pattern, acl.name) for acl in matching if acl.effect is AclEffect.DENY}

@@ -93,3 +93,11 @@ def test_snapshot_has_the_entries() -> None:
 def test_filter_finds_entries(acl_filter: AclFilter, found: list[str]) -> None:
     image = with_acls(acl("ab"), acl("abc"), acl("*"), acl("ab", PatternType.PREFIXED), acl("x", principal="User:bob"))
     assert [entry.name for entry in finish(find_acls(image, acl_filter))] == found
+
+
+def test_filter_with_all_fields_finds_only_the_equal_entry() -> None:
+    entries = [acl("ab"), acl("*"), acl("ab", PatternType.PREFIXED), acl("ab", principal="User:bob")]
+    for entry in entries:
+        acl_filter = AclFilter(*msgspec.structs.astuple(entry))
+        assert finish(find_acls(with_acls(*entries), acl_filter)) == [entry]
+        assert finish(find_acls(with_acls(*(set(entries) - {entry})), acl_filter)) == []

@@ -203,3 +203,15 @@ def test_any_resource_is_allowed_when_a_permitted_name_exists(acls: frozenset[Ac
     authorizer = authorizer_of(*acls)
     exists = any(naive(acls, False, ALICE, HOST, Operation.WRITE, name) for name in [*NAMES, "c", "*c"])
     assert authorizer.allows_for_any(ALICE, HOST, Operation.WRITE, Resource.TOPIC) is exists
+
+
+def test_decision_about_any_resource_follows_changes_and_hosts() -> None:
+    def may_write_any(host: str) -> bool:
+        return authorizer.allows_for_any(ALICE, host, Operation.WRITE, Resource.TOPIC)
+
+    authorizer = authorizer_of()
+    assert not may_write_any(HOST)
+    authorizer.update(frozenset([acl(AclEffect.ALLOW, Operation.WRITE, host=HOST)]))
+    assert may_write_any(HOST) and not may_write_any("192.0.2.99")
+    authorizer.update(frozenset())
+    assert not may_write_any(HOST)
