@@ -237,16 +237,7 @@ def _imported(state: RegistryState, requested: StoredSchema, *, normalize: bool)
 
 def referring(state: RegistryState, schema: StoredSchema, *, deleted: bool = True) -> list[StoredSchema]:
     """The schemas that refer to this version. `deleted` includes those that are soft-deleted."""
-    return [
-        each
-        for each in state.all_schemas()
-        if (deleted or not each.deleted) and any(_refers_to(each, reference, schema) for reference in each.references)
-    ]
-
-
-def _refers_to(referrer: StoredSchema, reference: records.Reference, schema: StoredSchema) -> bool:
-    is_version = reference.version == schema.version
-    return is_version and qualified(reference.subject, referrer.subject) == schema.subject
+    return [each for each in state.referrers(schema) if deleted or not each.deleted]
 
 
 # --- compatibility -------------------------------------------------------------------------------------------------

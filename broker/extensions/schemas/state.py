@@ -10,7 +10,13 @@ from typing import Any
 from millstream.broker.coordination import Decision, TimerKey, TransactionalProducer
 from millstream.broker.extensions.schemas import records
 from millstream.broker.extensions.schemas.records import RegistryRecord, StoredSchema
-from millstream.broker.extensions.schemas.subjects import DEFAULT_CONTEXT, GLOBAL_CONTEXT, context_of, prefix_of
+from millstream.broker.extensions.schemas.subjects import (
+    DEFAULT_CONTEXT,
+    GLOBAL_CONTEXT,
+    context_of,
+    prefix_of,
+    qualified,
+)
 from millstream.protocol.records import ControlType
 
 logger = logging.getLogger(__name__)
@@ -36,6 +42,8 @@ class RegistryState:
         # digest of a schema) to the id.
         self._by_id: dict[tuple[str, int], dict[tuple[str, int], None]] = {}
         self._ids: dict[tuple[str, bytes], int] = {}
+        # Maps a (subject, version) to each one that refers to it.
+        self._referrers: dict[tuple[str, int], dict[tuple[str, int], None]] = {}
         # Increases with each replayed record, and so shows whether a snapshot is out of date.
         self.revision = 0
         self._snapshot: RegistryState | None = None
@@ -48,6 +56,7 @@ class RegistryState:
             copy.configs, copy.modes, copy.contexts = dict(self.configs), dict(self.modes), set(self.contexts)
             copy.highest_ids, copy._ids = dict(self.highest_ids), dict(self._ids)
             copy._by_id = {key: dict(versions) for key, versions in self._by_id.items()}
+            copy._referrers = {key: dict(versions) for key, versions in self._referrers.items()}
             copy.revision = self.revision
             self._snapshot = copy
         return self._snapshot
@@ -69,6 +78,11 @@ class RegistryState:
     def with_id(self, context: str, schema_id: int) -> list[StoredSchema]:
         """All subject versions that have `schema_id` in this context, including soft-deleted ones."""
         return [self.subjects[subject][version] for subject, version in self._by_id.get((context, schema_id), ())]
+
+    def referrers(self, schema: StoredSchema) -> list[StoredSchema]:
+        """All subject versions that refer to this one, including soft-deleted ones."""
+        found = self._referrers.get((schema.subject, schema.version), ())
+        return [self.subjects[subject][version] for subject, version in found]
 
     def id_of(self, context: str, digest: bytes) -> int | None:
         found = self._ids.get((context, digest))
@@ -174,6 +188,8 @@ class RegistryState:
             self.subjects[schema.subject] = dict(sorted(versions.items()))
         self._by_id.setdefault((context, schema.id), {})[schema.subject, schema.version] = None
         self._ids[context, schema.digest] = schema.id
+        for referred in _referred_by(schema):
+            self._referrers.setdefault(referred, {})[schema.subject, schema.version] = None
         self.highest_ids[context] = max(schema.id, self.highest_ids.get(context, 0))
 
     def _remove(self, schema: StoredSchema) -> None:
@@ -187,6 +203,14 @@ class RegistryState:
         if not same:
             del self._by_id[context, schema.id]
             self._ids.pop((context, schema.digest), None)
+        for referred in _referred_by(schema):
+            del self._referrers[referred][schema.subject, schema.version]
+            if not self._referrers[referred]:
+                del self._referrers[referred]
+
+
+def _referred_by(schema: StoredSchema) -> set[tuple[str, int]]:
+    return {(qualified(reference.subject, schema.subject), reference.version) for reference in schema.references}
 
 
 def _scopes(subject: str) -> list[str]:
