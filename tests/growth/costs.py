@@ -35,6 +35,17 @@ class Meter:
     def __init__(self) -> None:
         self.costs: Counter[str] = Counter()
         self.lines_by_function: Counter[str] = Counter()
+        self.objects_by_type: Counter[str] = Counter()
+
+    def count_least(self, meters: list[Meter]) -> None:
+        """Instead of `counting`: the least costs of several repetitions. They omit periodic work of a whole node."""
+        self.costs = Counter({name: min(each.costs[name] for each in meters) for name in meters[0].costs})
+        self.lines_by_function = min(meters, key=lambda each: each.costs["lines"]).lines_by_function
+
+    def count_kept(self, objects_by_type: Counter[str]) -> None:
+        """Instead of `counting`: the cost is the result of `kept_objects`."""
+        self.objects_by_type = objects_by_type
+        self.costs["objects"] = objects_by_type.total()
 
     @contextmanager
     def counting(self, *disks: SimulatedFilesystem) -> Iterator[None]:

@@ -58,7 +58,7 @@ class Row:
         # The first run of a process also imports modules and fills caches.
         self._measure(self.size)
         small, large = self._measure(self.size), self._measure(TIMES * self.size)
-        assert small.costs["calls"] > 0, "nothing was counted"
+        assert small.costs["calls"] > 0 or small.objects_by_type, "nothing was counted"
         found = [
             f"{name}: {small.costs[name]} with {self.size} {self.dimension}, {large.costs[name]} with ten times as many"
             for name, noise in NOISE.items()
@@ -74,4 +74,8 @@ class Row:
     def _suspects(self, small: Meter, large: Meter) -> list[str]:
         before, after = small.lines_by_function, large.lines_by_function
         worst = sorted(after, key=lambda name: self.allowed * before[name] - after[name])[:5]
-        return [f"lines of {name}: {before[name]}, then {after[name]}" for name in worst]
+        kept = (large.objects_by_type - small.objects_by_type).most_common(10)
+        return [
+            *(f"lines of {name}: {before[name]}, then {after[name]}" for name in worst),
+            *(f"objects of {name}: {count} more" for name, count in kept),
+        ]

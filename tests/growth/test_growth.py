@@ -5,12 +5,14 @@ from __future__ import annotations
 
 import pytest
 
-from growth import rows_of_backups, rows_of_logs, rows_of_partitions
+from growth import rows_of_backups, rows_of_coordinators, rows_of_lifetimes, rows_of_logs, rows_of_partitions
 
 TABLE = [
     *rows_of_logs.ROWS,
     *rows_of_partitions.ROWS,
     *rows_of_backups.ROWS,
+    *rows_of_coordinators.ROWS,
+    *rows_of_lifetimes.ROWS,
 ]
 
 
