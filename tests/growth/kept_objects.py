@@ -14,6 +14,7 @@ from millstream.broker.extensions.admin.timings import Timings
 from millstream.broker.log.segments.log_segments import ReadPositions
 from millstream.broker.log.segments.newest_writes import NewestWrites, WriteMemory
 from millstream.broker.metadata_log.log_storage import LogStorage
+from millstream.broker.partition.first_batches import FirstBatches, _Previous
 from millstream.protocol.messages.fetch import FetchRequest
 from millstream.raft import Entry
 
@@ -27,6 +28,8 @@ LIMITED = (
     NewestWrites,
     WriteMemory,
     ReadPositions,
+    FirstBatches,
+    _Previous,
     Timings,
     LRU_CACHE,
     FetchRequest,  # in an lru_cache
