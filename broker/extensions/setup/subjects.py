@@ -12,6 +12,7 @@ from millstream.broker.client.registry import RegistryClient, RegistryRefused
 from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.parsing import check_text, supported_types
 from millstream.broker.extensions.schemas.registry_lookups import asking, result_of
+from millstream.broker.extensions.schemas.subjects import context_of
 from millstream.broker.extensions.schemas.value_encoding import Encoder
 from millstream.broker.extensions.schemas.value_schemas import ValueSchema, find_references
 from millstream.broker.extensions.setup.description import SetupError, Subject, suggestion
@@ -89,9 +90,15 @@ class Subjects:
     def _find(self, subject: Subject) -> bool:
         if subject.name not in self._registered and (request := self._request(subject)) is not None:
             found = self._ask(subject, "POST", f"/subjects/{_quoted(subject.name)}", request)
-            if found is not None:
+            if found is not None and not self._is_namesake(subject, found):
                 self._registered[subject.name] = found
         return subject.name in self._registered
+
+    def _is_namesake(self, subject: Subject, found: Mapping[str, Any]) -> bool:
+        """Whether a look-up has answered with a subject of another context, whose ids mean other schemas here."""
+        if context_of(found.get("subject", subject.name)) == context_of(subject.name):
+            return False
+        return not (self._ask(subject, "GET", f"/config/{_quoted(subject.name)}") or {}).get("alias")
 
     def _request(self, subject: Subject) -> dict[str, Any] | None:
         """The body of the request that registers a schema.

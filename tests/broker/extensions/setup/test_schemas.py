@@ -11,6 +11,7 @@ from confluent_kafka.schema_registry.avro import AvroDeserializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
 import millstream
+from millstream.broker.client.registry import RegistryClient
 
 pytestmark = pytest.mark.slow
 
@@ -79,6 +80,18 @@ def test_changed_schema_becomes_a_version_only_if_it_is_compatible(apply, cluste
     assert topic not in cluster.topics()
     apply(cluster, f"schemas: {{{topic}: {{file: Order.avsc, compatibility: none}}}}")
     assert registry.get_versions(topic) == [1, 2, 3]
+
+
+def test_subject_of_another_context_counts_only_if_an_alias_names_it(apply, cluster, registry, topic):
+    write_record_schema("Order", id="int")
+    apply(cluster, f"schemas: {{':.west:{topic}': Order.avsc}}")
+    client = RegistryClient(cluster.schema_registry, timeout_s=30, tls=None)
+    client.ask("PUT", f"/config/{topic}-alias", {"alias": f":.west:{topic}"})
+    text = f"schemas: {{{topic}: Order.avsc, {topic}-alias: Order.avsc}}"
+
+    assert len(apply(cluster, text).out.splitlines()) == 1
+    assert topic in registry.get_subjects()
+    assert apply(cluster, text).out == ""
 
 
 def test_mistakes_in_schemas_and_their_records_change_nothing(apply, cluster, registry, topic):
