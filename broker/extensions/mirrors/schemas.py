@@ -216,7 +216,7 @@ def _meaning(schema: Schema) -> object:
     text = str(schema.get("schema", ""))
     try:
         return json.loads(text)
-    except ValueError:
+    except (ValueError, RecursionError):
         return "".join(text.split())
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
-from millstream.broker.client.registry import RegistryClient
+from millstream.broker.client.registry import RegistryClient, RegistryRefused
+from millstream.broker.extensions.schemas.errors import INVALID_SCHEMA
 from millstream.broker.extensions.schemas.value_schemas import AskRegistry
 
 T = TypeVar("T")
@@ -13,7 +14,13 @@ T = TypeVar("T")
 
 def asking(registry: RegistryClient) -> AskRegistry:
     async def ask(path: str, query: str) -> Any:
-        return registry.get(f"{path}?{query}" if query else path)
+        try:
+            return registry.get(f"{path}?{query}" if query else path)
+        except RegistryRefused as error:
+            # The registry cannot give this schema in the requested format. That must not stop the reading of others.
+            if error.code == INVALID_SCHEMA:
+                return None
+            raise
 
     return ask
 

@@ -12,10 +12,16 @@ from support.schemas.memory_registry import read_table
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import read_answer
 from millstream.broker.coordination import NO_TRANSACTION
-from millstream.broker.extensions.mirrors.schemas import copy_configs, copy_schemas, end_import, topic_subjects
+from millstream.broker.extensions.mirrors.schemas import (
+    copy_configs,
+    copy_schemas,
+    end_import,
+    missing_schemas,
+    topic_subjects,
+)
 from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.schemas.errors import RegistryError
-from millstream.broker.extensions.schemas.records import settings_record
+from millstream.broker.extensions.schemas.records import new_schema, schema_record, settings_record
 from millstream.broker.extensions.schemas.registry import error_response
 from millstream.broker.extensions.schemas.routes import RegistryRequest, answer
 from millstream.broker.extensions.schemas.state import RegistryState
@@ -244,3 +250,12 @@ def test_level_is_copied_although_another_setting_is_refused() -> None:
 
     assert "validateRules" in why
     assert target.ask("GET", "/config") == {"compatibilityLevel": "FULL"}
+
+
+def test_schema_that_is_nested_too_deeply_to_be_read_is_verified_by_its_text() -> None:
+    registry = Registry()
+    deep = new_schema(subject="a", version=1, id=1, type="AVRO", text="[" * 100_000 + "]" * 100_000)
+    registry._state.replay(schema_record(deep), 0, NO_TRANSACTION)
+
+    assert missing_schemas(registry, registry) == []
+    assert missing_schemas(registry, Registry()) == ["version 1 of a"]

@@ -24,6 +24,7 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_ports
 from support.schemas.random_avro import random_schema
 
+from millstream.broker.client.registry import RegistryClient
 from millstream.broker.extensions.schemas.avro_encoding import encode_avro
 from millstream.broker.extensions.schemas.avro_schema import parse_avro
 from millstream.broker.tools.cli.app import run
@@ -243,3 +244,18 @@ def test_errors_name_the_line_and_what_to_do(registry: tuple[BrokerProcess, str]
     assert "has no schema with the id 99" in command("produce", "x", *url, "--schema-id", "99", lines=b"{}", code=1)
     assert "does not answer" in command("consume", "strict", "-r", f"127.0.0.1:{free_ports(1)[0]}", code=1)
     assert "http://127.0.0.1:8081" in command("consume", "strict", "-r", "ftp://alice:secret@host", code=2)
+
+
+@pytest.mark.slow
+def test_schema_without_a_descriptor_does_not_stop_consume(
+    registry: tuple[BrokerProcess, str], command: Command
+) -> None:
+    client = RegistryClient(registry[1], timeout_s=30, tls=None)
+    client.ask("PUT", "/mode/gaps-value", {"mode": "IMPORT"})
+    schema = {"schemaType": "PROTOBUF", "schema": 'syntax = "proto3"; message M { Missing a = 1; }', "id": 30000}
+    client.ask("POST", "/subjects/gaps-value/versions", schema)
+    lines = b"\0\0\0\x75\x30\0\nplain\n"
+    command("produce", "gaps", lines=lines)
+
+    assert command("consume", "gaps", "-r", registry[1]) == lines.decode()
+    assert "Missing" in command("produce", "gaps", "-r", registry[1], lines=b"{}", code=1)
