@@ -92,6 +92,7 @@ def _with_texts(value: Any, key: str) -> Any:
 
 def _with_defaults(rule: Mapping[str, Any]) -> dict[str, Any]:
     given = {"kind": "TRANSFORM", "mode": "WRITEREAD", **rule, "tags": _sorted(rule.get("tags"))}
+    given["mode"] = given["mode"] or "WRITEREAD"
     return {name: value for name, value in given.items() if value}
 
 

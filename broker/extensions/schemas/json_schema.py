@@ -14,7 +14,13 @@ from typing import Any
 
 from millstream.broker.extensions.schemas.json_checks import check_json_schema
 from millstream.broker.extensions.schemas.json_references import entered, followed, scope_of
-from millstream.broker.extensions.schemas.json_text import read_first_json, sorted_keys, words_in, write_json
+from millstream.broker.extensions.schemas.json_text import (
+    read_first_json,
+    sorted_keys,
+    with_javas_numbers,
+    words_in,
+    write_json,
+)
 
 # Keywords that show the kind of a schema without a `type`.
 _KEYWORDS = {
@@ -78,8 +84,8 @@ class JsonSchema:
         return True
 
     def likeness(self, other: JsonSchema) -> tuple[bool, ...]:
-        """Schemas are the same if their canonical texts are."""
-        return (True,) if self.text == other.text else ()
+        """Schemas are the same if their canonical texts are, as Java writes them."""
+        return (self.text == other.text,) if with_javas_numbers(self.text) == with_javas_numbers(other.text) else ()
 
     def has_field(self, name: str) -> bool:
         return name in self._properties

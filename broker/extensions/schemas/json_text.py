@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
-from decimal import Decimal
+from decimal import Decimal, InvalidOperation
 from json.encoder import encode_basestring  # much faster than json.dumps for single strings
 from typing import Any
 
@@ -18,18 +18,26 @@ _CONTROLS = {code: f"\\u{code:04X}" for code in range(0x20) if chr(code) not in 
 
 # An unterminated string or comment matches up to the end of the text, so that each character is read only once.
 _STRING_OR_COMMENT = re.compile(r"""(?P<string>"(?:[^"\\]+|\\.)*"?)|//[^\r\n]*|/\*.*?(?:\*/|\Z)""", re.DOTALL)
+_STRING_OR_ODD_NUMBER = re.compile(r"""("(?:[^"\\]++|\\.)*+")|-(0\.0++)(?!\d)|(NaN|-?Infinity)""")
 
 
 def read_json(text: str) -> Any:
     """Parse JSON, with `Decimal` in place of floats.
 
     Raises ValueError, or RecursionError if the text is nested too deeply."""
-    return json.loads(text, parse_float=Decimal)
+    return json.loads(text, parse_float=_decimal)
 
 
 def read_first_json(text: str) -> Any:
     """Like `read_json`, but ignores what follows the value, as Confluent's registry does in a JSON schema."""
-    return json.JSONDecoder(parse_float=Decimal).raw_decode(text.lstrip())[0]
+    return json.JSONDecoder(parse_float=_decimal).raw_decode(text.lstrip())[0]
+
+
+def _decimal(text: str) -> Decimal:
+    try:
+        return Decimal(text)
+    except InvalidOperation:
+        raise ValueError("the exponent of a number is too large") from None
 
 
 def read_json_with_comments(text: str) -> Any:
@@ -60,6 +68,13 @@ def _escaped(text: str) -> str:
     return (
         '"' + "".join([_CONTROLS.get(ord(each)) or json.dumps(each, ensure_ascii=False)[1:-1] for each in text]) + '"'
     )
+
+
+def with_javas_numbers(text: str) -> str:
+    """A text of `write_json` as Java's clients send it: zero has no sign, and NaN and Infinity are strings."""
+    if not any(each in text for each in ("-0.0", "NaN", "Infinity")):
+        return text
+    return _STRING_OR_ODD_NUMBER.sub(lambda found: found[1] or found[2] or f'"{found[3]}"', text)
 
 
 def words_in(text: str) -> list[str]:

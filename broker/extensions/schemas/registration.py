@@ -309,22 +309,25 @@ def _property(schema: StoredSchema, name: str) -> Any:
 def requested_schema(subject: str, request: Mapping[str, Any]) -> StoredSchema:
     """The schema in the body of a request.
 
-    Raises RegistryError, KeyError, TypeError, ValueError or msgspec.ValidationError."""
+    Raises RegistryError, KeyError, TypeError, ValueError, OverflowError or msgspec.ValidationError."""
     for name in _TAG_CHANGES:
         if request.get(name):
             raise RegistryError(422, f"{name} is not supported: tags in the text of schemas cannot be changed")
     version = _number(request.get("version"), NO_VERSION)
     schema_id = _number(request.get("id"), NO_ID)
-    text = request.get("schema") or ""
-    if not isinstance(text, str):
-        raise ValueError("schema must be a string")
+    text, kind = request.get("schema") or "", request.get("schemaType") or AVRO
+    if not isinstance(text, str) or not isinstance(kind, str):
+        raise ValueError("schema and schemaType must be strings")
+    references = records.read_references(request.get("references"))
+    if any(abs(each.version) > INT_MAX for each in references):
+        raise invalid_schema("the version of a reference does not fit into 32 bits")
     return StoredSchema(
         subject=subject,
         version=version,
         id=schema_id,
-        type=request.get("schemaType") or AVRO,
+        type=kind,
         text=text.removeprefix("\ufeff"),  # a byte order mark, from a file that was saved on Windows
-        references=records.read_references(request.get("references")),
+        references=references,
         metadata=read_metadata(request.get("metadata")),
         rule_set=read_rules(request.get("ruleSet")),
         digest=_guid(request.get("guid")),

@@ -6,8 +6,9 @@ Unlike Confluent's registry:
 - no schema is fetched from the address in a reference, because clients could make the broker send requests to any
   host. Register it, and list it in `references`.
 - associations are always empty, because a subject needs none: serializers then use its usual name.
-- tags inside a schema cannot be changed or searched (`findTags` is refused), and logical types and the registry of
-  encryption keys are missing. They are for Confluent's data catalog, and for its encryption of fields.
+- tags inside a schema cannot be changed or listed (`findTags` is refused if the schema may have such a tag), and
+  logical types and the registry of encryption keys are missing. They are for Confluent's data catalog, and for its
+  encryption of fields.
 - the settings `validateRules` and `aliasForDeks` cannot be switched on, because nothing would act on them.
 - a config can name its level `compatibilityLevel`, as a response does. One with nothing but unknown fields is refused.
   A subject with a config of its own still inherits `normalize` and `compatibilityGroup`.
@@ -109,8 +110,6 @@ def answer(state: RegistryState, request: RegistryRequest) -> Outcome:
     allowed = _methods(segments)
     if allowed and request.method not in allowed:
         raise RegistryError(405, "HTTP 405 Method Not Allowed")
-    if any(parameters.get("findTags", ())):
-        raise RegistryError(422, "findTags is not supported: tags in the text of schemas cannot be searched")
     match request.method:
         case "GET":
             return Outcome(_get(call, segments))
@@ -188,8 +187,7 @@ class _Call:
             raise RegistryError(422, "the request must not be null")
         try:
             content = json.loads(self.request.body)
-            if b"\\u" in self.request.body:
-                json.dumps(content, ensure_ascii=False).encode()  # refuses a lone surrogate, which is not valid UTF-8
+            json.dumps(content, ensure_ascii=False).encode()  # refuses a lone surrogate, which is not valid UTF-8
         except (ValueError, RecursionError) as error:
             raise RegistryError(400, f"the request has no valid JSON: {error}") from None
         if not isinstance(content, dict):
@@ -200,7 +198,7 @@ class _Call:
         """The schema in the body."""
         try:
             return requested_schema(subject, self.body)
-        except (KeyError, TypeError, ValueError, AttributeError, msgspec.ValidationError) as error:
+        except (KeyError, TypeError, ValueError, AttributeError, OverflowError, msgspec.ValidationError) as error:
             raise RegistryError(400, f"the request has no valid schema: {error!r}") from None
 
     def page(self, items: Iterable[Any]) -> list[Any]:
@@ -227,7 +225,7 @@ def _get(call: _Call, segments: list[str]) -> Any:
         case ["subjects", subject, "versions"]:
             return call.page(_version_numbers(call, call.subject(subject)))
         case ["subjects", subject, "versions", version]:
-            return described(_with_references(call, _with_format(call, _version(call, subject, version))))
+            return _described_version(call, _version(call, subject, version))
         case ["subjects", subject, "versions", version, "schema"]:
             return PlainText(_with_format(call, _version(call, subject, version)).text)
         case ["subjects", subject, "versions", version, "referencedby"]:
@@ -330,6 +328,15 @@ def described(schema: StoredSchema) -> dict[str, Any]:
         "deleted": schema.deleted or None,
     }
     return {name: value for name, value in fields.items() if value is not None}
+
+
+def _described_version(call: _Call, schema: StoredSchema) -> dict[str, Any]:
+    """The response for one version or id. It lists no tags, which is right only if `findTags` would find none."""
+    text = schema.text
+    has_tags = "confluent:tags" in text or ("_meta" in text and "tags" in text)
+    if has_tags and any(tag == "*" or (tag and tag in text) for tag in call.parameters.get("findTags", ())):
+        raise RegistryError(422, "findTags is not supported: tags in the text of schemas cannot be listed")
+    return described(_with_references(call, _with_format(call, schema)))
 
 
 def _without_place(description: dict[str, Any]) -> dict[str, Any]:
@@ -459,7 +466,7 @@ def _by_id(call: _Call, text: str, rest: list[str]) -> Any:
     visible = [each for each in found if not each.deleted or call.flag("deleted")]
     match rest:
         case []:
-            description = described(_with_references(call, _with_format(call, found[0])))
+            description = _described_version(call, found[0])
             if call.flag("fetchMaxId"):
                 description["maxId"] = call.state.highest_ids[context_of(found[0].subject)]
             del description["id"]

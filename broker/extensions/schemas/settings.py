@@ -143,12 +143,13 @@ def get_mode(state: RegistryState, subject: str, *, default_to_global: bool) -> 
 def set_mode(state: RegistryState, subject: str, request: Mapping[str, Any], *, force: bool) -> Outcome:
     """Set the mode of a subject or context.
 
-    A null removes it. IMPORT lets clients choose ids. Without `force`, it needs an empty subject or context."""
+    A null or an empty request removes it. IMPORT lets clients choose ids. Without `force`, it needs an empty subject or
+    context."""
     if not is_valid(subject, for_settings=True):
         raise invalid_subject(subject)
     requested = request.get("mode")
     mode = None if requested is None else str(requested).upper()
-    if "mode" not in request or mode not in (None, *MODES):
+    if (request and "mode" not in request) or mode not in (None, *MODES):
         raise invalid_mode()
     if mode == "FORWARD" and subject != prefix_of(GLOBAL_CONTEXT):
         raise RegistryError(42204, "Forward mode only supported on global level")
@@ -175,11 +176,12 @@ def delete_mode(state: RegistryState, subject: str, *, recursive: bool = False) 
 
 
 def _check_unreferenced(state: RegistryState, scope: str) -> None:
-    """Raises RegistryError 42206 if a schema outside of `scope` refers to one within it."""
+    """Raises RegistryError 42206 if a schema outside of `scope` refers to one that is stored within it."""
     for schema in state.all_schemas():
         for reference in schema.references:
             subject = qualified(reference.subject, schema.subject)
-            if _is_within(subject, scope) and not _is_within(schema.subject, scope):
+            is_stored = reference.version in state.subjects.get(subject, ())
+            if is_stored and _is_within(subject, scope) and not _is_within(schema.subject, scope):
                 raise reference_exists(subject, reference.version)
 
 

@@ -154,14 +154,17 @@ def _json(text: str, references: Mapping[str, str]) -> _Format:
 
     schema = json.loads(text)
     base = schema.get("$id", "") if isinstance(schema, dict) else ""
-    documents = [
-        (address, DRAFT7.create_resource(json.loads(each)))
-        for name, each in references.items()
-        for address in dict.fromkeys((name, urljoin(base, name)))
-    ]
-    # With a registry of its own, the validator fetches nothing from the network.
-    listed: Registry[Any] = Registry().with_resources(documents)
-    validator = validator_for(schema, default=Draft7Validator)(schema, registry=listed)
+    try:
+        documents = [
+            (address, DRAFT7.create_resource(json.loads(each)))
+            for name, each in references.items()
+            for address in dict.fromkeys((name, urljoin(base, name)))
+        ]
+        # With a registry of its own, the validator fetches nothing from the network.
+        listed: Registry[Any] = Registry().with_resources(documents)
+        validator = validator_for(schema, default=Draft7Validator)(schema, registry=listed)
+    except (TypeError, AttributeError):  # an imported schema was never checked
+        raise ValueError("its $schema or $id is not a string") from None
 
     def write(value: Any) -> tuple[bytes, bytes]:
         try:
@@ -176,7 +179,7 @@ def _json(text: str, references: Mapping[str, str]) -> _Format:
             raise ValueError(f"the schema refers to {error.ref!r}, which it does not list") from None
         except OverflowError:
             raise ValueError("a number is too large to be checked") from None
-        except (UnknownType, TypeError, AttributeError):  # an imported schema was never checked
+        except (UnknownType, TypeError, AttributeError, ArithmeticError):
             raise ValueError("a keyword of the schema has a value of the wrong kind") from None
         except re.error as error:
             raise ValueError(f"Python cannot read its pattern {error.pattern!r}: {error}") from None

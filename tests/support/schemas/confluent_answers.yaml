@@ -1561,8 +1561,6 @@ requests:
   confluent: {"subject": "a", "version": 1, "id": 1, "schema": "{\"type\":\"record\",\"name\":\"R\",\"fields\":[{\"name\":\"x\",\"type\":\"int\",\"default\":0}]}"}
 - request: GET /subjects/a/versions/1?findTags=*
   confluent: {"subject": "a", "version": 1, "id": 1}
-  here: {"error": 422}
-  why: not supported
 - request: GET /subjects/a/versions?offset=1&limit=2
   confluent: [2, 3]
 - request: GET /subjects/a/versions?limit=0
@@ -2000,10 +1998,12 @@ requests:
 - request: PUT /mode/i
   body: {}
   confluent: {"error": 500}
-  here: {"error": 42204}
-  why: another code for the same refusal
+  here: {"mode": null}
+  why: release 0.6.0 removes the mode
 - request: GET /mode/i
   confluent: {"mode": "READONLY"}
+  here: {"error": 40409}
+  why: the mode was removed
 - request: PUT /mode/i
   body: {"mode": null}
   confluent: {"mode": null}

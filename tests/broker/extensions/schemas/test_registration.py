@@ -12,6 +12,9 @@ from support.schemas.memory_registry import Registry
 
 from millstream.broker.extensions.schemas import records
 from millstream.broker.extensions.schemas.errors import RegistryError
+from millstream.broker.extensions.schemas.routes import RegistryRequest, answer
+from millstream.broker.extensions.schemas.value_encoding import Encoder
+from millstream.broker.extensions.schemas.value_schemas import ValueSchema
 
 
 def record(*names: str) -> dict[str, Any]:
@@ -442,3 +445,91 @@ def test_small_schema_with_very_many_differences_is_refused() -> None:
     registry.register("a", nested("long"))
 
     assert registry.refusal("POST", "/subjects/a/versions", {"schema": json.dumps(nested("int"))}) == (409, 40901)
+
+
+@pytest.mark.parametrize(
+    "flaw",
+    [
+        {"schemaType": ["AVRO"]},
+        {"references": [{"name": "n", "subject": "a", "version": 2**40}]},
+        {"references": [{"name": "n", "subject": "a", "version": float("inf")}]},
+        {"schema": '{"type": "int", "a": 1e9999999999999999999999}'},
+        {"schema": '{"a": 1e9999999999999999999999}', "schemaType": "JSON"},
+    ],
+)
+def test_request_with_an_impossible_value_is_refused(flaw: dict[str, Any]) -> None:
+    registry = Registry()
+    registry.register("a", "int")
+
+    for address in ("/subjects/a", "/subjects/a/versions", "/compatibility/subjects/a/versions"):
+        assert registry.refusal("POST", address, {"schema": '"int"', **flaw})[0] in (400, 422)
+
+
+def test_body_with_the_bytes_of_a_surrogate_is_refused() -> None:
+    request = RegistryRequest("PUT", "/config/a", body=b'{"alias": "\xed\xa0\x80"}')
+
+    with pytest.raises(RegistryError, match="no valid JSON"):
+        answer(Registry().state, request)
+
+
+def test_rule_whose_mode_is_null_has_the_default_mode() -> None:
+    rules = {"domainRules": [{"name": "r", "type": "CEL", "mode": None}]}
+
+    config = Registry()("PUT", "/config", {"defaultRuleSet": rules})
+
+    assert config["defaultRuleSet"]["domainRules"][0]["mode"] == "WRITEREAD"
+
+
+@pytest.mark.parametrize("address", ["/schemas/ids/{}", "/subjects/s{}/versions/1"])
+def test_search_for_tags_is_refused_only_if_the_schema_has_them(address: str) -> None:
+    registry = Registry()
+    registry.register("s1", record("x"))
+    registry.register("s2", {**record("x"), "confluent:tags": ["PII"]})
+    tagged = 'syntax = "proto3"; message M { string a = 1 [(confluent.field_meta) = { tags: "PII" }]; }'
+    registry("POST", "/subjects/s3/versions", {"schemaType": "PROTOBUF", "schema": tagged})
+
+    for number, tag in ((1, "*"), (2, "OTHER"), (3, "OTHER")):
+        assert registry("GET", f"{address.format(number)}?findTags={tag}") == registry("GET", address.format(number))
+    for number, tag in ((2, "*"), (2, "PII"), (3, "PII")):
+        assert registry.refusal("GET", f"{address.format(number)}?findTags={tag}") == (422, 422)
+
+
+def test_misspelled_request_does_not_remove_a_mode() -> None:
+    registry = Registry()
+    registry("PUT", "/mode/a", {"mode": "READONLY"})
+
+    assert registry.refusal("PUT", "/mode/a", {"Mode": "IMPORT"}) == (422, 42204)
+    assert registry("GET", "/mode/a") == {"mode": "READONLY"}
+
+
+def test_version_that_is_missing_can_be_imported_although_another_refers_to_it() -> None:
+    registry = Registry()
+    registry.register("item", record("x"))
+    references = [{"name": "Order", "subject": "item", "version": 1}]
+    registry.register("list", {"type": "array", "items": "Order"}, references=references)
+    # Release 0.6.0 could remove a version that another one refers to.
+    registry.log.append(records.encode(records.removal_record(registry.state.versions("item")[0])))
+    registry = registry.reloaded()
+
+    registry("PUT", "/mode/item", {"mode": "IMPORT"})
+
+    assert registry.register("item", record("x"), id=1) == 1
+
+
+def test_json_schema_is_found_with_its_numbers_as_java_writes_them() -> None:
+    registry = Registry()
+    registry.register(
+        "a", {"title": "-0.0", "minimum": -0.0, "maximum": -0.01, "default": float("nan")}, schemaType="JSON"
+    )
+    sent = {"title": "-0.0", "minimum": 0.0, "maximum": -0.01, "default": "NaN"}
+
+    assert registry("POST", "/subjects/a", {"schemaType": "JSON", "schema": json.dumps(sent)})["id"] == 1
+    for change in ({"title": "0.0"}, {"maximum": 0.01}):
+        other = {"schemaType": "JSON", "schema": json.dumps(sent | change)}
+        assert registry.refusal("POST", "/subjects/a", other) == (404, 40403)
+
+
+@pytest.mark.parametrize("schema", [{"$schema": True}, {"$id": ["a"]}, {"multipleOf": 0}])
+def test_value_for_a_flawed_json_schema_is_refused_with_a_reason(schema: dict[str, Any]) -> None:
+    with pytest.raises(ValueError, match=r"is not a string|of the wrong kind"):
+        Encoder(ValueSchema(1, None, "JSON", json.dumps(schema), {})).encode(5)
