@@ -41,7 +41,8 @@ class SeveralTopics(Feature):
             async with opened(run, client, idempotent=True) as session:
                 for _ in range(random.randint(1, 12)):
                     if run.is_active:
-                        calls = [drafts(random) for _ in range(random.randint(1, 6))]
+                        # Equal calls: a batch with reused sequences then passes for a duplicate, without an error.
+                        calls = [drafts(random)] * random.randint(1, 6)
                         beside = Draft((RECREATED, 0), "key")
                         await session.send_concurrently(calls, beside, is_excuse=lambda error: error != INVENTED)
                         await (self._recreate() if random.random() < RECREATED_SHARE else run.pause(random))
