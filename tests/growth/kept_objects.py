@@ -13,6 +13,7 @@ from types import CodeType, FunctionType, ModuleType
 from millstream.broker.extensions.admin.timings import Timings
 from millstream.broker.log.segments.log_segments import ReadPositions
 from millstream.broker.log.segments.newest_writes import NewestWrites, WriteMemory
+from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log.log_storage import LogStorage
 from millstream.broker.partition.first_batches import FirstBatches, _Previous
 from millstream.protocol.messages.fetch import FetchRequest
@@ -76,5 +77,7 @@ def _referents(instance: object) -> list[object]:
     if isinstance(instance, FunctionType):
         return [instance.__closure__, instance.__defaults__]
     referents = gc.get_referents(instance)
+    if isinstance(instance, MetadataImage):
+        return [each for each in referents if each is not instance.deleted_topic_names]  # up to `DELETED_NAMES_MAX`
     # The garbage collector omits keys that are strings.
     return [*referents, *instance] if isinstance(instance, dict) else referents

@@ -315,7 +315,8 @@ ROWS = [
     failover(ACLS, SAME),
     scrape(ACLS, SAME),
     #
-    one("create", SCHEMAS, actions.register_schema),
+    # A new schema is searched in the texts of all others, because one may have it in another layout.
+    one("create", SCHEMAS, actions.register_schema, allowed=PROPORTIONAL),
     one("delete", SCHEMAS, actions.delete_subject, before=actions.register_schema),
     *starts(SCHEMAS),
     failover(SCHEMAS, PROPORTIONAL),
