@@ -8,6 +8,8 @@ x-node: &node
     dockerfile: docker/Dockerfile
   image: millstream
   restart: unless-stopped
+  # By default, Docker kills a node after 10 s, even while it hands over or closes its logs.
+  stop_grace_period: 120s
 x-settings: &settings
   KAFKA_PROCESS_ROLES: broker,controller
   KAFKA_CONTROLLER_QUORUM_VOTERS: 1@kafka-1:29093,2@kafka-2:29093,3@kafka-3:29093

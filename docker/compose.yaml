@@ -20,5 +20,7 @@ services:
       - data:/data
     mem_limit: 256m
     restart: unless-stopped
+    # By default, Docker kills a node after 10 s, even while it hands over or closes its logs.
+    stop_grace_period: 120s
 volumes:
   data:

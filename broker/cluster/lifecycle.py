@@ -194,16 +194,19 @@ class BrokerLifecycle:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
         working = asyncio.ensure_future(work())
-        while not working.done() and is_useful() and loop.time() < deadline_s:
-            self._shut_down_progress.clear()
-            progress = asyncio.ensure_future(self._shut_down_progress.wait())
-            await asyncio.wait(
-                (working, progress), timeout=deadline_s - loop.time(), return_when=asyncio.FIRST_COMPLETED
-            )
-            progress.cancel()
-        if working.done():
-            working.result()
-        else:
+        try:
+            while not working.done() and is_useful() and loop.time() < deadline_s:
+                self._shut_down_progress.clear()
+                progress = asyncio.ensure_future(self._shut_down_progress.wait())
+                try:
+                    await asyncio.wait(
+                        (working, progress), timeout=deadline_s - loop.time(), return_when=asyncio.FIRST_COMPLETED
+                    )
+                finally:
+                    progress.cancel()
+            if working.done():
+                working.result()
+        finally:
             working.cancel()
 
     async def stop(self) -> None:

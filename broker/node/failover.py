@@ -18,14 +18,17 @@ from millstream.broker.node.core import NodeCore
 from millstream.broker.node.failed_writes import FailedWrites
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.partition_services import PartitionServices
-from millstream.broker.replication import LeaderLeases
+from millstream.broker.replication import Backlogs, LeaderLeases
 from millstream.protocol.errors import KafkaError
 
 logger = logging.getLogger(__name__)
 
 REFUSAL = "the disk of this broker does not answer"
-# How long a stopping node keeps its leadership while its followers copy its records. Kubernetes waits for 30 s.
-COPY_TIMEOUT_S = 20.0
+# The limit of all steps of a handover together. Of the 30 s that Kubernetes allows by default, it leaves 5 s for the
+# last requests of clients, and 5 s for closing the logs.
+HANDOVER_TIMEOUT_S = 20.0
+# How long a stopping node keeps its leadership while its followers copy its records.
+COPY_TIMEOUT_S = 15.0
 # How long it then waits for the controller to remove the followers that still lack some from the in-sync sets.
 REMOVAL_TIMEOUT_S = 3.0
 # How long a node without the broker role serves on. Brokers that stop at the same time need it for their handover.
@@ -52,6 +55,7 @@ class Failover:
         self._disk = disk
         self._failed_writes = failed_writes
         self._leases = LeaderLeases(partitions.table, sessions, core.status, lambda: self._quorum.configuration.voters)
+        self._backlogs = Backlogs(partitions.table, core.publisher, metadata.connection_to, self._gone_leaders)
         self._catching_up = Drainer("catch-up", self._catch_up, loop=core.loop)
         self._may_stop = asyncio.Event()
 
@@ -71,6 +75,19 @@ class Failover:
             return
         self._status.stop_requested()
         self._act()
+        try:
+            async with asyncio.timeout(HANDOVER_TIMEOUT_S):
+                await self._give_up_leadership()
+                # Where no controller has taken this node out of the in-sync set, it may be elected after its restart.
+                await self._backlogs.copied()
+        except TimeoutError:
+            logger.warning(
+                "the handover has not ended after %.0f s: if a replica that lacks records of acks=1 is elected, "
+                "they are lost",
+                HANDOVER_TIMEOUT_S,
+            )
+
+    async def _give_up_leadership(self) -> None:
         await self._lifecycle.while_others_run(self._may_stop.wait, COPY_TIMEOUT_S)
         if not self._may_stop.is_set() and (lacking := self._partitions.remove_lacking_followers()):
             logger.warning("followers lack records of %s: removing them from the in-sync sets", name_some(lacking))
@@ -79,6 +96,9 @@ class Failover:
                 logger.warning("no controller has removed them: if one of them is elected, records of acks=1 are lost")
                 return
         await self._lifecycle.shut_down()
+
+    def _gone_leaders(self) -> frozenset[int]:
+        return self._status.unreachable_leaders.union(self._quorum.watch.lost)
 
     async def stop(self) -> None:
         self._core.ticker.unsubscribe(self._tick)

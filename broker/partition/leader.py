@@ -194,6 +194,11 @@ class LeaderRole:
         """Whether every possible successor has all records that this provisional leader has acknowledged."""
         return not self._lacking()
 
+    @property
+    def lacking_followers(self) -> dict[int, FollowerProgress]:
+        """Those that hold up `has_handed_over`."""
+        return {node_id: self.followers[node_id] for node_id in self._lacking()}
+
     def _lacking(self) -> frozenset[int]:
         end_offset = self._acknowledged_end_offset
         if self.committed.progress >= end_offset:

@@ -1,6 +1,7 @@
 """Replication: fetchers for the partitions that this broker follows, changes of in-sync sets where it leads, and
 repairs of damaged segments."""
 
+from millstream.broker.replication.backlogs import Backlogs
 from millstream.broker.replication.fetch_session_handler import FetchBounds, FetchSessionHandler
 from millstream.broker.replication.fetcher import Fetcher, FetcherLimits
 from millstream.broker.replication.followed import FollowerServices
@@ -13,6 +14,7 @@ from millstream.broker.replication.throttle import FOLLOWER, LEADER, Replication
 __all__ = [
     "FOLLOWER",
     "LEADER",
+    "Backlogs",
     "FetchBounds",
     "FetchSessionHandler",
     "Fetcher",

@@ -102,6 +102,8 @@ class Fetcher:
         self._requests = 0
         # The numbers of the last request that was sent, and of the last one that the leader has applied.
         self._sent = self._answered = self._answered_at_check = 0
+        # `_answered` and the received bytes at the last `show_progress`.
+        self._shown = (0, 0)
         # Whether the leader owes a response. A failed connection does not end that.
         self.awaits_leader = False
         # The problems of partitions that the next `log_problems` reports.
@@ -161,6 +163,15 @@ class Fetcher:
     @property
     def received_bytes(self) -> int:
         return self._peer.received_bytes
+
+    def show_progress(self) -> None:
+        """Send a request if one response has been arriving since the last call. Otherwise a leader that no controller
+        answers would take this follower for gone, and stop sending (leases.py)."""
+        (answered, received_bytes), self._shown = self._shown, (self._answered, self.received_bytes)
+        is_receiving = answered == self._answered and received_bytes < self.received_bytes
+        if is_receiving and self.has_window and self._session.is_open and 0 < self._requests < WINDOW_REQUESTS_MAX:
+            self._hold_back()
+            self._send()
 
     def log_problems(self) -> None:
         """Log one line for each new problem, however many partitions have it."""

@@ -5,12 +5,14 @@ learned of another leader stops fetching. So their fetches renew a lease, and a 
 
 No record depends on the timing of a lease. Without a controller, acks=1 waits for all in-sync replicas as acks=all
 does, and a successor is always one of them. A lease only decides when clients are sent away.
+So it may last longer for followers that are still copying records of acks=1: only a leader can send them.
 docs/decisions/0006-replication.md has the whole argument.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable, Collection, Set
 from typing import Protocol
 
@@ -43,13 +45,16 @@ class LeaderLeases:
         self._voters = voters
         # What the last pass over the partitions depended on. None while no leases are required.
         self._inputs: object = None
+        self._being_copied: Set[TopicIdPartition] = frozenset()
         self._lacks_leases = False
         self._is_followed = False
 
     def check(self, metadata_offset: int) -> None:
         status, inputs = self._status, None
         if status.is_isolated or status.state is Status.UNCONFIRMED:
-            inputs = (status.is_isolated, metadata_offset, self._fetches.versions(status.leases_since_s))
+            self._being_copied = self._find_being_copied()
+            versions = self._fetches.versions(status.leases_since_s)
+            inputs = (status.is_isolated, metadata_offset, versions, self._being_copied)
         if inputs == self._inputs:
             return
         self._inputs, self._is_followed = inputs, False
@@ -61,10 +66,26 @@ class LeaderLeases:
             logger.info("the followers of all partitions that this broker leads fetch again")
         self._lacks_leases = count > 0
 
+    def _find_being_copied(self) -> set[TopicIdPartition]:
+        """The partitions that an in-sync follower still fetches while it lacks acknowledged records.
+
+        Its fetches may be no lease, because the last response that it has received is old."""
+        found = set()
+        for partition in self._partitions.unsettled:
+            key, role = (partition.topic_id, partition.index), partition.leading
+            for node_id, follower in role.lacking_followers.items() if role else ():
+                is_fetching = follower.session is not None and follower.session.is_in_use
+                if is_fetching and node_id in self._fetches.followers_of(key, partition.leader_epoch, -math.inf):
+                    found.add(key)
+        return found
+
     def _has_lease(self, topic_id: bytes, assigned: PartitionImage) -> bool:
         if not self._status.is_isolated and len(assigned.isr) > 1:
             return True
         key = (topic_id, assigned.partition)
+        if key in self._being_copied:
+            self._is_followed = True
+            return True
         fetching = self._fetches.followers_of(key, assigned.leader_epoch, self._status.leases_since_s)
         self._is_followed |= bool(fetching)
         return has_lease(assigned, fetching, self._voters())

@@ -30,11 +30,11 @@ def cluster():
     cluster.world.close()
 
 
-def build_backlog(cluster, leader):
-    """The followers need 12 s for what the leader has acknowledged."""
+def build_backlog(cluster, leader, records=RECORDS):
+    """The followers need 2 s for each record that the leader has acknowledged."""
     link = NarrowLink(cluster.world, BYTES_PER_S)
     cluster.world.network.narrow_links = {each: link for each in cluster.links if each[0] == leader.machine.name}
-    for _ in range(RECORDS):
+    for _ in range(records):
         assert produce(cluster, leader, acks=1, value=bytes(BYTES_PER_S)) is ErrorCode.NONE
 
 
@@ -178,26 +178,99 @@ def test_separate_controller_stops_soon_while_the_brokers_stay(separate):
     separate.world.run_until(lambda: not controller.is_running, within_s=3)
 
 
+def lead_topic(cluster):
+    create_topic(cluster, TOPIC, list(cluster.brokers))
+    cluster.world.run_for(1)
+    return leader_of(cluster)
+
+
+def stop_all(world, nodes, *, within_s):
+    for node in nodes:
+        node.ask_to_stop()
+    world.run_until(lambda: not any(node.is_running for node in nodes), within_s=within_s)
+
+
+def restart_with_leader_last(cluster, leader):
+    cluster.world.network.narrow_links = {}
+    for node in cluster.nodes.values():
+        if node is not leader:
+            node.start()
+    cluster.world.run_for(2 * SESSION_S)
+    leader.start()
+    cluster.world.run_until(cluster.is_quiet, within_s=20)
+
+
+@pytest.mark.parametrize("leader_stays", mostly_exhaustive([False, True]))
+def test_followers_that_stop_without_a_controller_copy_their_backlog(separate, leader_stays):
+    world, leader = separate.world, lead_topic(separate)
+    build_backlog(separate, leader)
+    stop_all(world, separate.controllers.values(), within_s=3)
+
+    if leader_stays:
+        stop_all(world, others(separate, leader), within_s=15)
+    stop_all(world, separate.running, within_s=15)
+
+    restart_with_leader_last(separate, leader)
+    assert len(leader.records(TOPIC, 0)) == RECORDS
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("leader_is", ["idle", "busy", "paused", "stopped"])
+def test_follower_without_a_backlog_waits_only_for_the_controller(separate, leader_is):
+    world, leader = separate.world, lead_topic(separate)
+    follower = others(separate, leader)[0]
+    stop_all(world, separate.controllers.values(), within_s=3)
+    if leader_is == "paused":
+        leader.pause()
+        world.run_for(1)
+    elif leader_is == "stopped":
+        stop_all(world, [leader], within_s=6)
+
+    follower.ask_to_stop()
+
+    for _ in range(60):
+        if leader_is == "busy":
+            produce(separate, leader, acks=1, timeout_ms=10)
+        world.run_for(0.1)
+    assert not follower.is_running
+
+
+@pytest.mark.exhaustive
+def test_backlog_does_not_prolong_the_lease_of_a_leader_whose_followers_are_silent(separate):
+    leader = lead_topic(separate)
+    build_backlog(separate, leader)
+    stop_all(separate.world, separate.controllers.values(), within_s=3)
+    separate.world.run_for(SESSION_S + 1)
+    assert leader.leads(TOPIC, 0)
+
+    for follower in others(separate, leader):
+        follower.pause()
+
+    separate.world.run_until(lambda: not leader.leads(TOPIC, 0), within_s=SESSION_S + 0.5)
+
+
+@pytest.mark.exhaustive
+def test_stop_with_an_endless_backlog_leaves_time_to_close_the_logs(separate, caplog):
+    """Kubernetes kills a process after 30 s by default."""
+    world, leader = separate.world, lead_topic(separate)
+    build_backlog(separate, leader, records=3 * RECORDS)
+    stop_all(world, separate.controllers.values(), within_s=3)
+
+    stop_all(world, others(separate, leader), within_s=21)
+
+    assert "the handover has not ended" in caplog.text
+    stop_all(world, [leader], within_s=21)
+
+
 @pytest.mark.exhaustive
 def test_separate_controller_serves_the_brokers_that_stop_with_it(separate):
     """Otherwise the followers would stay in the in-sync set without the records."""
-    world = separate.world
-    create_topic(separate, TOPIC, list(separate.brokers))
-    world.run_for(1)
-    leader = leader_of(separate)
+    leader = lead_topic(separate)
     build_backlog(separate, leader)
 
-    for node in separate.nodes.values():
-        node.ask_to_stop()
-    world.run_until(lambda: not separate.running_nodes, within_s=10)
+    stop_all(separate.world, separate.nodes.values(), within_s=10)
 
-    world.network.narrow_links = {}
-    for node in separate.nodes.values():
-        if node is not leader:
-            node.start()
-    world.run_for(2 * SESSION_S)
-    leader.start()
-    world.run_until(separate.is_quiet, within_s=20)
+    restart_with_leader_last(separate, leader)
     assert len(leader.records(TOPIC, 0)) == RECORDS
 
 

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from millstream.broker.tools.cli.local_security import LocalSecurity
 
 READY_TIMEOUT_S = 60.0
-STOP_TIMEOUT_S = 15.0
+STOP_TIMEOUT_S = 30.0
 PLAN_FILE = "cluster.json"
 # A node reports once to its parent process: READY, or REFUSED followed by the reason why it cannot start.
 READY, REFUSED = b"R", b"E"

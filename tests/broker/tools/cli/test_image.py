@@ -147,6 +147,12 @@ def test_container_says_what_its_registry_needs_to_be_reached(host, note):
 
 
 @pytest.mark.parametrize("name", ["compose.yaml", "compose-cluster.yaml"])
+def test_compose_file_gives_its_nodes_the_time_to_stop(name):
+    for service in yaml.safe_load((ROOT / "docker" / name).read_text())["services"].values():
+        assert int(service["stop_grace_period"].removesuffix("s")) >= 30
+
+
+@pytest.mark.parametrize("name", ["compose.yaml", "compose-cluster.yaml"])
 def test_compose_file_publishes_the_ports_that_its_nodes_print(name):
     for service in yaml.safe_load((ROOT / "docker" / name).read_text())["services"].values():
         environment, published = service["environment"], service["ports"]
