@@ -250,7 +250,7 @@ async def delete_acl(user, topic_name):
 
 
 async def register_schema(user, subject):
-    schema = f'{{"type": "record", "name": "{subject.replace("-", "_")}", "fields": []}}'
+    schema = f'{{"type": "record", "name": "Key", "namespace": "shop.{subject.replace("-", "_")}", "fields": []}}'
     await user.http(REGISTRY_PORT, "POST", f"/subjects/{subject}/versions", {"schema": schema})
 
 

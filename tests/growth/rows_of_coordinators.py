@@ -315,8 +315,7 @@ ROWS = [
     failover(ACLS, SAME),
     scrape(ACLS, SAME),
     #
-    # A new schema is searched in the texts of all others, because one may have it in another layout.
-    one("create", SCHEMAS, actions.register_schema, allowed=PROPORTIONAL),
+    one("create", SCHEMAS, actions.register_schema),
     one("delete", SCHEMAS, actions.delete_subject, before=actions.register_schema),
     *starts(SCHEMAS),
     failover(SCHEMAS, PROPORTIONAL),

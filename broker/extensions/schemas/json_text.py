@@ -78,8 +78,9 @@ def with_javas_numbers(text: str) -> str:
 
 
 def words_in(text: str) -> list[str]:
-    """The strings in a JSON text that are plain words, which no writer escapes."""
-    return list(dict.fromkeys(re.findall(r'"(\w+)"', text, re.ASCII)))
+    """The strings in a JSON text that are plain words, which no writer escapes, and the parts of dotted names."""
+    names = re.findall(r'(?<!\\)"([\w.]+)"', text, re.ASCII)
+    return list(dict.fromkeys(word for name in names for word in name.split(".") if word))
 
 
 def sorted_keys(value: Any) -> Any:

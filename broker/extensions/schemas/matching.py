@@ -16,7 +16,7 @@ from millstream.broker.extensions.schemas.records import StoredSchema, with_text
 from millstream.broker.extensions.schemas.state import RegistryState
 from millstream.broker.extensions.schemas.subjects import context_of
 
-# How many names of a new schema are searched in the texts of all others, so that few of these have to be parsed.
+# How many names of a new schema are searched in the texts of others, so that few of these have to be parsed.
 NAMES_SEARCHED_MAX = 50
 
 
@@ -52,8 +52,9 @@ def find_in_context(
             return state.with_id(context, known)[0]
     if parsed.content is None:
         return None
-    others = [each for each in state.all_schemas() if each.type == parsed.type]
-    for name in parsed.content.names[::-1][:NAMES_SEARCHED_MAX]:  # versions differ most at their end
+    names = parsed.content.names[::-1][:NAMES_SEARCHED_MAX]  # versions differ most at their end
+    others = [each for each in state.with_words(names) if each.type == parsed.type]
+    for name in names:
         others = [each for each in others if name in each.text]
     by_id = {each.id: each for each in others if context_of(each.subject) == context}
     same = [each for each in by_id.values() if can_share_id(state, schema, parsed, each)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -17,6 +17,7 @@ from millstream.broker.extensions.schemas.subjects import (
     prefix_of,
     qualified,
 )
+from millstream.broker.extensions.schemas.word_index import WordIndex
 from millstream.protocol.records import ControlType
 
 logger = logging.getLogger(__name__)
@@ -44,6 +45,9 @@ class RegistryState:
         self._ids: dict[tuple[str, bytes], int] = {}
         # Maps a (subject, version) to each one that refers to it.
         self._referrers: dict[tuple[str, int], dict[tuple[str, int], None]] = {}
+        self._words = WordIndex()
+        # The revision at which each subject was added to `subjects`.
+        self._added_at: dict[str, int] = {}
         # Increases with each replayed record, and so shows whether a snapshot is out of date.
         self.revision = 0
         self._snapshot: RegistryState | None = None
@@ -57,6 +61,7 @@ class RegistryState:
             copy.highest_ids, copy._ids = dict(self.highest_ids), dict(self._ids)
             copy._by_id = {key: dict(versions) for key, versions in self._by_id.items()}
             copy._referrers = {key: dict(versions) for key, versions in self._referrers.items()}
+            copy._words, copy._added_at = self._words.copy(), dict(self._added_at)
             copy.revision = self.revision
             self._snapshot = copy
         return self._snapshot
@@ -90,6 +95,13 @@ class RegistryState:
 
     def all_schemas(self) -> Iterator[StoredSchema]:
         return (schema for versions in self.subjects.values() for schema in versions.values())
+
+    def with_words(self, words: Iterable[str]) -> Iterable[StoredSchema]:
+        """At least the schemas whose texts have all these words, in the order of `all_schemas`."""
+        if (keys := self._words.find(words)) is None:
+            return self.all_schemas()
+        found = [each for key in keys for each in self.with_id(*key)]
+        return sorted(found, key=lambda each: (self._added_at[each.subject], each.version))
 
     def config_for(self, subject: str) -> Mapping[str, Any]:
         """The settings that apply to a subject: its own, or else those of its context, or else the global ones.
@@ -182,11 +194,14 @@ class RegistryState:
     def _put(self, schema: StoredSchema) -> None:
         context = context_of(schema.subject)
         versions = self.subjects.setdefault(schema.subject, {})
+        self._added_at.setdefault(schema.subject, self.revision)
         is_last = not versions or schema.version >= next(reversed(versions))
         versions[schema.version] = schema
         if not is_last:
             self.subjects[schema.subject] = dict(sorted(versions.items()))
-        self._by_id.setdefault((context, schema.id), {})[schema.subject, schema.version] = None
+        if (key := (context, schema.id)) not in self._by_id:
+            self._words.add(key, schema.text)
+        self._by_id.setdefault(key, {})[schema.subject, schema.version] = None
         self._ids[context, schema.digest] = schema.id
         for referred in _referred_by(schema):
             self._referrers.setdefault(referred, {})[schema.subject, schema.version] = None
@@ -197,11 +212,12 @@ class RegistryState:
         versions = self.subjects[schema.subject]
         del versions[schema.version]
         if not versions:
-            del self.subjects[schema.subject]
+            del self.subjects[schema.subject], self._added_at[schema.subject]
         same = self._by_id[context, schema.id]
         del same[schema.subject, schema.version]
         if not same:
             del self._by_id[context, schema.id]
+            self._words.remove((context, schema.id), schema.text)
             self._ids.pop((context, schema.digest), None)
         for referred in _referred_by(schema):
             del self._referrers[referred][schema.subject, schema.version]
