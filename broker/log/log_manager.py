@@ -356,6 +356,19 @@ class LogManager:
             self._set_aside_offline(topic, partition, former_id)
         return self._create(topic, topic_id, partition, config or self._config_of(topic), creation_id)
 
+    def set_aside_former(self, topic: str, topic_id: bytes, partition: int) -> bool:
+        """Do the first step of `get_or_create`: set aside the log of an earlier topic with this name, if there is one.
+
+        Call it for all new replicas before any is created. The checkpoint files are then rewritten only once."""
+        former = self._by_name.get((topic, partition))
+        if former is None or former.topic_id == topic_id or self.keeps_unassigned:
+            return False
+        try:
+            self._set_aside(former)
+        except StorageError as error:
+            logger.warning("%s; the creation of the new partition tries again", error)
+        return True
+
     def _create(
         self, topic: str, topic_id: bytes, partition: int, config: LogConfig, creation_id: int | None
     ) -> PartitionLog:

@@ -17,12 +17,13 @@ a start after a crash could not tell it from a damaged directory that an operato
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 
 from millstream.broker.durability import Durability
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
+from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log import LogConfig, LogManager, PartitionLog, TopicIdPartition, journal_entries
 from millstream.broker.metadata import PartitionImage, RemoteLog, TopicImage
 from millstream.broker.partition.replica_files import ReplicaFiles
@@ -112,6 +113,14 @@ class ReplicaLogs:
             self._files.missing.discard(key)
             _log_missing_directory(log, assigned.replicas)
         return log
+
+    def set_aside_former(self, topics: Iterable[TopicImage]) -> Steps[None]:
+        """Make room for new topics that have the names of those which were deleted while this node was down."""
+        for topic in topics:
+            for assigned in topic.partitions:
+                is_here = self._node_id in assigned.replicas
+                if is_here and self._logs.set_aside_former(topic.name, topic.topic_id, assigned.partition):
+                    yield
 
     def _comes_back(self, topic: TopicImage, assigned: PartitionImage) -> bool:
         """Whether this replica is a follower that had a directory on this node before.

@@ -217,6 +217,7 @@ class PartitionTable:
         for change in delta.partition_changes:
             self._apply(change.topic, change.partition)
             yield
+        yield from self._logs.set_aside_former(delta.created_topics)
         for topic in delta.created_topics:
             for assigned in topic.partitions:
                 self._apply(topic, assigned)

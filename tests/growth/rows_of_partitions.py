@@ -110,6 +110,19 @@ def delete_all(create, size, meter):
         assert not [name for name in disk.list("data") if name.startswith(tuple(names))]
 
 
+def create_all_again(create, size, meter):
+    """The checkpoint files list the former topics. One follower sees their deletion, and the other one is down."""
+    with storing_cluster(3) as cluster:
+        names = sorted({name for name, _ in filled(cluster, create, size, (1, 2, 3))})
+        cluster.stop(cluster.brokers[3])
+        cluster.delete(names)
+        with cluster.counting(meter):
+            cluster.write(create(cluster, size, (1, 2, 3)))
+            cluster.start(cluster.brokers[3])
+        cluster.settle()
+        assert offsets_on(cluster.brokers[2]) == offsets_on(cluster.brokers[3]) == {(0, 1)}
+
+
 def checkpoint(size, meter):
     with storing_cluster() as cluster:
         cluster.write(filled(cluster, partitions, size), sequence=2)
@@ -232,6 +245,8 @@ ROWS = [
     Row("create all", "partitions", PROPORTIONAL, partial(create_all, partitions), size=10),
     Row("delete all", "topics", PROPORTIONAL, partial(delete_all, topics), size=10),
     Row("delete all", "partitions", PROPORTIONAL, partial(delete_all, partitions), size=10),
+    Row("create all again", "topics", PROPORTIONAL, partial(create_all_again, topics), size=10),
+    Row("create all again", "partitions", PROPORTIONAL, partial(create_all_again, partitions), size=10),
     Row("checkpoint", "partitions", PROPORTIONAL, checkpoint, size=10),
     Row("retention", "partitions", PROPORTIONAL, retention, size=10),
     Row("compaction", "partitions", PROPORTIONAL, compaction, size=10),

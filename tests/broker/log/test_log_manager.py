@@ -162,12 +162,28 @@ def test_unknown_replica_stays_and_is_not_replaced_when_the_metadata_may_be_old(
     before = on_disk.disk.list(DIRECTORY)
     on_disk.logs.keeps_unassigned = True
 
+    assert not on_disk.logs.set_aside_former(TOPIC, b"n" * 16, 0)
     on_disk.logs.set_aside_strays(set())
     with pytest.raises(StorageError, match="records of another topic with this name"):
         on_disk.logs.get_or_create(TOPIC, b"n" * 16, 0)
 
     assert on_disk.logs.unassigned == [f"{TOPIC}-0"]
     assert on_disk.disk.list(DIRECTORY) == before
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_only_the_log_of_an_earlier_topic_makes_room_and_its_files_are_kept(fails: bool) -> None:
+    on_disk = LogOnDisk()
+    on_disk.append(batch(b"a"))
+    on_disk.logs.checkpoint(1)
+    assert not on_disk.logs.set_aside_former(TOPIC, TOPIC_ID, 0)
+    if fails:
+        on_disk.disk.fail("rename", errno.EIO)
+
+    assert on_disk.logs.set_aside_former(TOPIC, b"n" * 16, 0)
+
+    assert on_disk.logs.get_or_create(TOPIC, b"n" * 16, 0).log_end_offset == 0
+    assert len([name for name in on_disk.disk.list(DIRECTORY) if name.endswith("-stray")]) == 1
 
 
 def test_failed_sync_is_final(caplog: pytest.LogCaptureFixture) -> None:
