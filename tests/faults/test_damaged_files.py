@@ -28,8 +28,8 @@ StartBroker = Callable[..., BrokerProcess]
 # A segment of 1 MiB holds about 100 records: two sealed segments and an active one.
 VALUES = [b"%d/" % number + bytes(range(256)) * 40 for number in range(260)]
 BYSTANDER = [b"%d" % number for number in range(10)]
-# Sent at once. The journal has the records of such a small append, too.
-TOGETHER = 20
+# Sent at once. The journal has the records of such a small commit, too, even on a saturated disk.
+TOGETHER = 4
 
 
 def now_ms() -> int:

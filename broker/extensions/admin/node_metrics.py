@@ -123,7 +123,8 @@ def _volume(volume: Volume) -> Iterator[str]:
     usages = [(labels(work=work.value), usage) for work, usage in volume.usage.items()]
     yield from family(
         "millstream_disk_bytes_total",
-        "Bytes that each class of work has written to the disk or read from it.",
+        "Bytes written to the disk or read from it, by `work`: commit (what producers wait for), write_back and "
+        "checkpoint (segments), spare (new WAL files), compaction, check, mirror, upload, and read (old records).",
         [(work, usage.size_bytes) for work, usage in usages],
     )
     yield from family(

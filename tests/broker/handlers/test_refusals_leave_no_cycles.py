@@ -28,7 +28,7 @@ from millstream.protocol.messages.topics import (
     DeleteTopicsRequest,
 )
 
-NAMES = [f"no/topic/{number}" for number in range(100)]
+NAMES = [f"no/topic/{number}" for number in range(300)]
 
 
 def objects_in_cycles(work: Callable[[], object]) -> int:

@@ -17,7 +17,12 @@ from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
 
-SETTINGS = {"transaction.state.log.num.partitions": "2", "log.segment.bytes": "1048576", "log.cleaner.backoff.ms": "50"}
+SETTINGS = {
+    "transaction.state.log.num.partitions": "2",
+    "log.segment.bytes": "1048576",
+    "log.cleaner.backoff.ms": "50",
+    "offsets.topic.replication.factor": "1",
+}
 COMPACTED = ("-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=0")
 LARGE = [bytes([index]) * 600_000 for index in range(4)]
 
