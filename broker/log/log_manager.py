@@ -74,6 +74,7 @@ class LogManager:
         opens_later: bool = True,
         new_creation_id: Callable[[], int] = lambda: UNKNOWN_CREATION,
         producers_max: int = PRODUCERS_MAX,
+        volume: Volume | None = None,
     ) -> None:
         """`opens_later`: logs that could not be opened at the start may be opened while the node is running.
 
@@ -81,7 +82,7 @@ class LogManager:
         over newer records. `new_creation_id` returns random numbers above 0, see partition_directory.py."""
         self.new_creation_id = new_creation_id
         self.disk = Disk(filesystem, open_files_max)
-        self.disk.volume = Volume()
+        self.disk.volume = volume or Volume()
         self.data_directory = data_directory
         self.logs: dict[TopicIdPartition, PartitionLog] = {}
         self.files = CheckpointFiles(data_directory)

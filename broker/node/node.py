@@ -61,6 +61,7 @@ from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import share_descriptors
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.broker.platform.platform import Platform
+from millstream.broker.platform.volume import Volume
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
@@ -220,6 +221,7 @@ class Node:
             new_creation_id=partial(self._platform.rng.randrange, 1, CREATION_ID_END),
             boot_id=self._platform.read_boot_id(),
             reserve=self._reserve,
+            volume=Volume(self._platform.monotonic_s),
         )
         self._publisher.subscribe(self._storage.on_metadata_update)
         self._reserve.restore()

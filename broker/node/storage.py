@@ -31,6 +31,7 @@ from millstream.broker.metadata import (
 from millstream.broker.metadata_log import is_metadata_log_file
 from millstream.broker.partition import HighWatermarkCheckpoint
 from millstream.broker.platform.disk_reserve import DiskReserve
+from millstream.broker.platform.volume import Volume
 from millstream.wal import (
     Filesystem,
     Journal,
@@ -79,6 +80,7 @@ def open_storage(
     new_creation_id: Callable[[], int],
     boot_id: str,
     reserve: DiskReserve | None = None,
+    volume: Volume | None = None,
 ) -> Storage:
     """Recover the logs, and replay the journal.
 
@@ -94,6 +96,7 @@ def open_storage(
         open_files_max=files_max,
         opens_later=config.flush != "os",
         new_creation_id=new_creation_id,
+        volume=volume,
     )
     if reserve is not None:
         logs.disk.reserve = reserve
