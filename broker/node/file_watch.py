@@ -22,6 +22,7 @@ from millstream.broker.log import Segment, check_in_place, rescue_segments
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.node.storage import Storage
 from millstream.broker.partition import Partition, PartitionTable
+from millstream.protocol import TopicIdPartition
 from millstream.wal import StorageError
 
 FILE_CHECK_S = 1.0
@@ -50,7 +51,8 @@ class FileWatch:
         self._publisher = publisher
         self._stop_node = stop_node
         self._watches_journal = storage.flush != "os"
-        self._unchecked: list[Partition] = []
+        # Only the keys, because a round can take minutes, and would keep deleted partitions in memory.
+        self._unchecked: list[TopicIdPartition] = []
         self._rounds = 0
         self._rescued: set[Partition] = set()
         self._missing_segments: dict[Partition, Segment] = {}
@@ -61,12 +63,14 @@ class FileWatch:
         self._check_metadata()
         self._check_journal()
         if not self._unchecked:
-            self._unchecked = list(self._partitions)
+            self._unchecked = [(each.topic_id, each.index) for each in self._partitions]
             self._rounds += 1
             self._rescued = {each for each in self._rescued if not each.log.is_closed}
             self._missing_segments = self._still_missing()
         for _ in range(min(PARTITIONS_PER_CHECK, len(self._unchecked))):
-            partition = self._unchecked.pop()
+            partition = self._partitions.find_by_id(*self._unchecked.pop())
+            if partition is None:
+                continue
             check_in_place(partition.log)
             if partition.log.is_closed:
                 continue
