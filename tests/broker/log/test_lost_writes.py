@@ -182,7 +182,7 @@ def _close_quietly(written, file):
 
 
 MUTANTS = {
-    "syncs use a new descriptor": (WrittenFile, "sync", lambda written, open_file, part: open_file().datasync()),
+    "syncs use a new descriptor": (WrittenFile, "sync", lambda written, open_file: open_file().datasync()),
     "closed files are not watched": (SimulatedFile, "watch", lambda file: None),
     "errors at close are ignored": (WrittenFile, "_close", _close_quietly),
     "a cancelled checkpoint is forgotten": (Checkpoint, "return_work", lambda checkpoint: None),
