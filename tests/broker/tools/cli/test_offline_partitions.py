@@ -43,7 +43,8 @@ def test_other_partitions_are_shown_when_one_has_no_leader(capfd: pytest.Capture
 
 
 def test_lists_warn_and_the_overview_names_the_cause_when_a_coordinator_is_dead(capfd):
-    with millstream.Cluster(nodes=3, settings={"admin.port": 0}) as cluster:
+    single = {"offsets.topic.replication.factor": 1, "transaction.state.log.replication.factor": 1}
+    with millstream.Cluster(nodes=3, settings={"admin.port": 0, **single}) as cluster:
         address = ["-b", cluster.bootstrap]
         for topic in ("__consumer_offsets", "__transaction_state"):
             assert run(["topics", "create", topic, "--replica-assignment", "1,3", *address]) == 0
