@@ -89,10 +89,11 @@ def check_health(client: Client) -> Health:
     notes = [] if findings is None else _upgrade_notes(client, metadata, findings)
     if findings is None:
         findings = worst_first(_findings_of_others(client, metadata, fenced, quorum))
+    unavailable = fenced | {each.node_id for each in findings if each.kind == Kind.NODE_UNAVAILABLE}
     return Health(
         cluster_id=metadata.cluster_id,
-        # For a moment, metadata still list a broker that has failed.
-        nodes=sorted({broker.node_id for broker in metadata.brokers} - fenced),
+        # For a moment, metadata still list a broker that has failed. The findings are newer.
+        nodes=sorted({broker.node_id for broker in metadata.brokers} - unavailable),
         partition_count=sum(len(topic.partitions) for topic in metadata.topics),
         controller_id=None if quorum is None else quorum.leader_id,
         findings=findings,
