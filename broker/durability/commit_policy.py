@@ -44,11 +44,12 @@ SATURATED_EXTRA_S = 0.002
 
 
 class CommitPolicy:
-    """`segment_only_bytes_min` applies to the next commit."""
+    """`segment_only_bytes_min` applies to the next commit. One below `commit_bytes_min` copies all its records."""
 
     def __init__(self) -> None:
         self.overlap = SyncOverlap()
-        self.segment_only_bytes_min = SEGMENT_ONLY_BYTES_MIN
+        # If smaller commits are slow, bandwidth is not the cause, and further syncs would make them slower.
+        self.commit_bytes_min = self.segment_only_bytes_min = SEGMENT_ONLY_BYTES_MIN
         # For how many more iterations with appends the event loop counts as busy.
         self._busy_iterations = 0
         self._delayed_iterations = 0

@@ -150,7 +150,7 @@ class Committer:
         collected = self._collected
         if not collected:
             return
-        may_refer = self._collected_bytes >= self._policy.segment_only_bytes_min
+        may_refer = self._collected_bytes >= self._policy.commit_bytes_min
         self._collected, self._collected_bytes = [], 0
         referenced = self._enqueue_references(collected) if may_refer else ()
         waiting, enqueue, sequence = self._waiting, self.journal.enqueue, self.journal.next_sequence - 1

@@ -4,6 +4,7 @@ import asyncio
 import errno
 import itertools
 
+import pytest
 from simulation import SimulatedFilesystem
 from support.log import batch
 from support.log.batches import NOW_MS, records_of
@@ -75,6 +76,19 @@ def test_records_are_copied_when_only_all_partitions_together_have_many():
         node.write(0, *[PIECE] * 3)
         node.write(1, *[PIECE] * 3)
         assert await node.commit() == [(APPEND, 0)] * 3 + [(APPEND, 1)] * 3
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("pieces", "expected"), [(1, [(APPEND, 0), (APPEND, 1)]), (2, [(SYNCED, 0), (SYNCED, 1)])])
+def test_saturated_disk_writes_fewer_bytes_once_but_only_in_a_large_commit(pieces, expected):
+    async def scenario():
+        node = Node()
+        for took_s in (0.001, 0.1):
+            node.committer._policy.commit_ended(took_s, 4096, True, True)
+        node.write(0, *[PIECE] * pieces)
+        node.write(1, *[PIECE] * pieces)
+        assert await node.commit() == expected
 
     asyncio.run(scenario())
 
