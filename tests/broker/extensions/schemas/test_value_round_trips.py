@@ -515,10 +515,10 @@ def test_value_that_its_schema_refuses_can_be_corrected_in_the_form(topic: Topic
 
 @pytest.mark.exhaustive
 def test_deep_value_of_similar_recursive_types_is_read_and_written(topic: Topic) -> None:
-    """Trying each branch to its end would take 2 ** 60 steps."""
+    """Trying each branch to its end would take 2 ** 40 steps. Since 1.15, fastavro reads at most 200 levels."""
     text = record("Text", next=["null", "Number", "Text"], last="string")
     prefix = topic.register(record("Number", next=["null", "Number", text], last="long"))
-    original = Stored(prefix + b"\4" * 60 + b"\0" + b"\2a" * 60 + b"\2")
+    original = Stored(prefix + b"\4" * 40 + b"\0" + b"\2a" * 40 + b"\2")
     topic.store(original)
 
     topic.produce(topic.consume())
