@@ -16,9 +16,9 @@ OUTAGES = ("close and refuse", "reset and refuse", "close")
 
 
 class Proxy:
-    """Forwards connections to these ports of `targets`, and those that `sources` make, as a sidecar does.
+    """A TCP proxy in front of some ports of `targets`. Like a sidecar, it also carries the connections of `sources`.
 
-    Behind a proxy that `is_transparent`, a server sees the client's own port."""
+    With `is_transparent`, it keeps the client's source port."""
 
     def __init__(
         self,

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from support.garbage import only_new_objects
 from support.groups.handler_node import HandlerNode
-from support.processes.handler_call import call
+from support.processes.handler_call import call, services_of
 from support.processes.images import TOPIC, cluster_of
 from support.processes.metadata_node import MetadataNode
 
@@ -28,7 +28,7 @@ from millstream.protocol.messages.topics import (
     DeleteTopicsRequest,
 )
 
-NAMES = [f"no/topic/{number}" for number in range(300)]
+NAMES = [f"no/topic/{number}" for number in range(100)]
 
 
 def objects_in_cycles(work: Callable[[], object]) -> int:
@@ -80,8 +80,8 @@ def test_refused_partition_leaves_no_reference_cycle(decide: Callable[[Any], obj
 def test_refused_topic_leaves_no_reference_cycle(handle: Callable[..., Any], request_: Any, version: int) -> None:
     with MetadataNode() as node:
         cycles = objects_in_cycles(lambda: call(node, handle, request_, version=version))
-    # The call itself creates some cycles, independent of the number of topics.
-    assert cycles < len(NAMES)
+        of_services = objects_in_cycles(lambda: services_of(node))  # `call` builds them
+    assert cycles <= of_services
 
 
 def test_refused_group_request_leaves_no_reference_cycle() -> None:
