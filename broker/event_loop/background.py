@@ -6,11 +6,15 @@ import asyncio
 import gc
 import logging
 import sys
-from collections.abc import Awaitable, Callable
-from typing import ParamSpec, TypeVar
+from collections.abc import Awaitable, Callable, Generator
+from typing import ParamSpec, TypeAlias, TypeVar
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+# Work that alternates between the event loop and a worker thread. The generator runs on the event loop, and yields each
+# function that blocks. Its exception is raised at the `yield`. State may change there, as at an `await`.
+WorkerSteps: TypeAlias = Generator[Callable[[], object], None, T]
 
 logger = logging.getLogger(__name__)
 
@@ -103,6 +107,26 @@ async def in_worker(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> 
     the thread uses are not closed under it.
     """
     return await result_of_thread(asyncio.ensure_future(asyncio.to_thread(work, *args, **kwargs)))
+
+
+async def run_with_worker(steps: WorkerSteps[T]) -> T:
+    """Run `steps` and return their result. If the caller is cancelled, this first runs them to their end."""
+    return await result_of_thread(asyncio.ensure_future(_alternate(steps)))
+
+
+async def _alternate(steps: WorkerSteps[T]) -> T:
+    try:
+        work = next(steps)
+        while True:
+            try:
+                await in_worker(work)
+            except Exception as error:  # noqa: BLE001 - the generator gets it
+                work = steps.throw(error)
+            else:
+                work = next(steps)
+    except StopIteration as end:
+        result: T = end.value
+        return result
 
 
 async def result_of_thread(running: asyncio.Future[T]) -> T:

@@ -37,7 +37,7 @@ from millstream.broker.log.cleaning.compaction_trigger import Cleanable
 from millstream.broker.log.cleaning.log_cleaner import LogCleaner
 from millstream.broker.log.cleaning.rescue import rescue_segments
 from millstream.broker.log.cleaning.retention import apply_retention, dated_segment, read_retention_timestamps
-from millstream.broker.log.cleaning.segment_repair import DamageFilling, NewSegment, looks_compacted
+from millstream.broker.log.cleaning.segment_repair import DamageFilling, NewSegment, looks_compacted, swap_repaired
 from millstream.broker.log.dump import dump_file, dump_journal_entry, is_log_file
 from millstream.broker.log.files import journal_entries
 from millstream.broker.log.files.checkpoint_format import FORMAT_VERSION as CHECKPOINT_VERSION
@@ -72,7 +72,6 @@ from millstream.broker.log.replica.truncation import (
     sync_together,
 )
 from millstream.broker.log.segments.batch_files import verified_batches
-from millstream.broker.log.segments.compaction_swap import swapping_all
 from millstream.broker.log.segments.indexes import (
     OFFSET_ENTRY,
     TIME_ENTRY,
@@ -180,7 +179,7 @@ __all__ = [
     "replay_batches",
     "rescue_segments",
     "stored_outlines",
-    "swapping_all",
+    "swap_repaired",
     "sync_together",
     "until_cached",
     "validate",

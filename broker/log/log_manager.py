@@ -554,8 +554,11 @@ class LogManager:
                 f"the shutdown was not clean, so the next start recovers as after a crash: {error}"
             ) from error
         # After a clean shutdown, the next start assumes that each log ends at its recovery point. So there is no marker
-        # if a log is offline, has failed, or has unsynced records.
-        unsynced = any(log.failure or log.recovery_point < log.log_end_offset for log in self.logs.values())
+        # if a log is offline, has failed, has an unfinished swap, or has unsynced records.
+        unsynced = any(
+            log.failure or log.segments.is_swapping or log.recovery_point < log.log_end_offset
+            for log in self.logs.values()
+        )
         if not self.offline and not unsynced:
             self.files.set_closed_sizes(
                 self.disk, {key: log.segments.size_from(log.log_start_offset) for key, log in self._by_name.items()}

@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.event_loop.background import BackgroundTasks, in_worker
+from millstream.broker.event_loop.background import BackgroundTasks, in_worker, run_with_worker
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.health.disk import DiskState
 from millstream.broker.health.findings import Finding, Kind, Severity
@@ -322,6 +322,8 @@ class Housekeeping:
             # a long one would never finish.
             self._postponed_retention = partition
             return False
+        if log.segments.is_swapping:
+            return False  # a repair is replacing segments
         deleted = apply_retention(
             log,
             self._clock.expiry_ms(),
@@ -399,7 +401,7 @@ class Housekeeping:
         except StorageError as error:
             self._cleaner.failed(work.log, error, self._clock.earliest_ms())
             return True
-        if not self._cleaner.finish(compaction):
+        if not await run_with_worker(self._cleaner.swap(compaction)):
             # The log changed during the compaction. Try again after the back-off, not in an endless loop.
             return False
         result = compaction.result

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from functools import partial
 
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.log import Disk, prepare_together, sync_together
@@ -39,11 +40,13 @@ class TruncationQueue:
 
     def add(self, partition: Partition, steps: TruncationSteps) -> None:
         """Queue the truncation of `partition`'s log. The partition is notified of the result."""
-        if self._is_stopped:
+        if partition.log.segments.is_swapping:
+            partition.log.segments.after_swap(partial(self.add, partition, steps))
+        elif self._is_stopped:
             truncate_now(partition, steps)
-            return
-        self._waiting.append((partition, steps))
-        self._drainer.begin()
+        else:
+            self._waiting.append((partition, steps))
+            self._drainer.begin()
 
     async def settled(self) -> None:
         """Wait until all added truncations are finished."""
@@ -61,7 +64,11 @@ class TruncationQueue:
             for batch, together in _batches(waiting):
                 errors = await in_worker(self._prepare, batch, together)
                 batch = [item for item, error in zip(batch, errors, strict=True) if _may_continue(item[0], error)]
-                made += [item for item in batch if _truncate(*item)]
+                for partition, steps in batch:
+                    if partition.log.segments.is_swapping:
+                        self.add(partition, steps)
+                    elif _truncate(partition, steps):
+                        made.append((partition, steps))
             for batch, together in _batches(made):
                 errors = await in_worker(self._sync, batch, together)
                 for (partition, _), error in zip(batch, errors, strict=True):

@@ -14,10 +14,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Iterator, Mapping
-from contextlib import AbstractContextManager, aclosing, closing, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, aclosing, closing, contextmanager, suppress
 from typing import Protocol
 
-from millstream.broker.event_loop.background import in_worker
+from millstream.broker.event_loop.background import WorkerSteps, in_worker, run_with_worker
 from millstream.broker.log import (
     AbortedTransaction,
     Damage,
@@ -30,7 +30,7 @@ from millstream.broker.log import (
     encode_aborted,
     looks_compacted,
     offsets_text,
-    swapping_all,
+    swap_repaired,
 )
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import Partition
@@ -65,7 +65,7 @@ class SegmentUpkeep(Protocol):
     def compact_again(self, log: PartitionLog) -> None:
         """Mark the log as not compacted, because it gets records that its compaction has not seen.
 
-        Raises StorageError."""
+        Runs on a worker thread. Raises StorageError."""
 
 
 class NotRepaired(Exception):
@@ -170,7 +170,7 @@ class Repair:
                 position = each.end_position
             await _copy(new, position, segment.size_bytes)
             await in_worker(new.finish, self._log.aborted_in(segment))
-            self._swap([new], "gave up what no replica has of" if gives_up else "repaired")
+            await run_with_worker(self._swap([new], "gave up what no replica has of" if gives_up else "repaired"))
         return True
 
     async def _fill(self, new: NewSegment, damage: Damage, *, gives_up: bool) -> bool:
@@ -243,10 +243,10 @@ class Repair:
             for new in news:
                 await self._copy_segment(node_id, new, versions)
             self._require_unchanged(segments)
-            self._upkeep.compact_again(log)
+            await in_worker(self._upkeep.compact_again, log)
             # Swap the damaged segments last. If a swap fails, the log then still shows damage, and no other replica
             # takes the mix of old and new segments for an intact log.
-            self._swap(sorted(news, key=lambda new: bool(new.old.damage)), "repaired")
+            await run_with_worker(self._swap(sorted(news, key=lambda new: bool(new.old.damage)), "repaired"))
         logger.warning("%s: copied all closed segments from node %d, which is compacted differently", log, node_id)
 
     async def _copy_segment(self, node_id: int, new: NewSegment, versions: set[int]) -> None:
@@ -321,18 +321,10 @@ class Repair:
         if is_truncated or not all(map(log.segments.has, segments)):
             raise NotRepaired("the log has changed during the repair")
 
-    def _swap(self, news: list[NewSegment], outcome: str) -> None:
+    def _swap(self, news: list[NewSegment], outcome: str) -> WorkerSteps[None]:
         log = self._log
         self._require_unchanged([new.old for new in news])
-        try:
-            with swapping_all(log.disk, log.directory) if len(news) > 1 else nullcontext():
-                kept_paths = [new.swap() for new in news]
-        except StorageError as error:
-            log.fail(
-                f"the repaired segments of {log} could not be put in place, so it accepts no records until this "
-                f"node is restarted: {error}"
-            )
-            raise
+        kept_paths = yield from swap_repaired(log, news)
         for new, kept_path in zip(news, kept_paths, strict=True):
             if kept_path:
                 offsets = offsets_text(new.old.damage)

@@ -2,9 +2,9 @@
 
 It has three steps, so that the event loop keeps serving clients. `LogCleaner.begin` (event loop) selects the segments
 and copies the producer state. `Compaction.run` (worker thread) reads the sealed segments, and writes and syncs
-`.cleaned` files. `Compaction.swap` (event loop) renames them, unless the log was truncated or deleted in the meantime.
-After a crash at any point, either the old or the new segments are complete; see compaction_swap.py. Compacting a
-compacted log changes nothing.
+`.cleaned` files. `Compaction.swap` (both in turn) puts them in place, unless the log was truncated or deleted in the
+meantime. After a crash at any point, either the old or the new segments are complete; see compaction_swap.py.
+Compacting a compacted log changes nothing.
 
 compaction_trigger.py decides when a log is compacted and how far, and compaction_rules.py which records stay.
 
@@ -19,7 +19,9 @@ import logging
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 
+from millstream.broker.event_loop.background import WorkerSteps
 from millstream.broker.log.cleaning.compaction_rules import (
     BYTES_PER_ENTRY,
     CleanedTransactions,
@@ -32,10 +34,9 @@ from millstream.broker.log.files.disk import Buffer, Disk
 from millstream.broker.log.segments.batch_files import scan_headers, verified_batches
 from millstream.broker.log.segments.compaction_swap import (
     CLEANED_SUFFIX,
-    begin_swap,
     complete_cleaned,
-    finish_swap,
     remove_cleaned,
+    swap_segment,
 )
 from millstream.broker.log.segments.segment import RELATIVE_OFFSET_MAX, Segment
 from millstream.broker.log.segments.segment_check import DamageFound, ExpectedSegment, SegmentCheck
@@ -219,7 +220,11 @@ class Compaction:
                     gathered, size = [], 0
         if gathered:
             disk.append(cleaned_path, gathered)
-        complete_cleaned(disk, group.segments, transactions.take_indexed(), self._config.index_interval_bytes)
+        aborted = transactions.take_indexed()
+        if group.changed:
+            complete_cleaned(disk, group.segments, aborted, self._config.index_interval_bytes)
+        else:
+            remove_cleaned(disk, group.segments[0])
 
     # --- event loop ------------------------------------------------------------------------------------------------
 
@@ -229,17 +234,18 @@ class Compaction:
         segments = self.log.segments
         return segments.truncations != self._truncations or segments[: len(self._segments)] != self._segments
 
-    def swap(self) -> bool:
-        """Put the cleaned segments in place. Returns False without any change if the log changed in the meantime."""
+    def swap(self) -> WorkerSteps[bool]:
+        """Put the cleaned segments in place. Returns False without any change if the log changed in the meantime.
+
+        Call it within `LogSegments.swapping`. Raises StorageError."""
         log = self.log
         if log.failure or self.is_outdated:
-            self._discard(log.disk)
+            yield partial(self._discard, Disk(log.disk.filesystem, 1))
             return False
+        # The oldest group goes first, so that no crash keeps a record without the tombstone that deletes it.
         for group in self._groups:
             if group.changed:
-                self._swap(group)
-        self._discard(log.disk)
-        log.segments.forget_reads()
+                yield from swap_segment(log.segments, group.segments)
         self.result.swapped = True
         logger.info(
             "%s: compacted up to offset %d, %d bytes to %d",
@@ -249,21 +255,6 @@ class Compaction:
             self.result.bytes_after,
         )
         return True
-
-    def _swap(self, group: _Group) -> None:
-        log, disk = self.log, self.log.disk
-        first = group.segments[0]
-        log.segments.release_files(group.segments)
-        for segment in group.segments:
-            for path in segment.paths:
-                disk.forget(path)
-        begin_swap(disk, log.directory, first.base_offset)
-        finish_swap(disk, log.directory, first.base_offset)
-        for segment in group.segments[1:]:
-            for path in segment.paths:
-                disk.remove(path)
-        disk.sync_directory(log.directory)
-        log.segments.replace(group.segments)
 
     def _discard(self, disk: Disk) -> None:
         for group in self._groups:

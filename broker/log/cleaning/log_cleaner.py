@@ -3,7 +3,7 @@
     work = next(cleaner.due_work(...))                   event loop: the dirtiest log that is due
     compaction = cleaner.begin(work, now_ms, ...)        event loop
     compaction.run()                                     worker thread
-    cleaner.finish(compaction)                           event loop: replaces segments, records the clean offset
+    await run_with_worker(cleaner.swap(compaction))      both in turn: replaces segments, records the clean offset
 
 A log whose compaction fails is still served, but it grows. If the disk is full, the compaction is repeated when there
 is space for a copy of the log. If a segment is damaged, it is repeated after the repair. If a sync failed, it is not
@@ -17,10 +17,12 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 
+from millstream.broker.event_loop.background import WorkerSteps
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.cleaning.compaction import Compaction
 from millstream.broker.log.cleaning.compaction_rules import MEMORY_BYTES_DEFAULT
 from millstream.broker.log.cleaning.compaction_trigger import Cleanable, cleanable
+from millstream.broker.log.files.disk import Disk
 from millstream.broker.log.log_manager import LogManager
 from millstream.broker.log.recovery.opening import FREE_BYTES_MIN
 from millstream.broker.log.replica.partition_log import PartitionLog
@@ -135,8 +137,8 @@ class LogCleaner:
         return offset if offset <= log.log_end_offset else 0
 
     def start_over(self, log: PartitionLog) -> None:
-        """Durably mark the whole log as not compacted. Raises StorageError."""
-        self._logs.files.forget_cleaned(self._logs.disk, log)
+        """Durably mark the whole log as not compacted. Runs on a worker thread. Raises StorageError."""
+        self._logs.files.forget_cleaned(Disk(self._logs.disk.filesystem, 1), log)
 
     def begin(
         self, work: Cleanable, now_ms: int, *, expiry_ms: int, is_replicated: bool, dated: Dated = as_written
@@ -167,27 +169,39 @@ class LogCleaner:
         logger.error("compaction of %s failed and is disabled until this node is restarted: %s", log, error)
         self._uncleanable.add(log)
 
-    def finish(self, compaction: Compaction) -> bool:
+    def swap(self, compaction: Compaction) -> WorkerSteps[bool]:
         """Replace the old segments. Returns False if the log changed in the meantime; it will be chosen again."""
         log, self._running = compaction.log, None
-        try:
-            swapped = compaction.swap()
-        except StorageError as error:
-            # The next start completes a partial swap. Until then the log must not accept writes.
-            log.fail(
-                f"the compacted segments of {log} could not be put in place, so it accepts no records until this "
-                f"node is restarted: {error}"
-            )
-            self._give_up(log, error)
+        with log.segments.swapping():
+            try:
+                if not (yield from compaction.swap()):
+                    return False
+            except StorageError as error:
+                self._swap_failed(log, error)
+                return False
+            yield partial(self._record_cleaned, log, compaction.end_offset)
+        if log.is_closed:
             return False
-        if swapped:
-            self._failed_ms.pop(log, None)
-            planned_end_offset = self._unfinished.pop(log, compaction.planned_end_offset)
-            if compaction.end_offset < planned_end_offset:
-                self._unfinished[log] = planned_end_offset
-            key = (log.topic, log.partition)
-            with self._logs.files.lock:
-                self._logs.files.cleaned_until[key] = compaction.end_offset
-            log.compaction_count += 1
-            log.mark_dirty()
-        return swapped
+        self._failed_ms.pop(log, None)
+        planned_end_offset = self._unfinished.pop(log, compaction.planned_end_offset)
+        if compaction.end_offset < planned_end_offset:
+            self._unfinished[log] = planned_end_offset
+        log.compaction_count += 1
+        log.mark_dirty()
+        return True
+
+    def _swap_failed(self, log: PartitionLog, error: StorageError) -> None:
+        if log.is_closed:
+            return  # not a failure: the log was deleted during the swap
+        # The next start completes a partial swap. Until then the log must not accept writes.
+        log.fail(
+            f"the compacted segments of {log} could not be put in place, so it accepts no records until this "
+            f"node is restarted: {error}"
+        )
+        self._give_up(log, error)
+
+    def _record_cleaned(self, log: PartitionLog, end_offset: int) -> None:
+        """Runs on a worker thread, because a checkpoint holds the lock during its syncs."""
+        with self._logs.files.lock:
+            if not log.is_closed:
+                self._logs.files.cleaned_until[log.topic, log.partition] = end_offset

@@ -11,19 +11,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from struct import Struct
 
+from millstream.broker.event_loop.background import WorkerSteps
 from millstream.broker.log.files.disk import Buffer, Disk
 from millstream.broker.log.recovery.opening import FREE_BYTES_MIN
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.batch_files import scan_headers
 from millstream.broker.log.segments.compaction_swap import (
     CLEANED_SUFFIX,
-    begin_swap,
+    begin_swapping_all,
     complete_cleaned,
-    finish_swap,
-    keep_damaged,
+    end_swapping_all,
     remove_cleaned,
+    swap_segment,
 )
 from millstream.broker.log.segments.indexes import NO_TIMESTAMP, AbortedTransaction
 from millstream.broker.log.segments.segment import RELATIVE_OFFSET_MAX, Damage, Segment
@@ -41,8 +43,8 @@ _PREFIX = Struct(">qiibI")  # base offset, length, leader epoch, magic, checksum
 
 
 class NewSegment:
-    """The file that will replace a closed segment. Create it and call `swap` on the event loop. The other methods run
-    on a worker thread, one at a time, and raise StorageError."""
+    """The file that will replace a closed segment. Create it on the event loop. Its methods run on a worker thread,
+    one at a time, and raise StorageError."""
 
     def __init__(self, log: PartitionLog, segment: Segment, disk: Disk) -> None:
         assert segment is not log.active, "only closed segments are replaced"
@@ -114,23 +116,28 @@ class NewSegment:
     def discard(self) -> None:
         remove_cleaned(self.disk, self.old)
 
-    def swap(self) -> str:
-        """Put the new file in place. Returns where the old one is kept, or "" if it was not damaged.
 
-        If this raises StorageError, the log must fail: the next start completes the swap."""
-        log, disk, old, kept_path = self._log, self._log.disk, self.old, ""
-        log.segments.release_files([old])
-        for path in old.paths:
-            disk.forget(path)
-        begin_swap(disk, log.directory, old.base_offset)
-        if old.damage:
-            kept_path = keep_damaged(disk, log.directory, old.base_offset)
-        finish_swap(disk, log.directory, old.base_offset)
-        disk.sync_directory(log.directory)
-        log.segments.replace([old])
-        log.segments.forget_reads()
-        disk.remove(old.marker_path)
-        return kept_path
+def swap_repaired(log: PartitionLog, news: Sequence[NewSegment]) -> WorkerSteps[list[str]]:
+    """Put finished files in place, atomically as a whole. Returns where each old one is kept, or "" if it was intact.
+
+    Raises StorageError after it has failed the log. The next start completes the swap."""
+    disk, kept_paths = Disk(log.disk.filesystem, 1), []
+    with log.segments.swapping():
+        try:
+            if len(news) > 1:
+                yield partial(begin_swapping_all, disk, log.directory)
+            for new in news:
+                kept_paths.append((yield from swap_segment(log.segments, [new.old])))
+            if len(news) > 1:
+                yield partial(end_swapping_all, disk, log.directory)
+        except StorageError as error:
+            if not log.is_closed:
+                log.fail(
+                    f"the repaired segments of {log} could not be put in place, so it accepts no records until this "
+                    f"node is restarted: {error}"
+                )
+            raise
+    return kept_paths
 
 
 def looks_compacted(disk: Disk, path: str, base_offset: int, size_bytes: int) -> bool:

@@ -14,18 +14,24 @@ leftovers.
 
 Several swaps that are only right together begin with the empty file `replace-all`. While it exists, no `.cleaned` file
 is discarded: after a crash, all of them are swapped.
+
+On a running node, `swap_segment` does these steps while the log is read. A worker thread does step 1, all syncs, and
+frees the space of the old files. The event loop does the renames of steps 2 and 3, so readers always find their files.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
+from functools import partial
 
+from millstream.broker.event_loop.background import WorkerSteps
 from millstream.broker.log.files.disk import Disk, parent_of
 from millstream.broker.log.files.own_files import partition_files
 from millstream.broker.log.segments.batch_files import scan_headers
 from millstream.broker.log.segments.indexes import AbortedTransaction, encode_aborted
+from millstream.broker.log.segments.log_segments import LogSegments
 from millstream.broker.log.segments.segment import (
+    DELETED_SUFFIX,
     INDEX_SUFFIX,
     LOG_SUFFIX,
     MARKER_SUFFIX,
@@ -70,18 +76,52 @@ def remove_cleaned(disk: Disk, segment: Segment) -> None:
         disk.remove(segment.stem + suffix + CLEANED_SUFFIX)
 
 
-@contextmanager
-def swapping_all(disk: Disk, directory: str) -> Iterator[None]:
-    """Make the swaps in the `with` block atomic as a whole. If it fails, the next start completes all of them.
+def swap_segment(segments: LogSegments, old: list[Segment]) -> WorkerSteps[str]:
+    """Replace `old` by the durable `.cleaned` files. Returns where a damaged file is kept, or "".
 
-    The block must swap all `.cleaned` files, which must be durable."""
+    Call it within `LogSegments.swapping`. After a StorageError the log must fail: the next start completes the swap."""
+    assert segments.is_swapping, "nothing else may remove these segments"
+    directory, first, kept_path = segments.directory, old[0], ""
+    worker_disk, log_path = Disk(segments.disk.filesystem, 2), first.log_path
+    yield partial(begin_swap, worker_disk, directory, first.base_offset)
+    if first.damage:
+        kept_path = _name_for_damaged(segments.disk, log_path)
+        segments.move_file(first, kept_path)
+        yield partial(worker_disk.sync_directory, directory)
+    # Rename the old files instead of removing them, because freeing the space of a large file is slow.
+    removed = old[1:] if kept_path else old
+    for segment in reversed(removed):
+        segments.move_file(segment, segment.log_path + DELETED_SUFFIX)
+    segments.disk.rename(log_path + SWAP_SUFFIX, log_path)
+    new = segments.replace(old, index_suffix=SWAP_SUFFIX)
+    yield partial(worker_disk.sync_directory, directory)  # before the indexes are renamed, see `finish_swap`
+    new.rename_indexes()
+    segments.summarize(new)
+    paths = [segment.log_path for segment in removed] + [path for segment in old[1:] for path in segment.paths]
+    yield partial(_remove_replaced, worker_disk, directory, paths)
+    if first.damage and not new.damage:
+        segments.disk.remove(first.marker_path)
+    return kept_path
+
+
+def _remove_replaced(disk: Disk, directory: str, paths: list[str]) -> None:
+    for path in filter(disk.exists, paths):
+        # Closing the file frees its space. A removal that did so would hold the lock of the log's file system for long.
+        held = disk.hold(path)
+        disk.remove(path)
+        del held
+    disk.sync_directory(directory)
+
+
+def begin_swapping_all(disk: Disk, directory: str) -> None:
+    """Make the swaps until `end_swapping_all` atomic as a whole. If one fails, the next start completes all of them.
+
+    They must swap all `.cleaned` files, which must be durable."""
     disk.write_new(f"{directory}/{REPLACE_ALL_FILE}", [])
     disk.sync_directory(directory)
-    yield
-    _end_swapping_all(disk, directory)
 
 
-def _end_swapping_all(disk: Disk, directory: str) -> None:
+def end_swapping_all(disk: Disk, directory: str) -> None:
     disk.remove(f"{directory}/{REPLACE_ALL_FILE}")
     # Make the removal durable. Otherwise a crash could restore the file, and recovery would swap in the incomplete
     # `.cleaned` files of a later compaction.
@@ -97,7 +137,7 @@ def finish_or_undo_swaps(disk: Disk, directory: str, names: list[str]) -> list[s
         for name in names:
             if name.endswith(LOG_SUFFIX + CLEANED_SUFFIX):
                 begin_swap(disk, directory, int(name[:20]))
-        _end_swapping_all(disk, directory)
+        end_swapping_all(disk, directory)
         names = partition_files(disk, directory)
     pending = [name for name in names if name.endswith((CLEANED_SUFFIX, SWAP_SUFFIX))]
     if not pending:
@@ -150,22 +190,25 @@ def begin_swap(disk: Disk, directory: str, base_offset: int) -> None:
     disk.sync_directory(directory)
 
 
-def keep_damaged(disk: Disk, directory: str, base_offset: int) -> str:
-    """Keep the damaged `.log` file of a repair under an unused name, and return the new path.
+def keep_damaged(disk: Disk, directory: str, base_offset: int) -> None:
+    """Keep the damaged `.log` file of a repair under an unused name.
 
     Call it between `begin_swap` and `finish_swap`, which would overwrite the file."""
     path = f"{directory}/{base_offset:020d}{LOG_SUFFIX}"
+    disk.rename(path, _name_for_damaged(disk, path))
+    disk.sync_directory(directory)
+
+
+def _name_for_damaged(disk: Disk, path: str) -> str:
     kept_path, number = path + DAMAGED_SUFFIX, 1
     while disk.exists(kept_path):
         number += 1
         kept_path = f"{path}.{number}{DAMAGED_SUFFIX}"
-    disk.rename(path, kept_path)
-    disk.sync_directory(directory)
     return kept_path
 
 
 def finish_swap(disk: Disk, directory: str, base_offset: int) -> None:
-    """Remove the old segments, and give the `.swap` files their final names (steps 2 and 3 of a swap).
+    """Remove the old segments, and give the `.swap` files their final names (steps 2 and 3), at a start.
 
     Can be repeated after a crash."""
     stem = f"{directory}/{base_offset:020d}"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import overload
 
@@ -84,6 +84,7 @@ class LogSegments(Sequence[Segment]):
     """Segments in the order of their base offsets. There is at least one; the last one is active."""
 
     __slots__ = (
+        "_after_swap",
         "_changed_files",
         "_changed_segments",
         "_deleted_files",
@@ -92,6 +93,7 @@ class LogSegments(Sequence[Segment]):
         "_taken_deleted_files",
         "directory",
         "disk",
+        "is_swapping",
         "newest_writes",
         "read_positions",
         "replacements",
@@ -105,6 +107,8 @@ class LogSegments(Sequence[Segment]):
         self.directory = directory
         self.truncations = 0  # how often `truncate` was called; a segment may have other batches afterwards
         self.replacements = 0  # how often `replace` was called
+        self.is_swapping = False
+        self._after_swap: tuple[Callable[[], None], ...] = ()
         self.writes_summaries = False  # the log manager sets it
         self.read_positions = ReadPositions()
         self.newest_writes = NewestWrites()
@@ -321,18 +325,51 @@ class LogSegments(Sequence[Segment]):
             self.disk.forget(path)
             self._deleted_files.append(path)
 
-    def replace(self, old: list[Segment]) -> None:
-        """Replace neighbouring segments by one in the list, after compaction or a repair has replaced their files."""
-        self.replacements += 1
+    # --- replacing: see compaction_swap.py -------------------------------------------------------------------------
+
+    @contextmanager
+    def swapping(self) -> Iterator[None]:
+        """Closed segments are replaced in this `with` block. Truncations and retention must wait for its end."""
+        assert not self.is_swapping, "compaction and repair exclude each other"
+        self.is_swapping = True
+        try:
+            yield
+        except StorageError:
+            self._end_swap()
+            raise
+        self._end_swap()
+
+    def _end_swap(self) -> None:
+        callbacks, self._after_swap, self.is_swapping = self._after_swap, (), False
+        for callback in callbacks:
+            callback()
+
+    def after_swap(self, callback: Callable[[], None]) -> None:
+        assert self.is_swapping
+        self._after_swap += (callback,)
+
+    def move_file(self, segment: Segment, path: str) -> None:
+        """Rename the `.log` file of a segment that will be replaced. It stays readable."""
+        self.release_files([segment])
+        self.disk.rename(segment.log_path, path)
+        segment.log_path = path
+
+    def replace(self, old: list[Segment], *, index_suffix: str) -> Segment:
+        """Replace neighbouring segments by one in the list, whose `.log` file is in place. Returns that segment."""
         first = self._segments.index(old[0])
         new = Segment(self.disk, self.directory, old[0].base_offset)
+        new.adopt_indexes(index_suffix)
+        self.release_files(old)
+        self.replacements += 1
         self._segments[first : first + len(old)] = [new]
+        self.forget_reads()
         for segment in old:
             self._changed_segments.pop(segment.base_offset, None)
-        new.adopt_indexes()
-        self._summarize(new)
+            for path in (segment.log_path, *segment.paths):
+                self.disk.forget(path)
+        return new
 
-    def _summarize(self, segment: Segment) -> None:
+    def summarize(self, segment: Segment) -> None:
         if self.writes_summaries:
             with suppress(StorageError):  # the segment cannot be read, which a read or a check reports
                 segment.summarize()
@@ -358,7 +395,7 @@ class LogSegments(Sequence[Segment]):
         changed = self._changed_segments.values()
         for segment in changed:
             segment.flush_indexes()
-            self._summarize(segment)
+            self.summarize(segment)
         files = [path for segment in changed for path in (segment.log_path, *segment.take_unsynced())]
         files += self._changed_files
         taken = ChangedFiles(files, self._directory_changed, self._deleted_files)

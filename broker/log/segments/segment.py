@@ -431,10 +431,21 @@ class Segment:
             write_summary(self.disk, self.stem + SUMMARY_SUFFIX, summary)
             self._summary = summary
 
-    def adopt_indexes(self) -> None:
-        """Rely on the index files, which this process has just built from checked batches. Raises StorageError."""
+    def adopt_indexes(self, suffix: str) -> None:
+        """Rely on the index files, which this process has just built from checked batches. Raises StorageError.
+
+        Their names end with `suffix` until `rename_indexes`."""
+        for index in (self.transaction_index, self.offset_index, self.time_index):
+            index.path += suffix
         self._max_timestamp, self.offset_of_max_timestamp = self.time_index.last()
         self.is_age_confirmed = self._has_read_summary = self.transaction_index.is_checked = True
+
+    def rename_indexes(self) -> None:
+        """Give the files of `adopt_indexes` their final names. Raises StorageError."""
+        for index in (self.transaction_index, self.offset_index, self.time_index):
+            path = index.path.rpartition(".")[0]
+            self.disk.rename_if_exists(index.path, path)
+            index.path = path
 
     def flush_indexes(self) -> None:
         """Write both index files without a sync.

@@ -365,10 +365,11 @@ async def check_segment(
 
     `after_step` gets the number of bytes that a step has checked.
     Returns False if the segment was truncated, replaced or deleted in the meantime. Raises StorageError."""
-    truncations, known = log.segments.truncations, segment.damage
+    truncations, path, known = log.segments.truncations, segment.log_path, segment.damage
 
     def is_current() -> bool:
-        return not log.disk.is_closed and log.segments.truncations == truncations and log.segments.has(segment)
+        is_unchanged = log.segments.truncations == truncations and segment.log_path == path
+        return is_unchanged and not log.disk.is_closed and log.segments.has(segment)
 
     if not is_current():
         return False

@@ -103,7 +103,7 @@ def test_interrupted_compaction_removes_no_later_segments_when_its_file_has_a_da
             on_disk.log.roll()
         on_disk.append(keyed_batch([(b"key", b"value")]))
     directory, paths = on_disk.log.directory, [segment.log_path for segment in on_disk.log.segments]
-    on_disk.disk.fail("remove", errno.EIO, path_part=f"{1:020d}.index")
+    on_disk.disk.fail("rename", errno.EIO, path_part=paths[1])
     assert not on_disk.compact(NOW_MS)
     on_disk.entries.clear()
     on_disk.disk.content(f"{paths[0]}.swap")[position] ^= 1

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import errno
+import itertools
 import logging
+from dataclasses import replace
 
 import pytest
 from simulation import SimulatedCrash, SimulatedFilesystem
 from support.log import keyed_batch, records_of
 from support.log.batches import NOW_MS
-from support.log.logs import LogOnDisk
+from support.log.logs import LogOnDisk, run_blocking
 
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import AppendOrigin, LogConfig, PartitionLog
+from millstream.broker.log.cleaning.compaction import Compaction
 from millstream.broker.log.cleaning.compaction_rules import BYTES_PER_ENTRY
 from millstream.broker.log.cleaning.log_cleaner import RETRY_MS
 from millstream.protocol.records import ControlType, end_transaction_marker, iterate_batches
@@ -332,16 +335,52 @@ def test_compaction_keeps_the_modification_time_of_segments_without_timestamps()
 def test_compaction_changes_nothing_when_the_log_was_truncated_in_the_meantime() -> None:
     on_disk = compactible()
     fill(on_disk, keys=2, rounds=30)
+    compaction = written_compaction(on_disk)
+    on_disk.log.truncate_to(5)
+    before = everything(on_disk.log)
+    assert not run_blocking(on_disk.cleaner.swap(compaction))
+    assert everything(on_disk.log) == before
+    assert not [name for name in on_disk.disk.list(on_disk.log.directory) if name.endswith(".cleaned")]
+
+
+def written_compaction(on_disk: LogOnDisk) -> Compaction:
     on_disk.logs.checkpoint(0)
     work = on_disk.cleaner.choose(NOW_MS, lambda log: log.log_end_offset)
     assert work is not None
     compaction = on_disk.cleaner.begin(work, NOW_MS, expiry_ms=NOW_MS, is_replicated=True)
     compaction.run()
-    on_disk.log.truncate_to(5)
-    before = everything(on_disk.log)
-    assert not on_disk.cleaner.finish(compaction)
-    assert everything(on_disk.log) == before
-    assert not [name for name in on_disk.disk.list(on_disk.log.directory) if name.endswith(".cleaned")]
+    return compaction
+
+
+def test_log_has_every_key_between_all_steps_of_a_swap() -> None:
+    on_disk = compactible()
+    latest = fill(on_disk, keys=3, rounds=20)
+    on_disk.log.update_config(replace(CONFIG, segment_bytes=2 * CONFIG.segment_bytes))
+    found = []
+
+    assert run_blocking(on_disk.cleaner.swap(written_compaction(on_disk)), lambda: found.append(latest_of(on_disk.log)))
+
+    assert len(found) > 6 and all(each == latest for each in found)
+    assert not [name for name in on_disk.disk.list(on_disk.log.directory) if name.endswith((".deleted", ".swap"))]
+
+
+@pytest.mark.parametrize("steps", range(8))
+def test_swap_leaves_a_new_topic_alone_when_its_log_is_deleted_meanwhile(steps: int, caplog) -> None:
+    on_disk = compactible()
+    fill(on_disk, keys=3, rounds=7)
+    counter = itertools.count()
+
+    def create_again() -> None:
+        if next(counter) == steps:
+            on_disk.logs.delete(on_disk.log)
+            on_disk.log = on_disk.logs.get_or_create(on_disk.log.topic, bytes(16), 0)
+            on_disk.append(keyed_batch([(b"new", b"topic")]))
+
+    assert not run_blocking(on_disk.cleaner.swap(written_compaction(on_disk)), create_again)
+
+    assert everything(on_disk.log) == [(0, b"new", b"topic")]
+    assert not on_disk.logs.files.cleaned_until and not on_disk.logs.need_journal
+    assert not [record for record in caplog.records if record.levelno >= logging.ERROR]
 
 
 def test_damaged_segment_is_not_compacted(caplog: pytest.LogCaptureFixture) -> None:

@@ -9,7 +9,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 from support.log import keyed_batch, records_of
 from support.log.batches import NOW_MS
-from support.log.logs import LogOnDisk
+from support.log.logs import LogOnDisk, run_blocking
 
 from millstream.broker.log import AppendOrigin, LogConfig
 from millstream.broker.log.cleaning.compaction_rules import BYTES_PER_ENTRY
@@ -140,7 +140,7 @@ def test_truncated_records_do_not_come_back_with_a_compaction_that_had_read_them
     table.write((b"key", b"new"))
     table.roll()
 
-    assert not table.cleaner.finish(compaction)
+    assert not run_blocking(table.cleaner.swap(compaction))
     assert table.committed()[-1] == (b"key", b"new")
 
 

@@ -167,6 +167,22 @@ def test_log_is_not_truncated_when_it_was_deleted_meanwhile(tmp_path: Path) -> N
     asyncio.run(scenario())
 
 
+def test_truncation_waits_for_the_end_of_a_swap(tmp_path: Path) -> None:
+    """Otherwise a start after a crash would complete the swap, and restore the truncated records."""
+
+    async def scenario() -> None:
+        with followers_with_worker(OsFilesystem(), tmp_path) as (queue, (partition, *_)):
+            truncate_to_leader(partition, 1, KEPT, leader_high_watermark=KEPT)
+            await asyncio.sleep(0)
+            with partition.log.segments.swapping():
+                await queue.settled()
+                assert partition.log.log_end_offset == 6
+            await queue.settled()
+            assert partition.log.log_end_offset == KEPT and partition.is_stored
+
+    asyncio.run(scenario())
+
+
 def test_truncation_runs_immediately_when_the_queue_is_stopped(tmp_path: Path) -> None:
     """The journal's last commit may allow a truncation when the event loop no longer runs."""
 

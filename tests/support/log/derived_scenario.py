@@ -20,7 +20,7 @@ from millstream.broker.log import LogCleaner, LogConfig, LogManager, apply_reten
 from millstream.protocol.records import ControlType, Record, build_batch, end_transaction_marker
 from millstream.wal import Journal, JournalLimits
 from support.log.batches import NOW_MS
-from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID
+from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, run_blocking
 
 LIMITS = JournalLimits(commit_bytes_max=40_000, commit_entries_max=32, segment_bytes=49_152, spare_segments_max=1)
 RETENTION_MS = 400
@@ -143,7 +143,9 @@ class DerivedScenario:
     # --- work ---
 
     def work(self, *, is_beside_thread: bool = False) -> None:
-        weights = {self.append: 55, self.commit: 15, self.truncate: 5, self.delete_records: 2, self.retain: 5}
+        weights = {self.append: 55, self.commit: 15, self.delete_records: 2}
+        if not self.log.segments.is_swapping:
+            weights |= {self.truncate: 5, self.retain: 5}
         if not is_beside_thread:
             weights |= {self.checkpoint: 8, self.compact: 6, self.restart: 1}
         self.rng.choices(list(weights), list(weights.values()))[0]()
@@ -233,7 +235,12 @@ class DerivedScenario:
             compaction = self.cleaner.begin(work, self.now_ms, expiry_ms=self.now_ms, is_replicated=True)
             compaction.run()
             self._work_beside_thread()
-            self.cleaner.finish(compaction)
+            run_blocking(self.cleaner.swap(compaction), self._work_beside_swap)
+
+    def _work_beside_swap(self) -> None:
+        self._work_beside_thread()
+        if self.rng.random() < 0.1:
+            self.rng.choice((self.checkpoint, self.check_records))()
 
 
 def run_derived_seed(seed: int, *, lives: int = 6, operations_max: int = 200) -> int:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import itertools
+from collections.abc import Callable
+from typing import TypeVar
 
 from simulation import SimulatedFilesystem
 
+from millstream.broker.event_loop.background import WorkerSteps
 from millstream.broker.log import AppendOrigin, AppendResult, LogCleaner, LogConfig, LogManager, PartitionLog
 from millstream.broker.log.cleaning.compaction_rules import MEMORY_BYTES_DEFAULT
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Buffer, is_legacy, iterate_batches
@@ -15,6 +18,26 @@ from support.log.batches import NOW_MS
 DIRECTORY = "data/logs"
 TOPIC = "orders"
 TOPIC_ID = bytes(range(16))
+
+T = TypeVar("T")
+
+
+def run_blocking(steps: WorkerSteps[T], meanwhile: Callable[[], object] = lambda: None) -> T:
+    """Like `run_with_worker`, without threads. `meanwhile` is called before and after each step of the worker."""
+    try:
+        work = next(steps)
+        while True:
+            meanwhile()
+            try:
+                work()
+            except StorageError as error:
+                work = steps.throw(error)
+            else:
+                meanwhile()
+                work = next(steps)
+    except StopIteration as end:
+        result: T = end.value
+        return result
 
 
 class LogOnDisk:
@@ -114,7 +137,7 @@ class LogOnDisk:
         except StorageError as error:
             self.cleaner.failed(work.log, error, now_ms)
             return False
-        return self.cleaner.finish(compaction)
+        return run_blocking(self.cleaner.swap(compaction))
 
     def recompact(self, now_ms: int, *, expiry_ms: int | None = None, is_replicated: bool = True) -> bool:
         """Compact the whole log as if it had never been compacted."""

@@ -9,6 +9,7 @@ from simulation.simulated_content import SimulatedContent
 from simulation.stored_files import contents, put, take
 
 from millstream.broker.log import ALL_TABLES, METADATA_FILE
+from millstream.wal import StorageError
 from support.log.derived_scenario import DerivedScenario
 
 OLD_VERSION = "an old version"
@@ -30,7 +31,7 @@ def run_side_files_seed(seed: int, *, operations_max: int = 90) -> int:
                 put(trial.disk, path, SimulatedContent(harmed))
             try:
                 _judge(trial, path, harm)
-            except AssertionError as error:
+            except (AssertionError, StorageError) as error:
                 raise AssertionError(f"seed {seed}, {harm} in {path}: {error}") from error
     return count
 
