@@ -27,6 +27,8 @@ LATE = "late records"
 COPY_LATE = "Stop the producers at the source. `millstream mirrors copy-late {}` appends these records here"
 # The prefix of messages about something that could not be compared.
 NOT_CHECKED = "Not checked"
+# The prefixes of messages which say that copying groups or schemas has failed as a whole. Consumers cannot move then.
+ESSENTIALS_NOT_COPIED = tuple(f"Not copied: {kind} all:" for kind in ("groups", "group offsets", "schemas"))
 # For each state of a mirrored partition, the text that tells the user what happens next.
 NEXT_STEPS = {
     "PAUSED": "`millstream mirrors resume {}` continues",

@@ -34,7 +34,7 @@ from millstream.broker.controller.mirrors import (
     unknown_mirror,
 )
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
-from millstream.broker.extensions.mirrors.moving import NAMED_MAX, change_topics, release_registry, sync_mirror
+from millstream.broker.extensions.mirrors.moving import change_topics, name_topics, release_registry, sync_mirror
 from millstream.broker.extensions.mirrors.origins import FROM_HERE, find_own
 from millstream.broker.extensions.mirrors.refresh import (
     create_mirrored_topics,
@@ -167,9 +167,7 @@ def _no_match(settings: MirrorSettings, cluster: str, visible: Sequence[str]) ->
     pattern = f"no topic of {cluster} matches {settings.topics_include!r}"
     if not visible:
         return f"{pattern}. It has no topics, or the login may not see them: it needs the permissions READ and DESCRIBE"
-    more = f" and {len(visible) - NAMED_MAX} more" if len(visible) > NAMED_MAX else ""
-    found = f"{', '.join(visible[:NAMED_MAX])}{more}"
-    return f"{pattern}. It has {found}. The pattern is a regular expression, such as 'orders.*'"
+    return f"{pattern}. It has {name_topics(visible)}. The pattern is a regular expression, such as 'orders.*'"
 
 
 async def _alter(mirrors: Mirrors, command: AlterMirror) -> Outcome:

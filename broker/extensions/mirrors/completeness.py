@@ -19,10 +19,11 @@ from millstream.protocol.messages.list_offsets import LATEST
 class Missing(NamedTuple):
     """The result of checking whether the copies have all records of the source.
 
-    `refusals` has a sentence for each incomplete partition. `has_new_partitions` is true if the source has partitions
-    that were not added here yet. `ends` has the source's end offsets."""
+    `failed` has a sentence for each failed partition, and `behind` for each other incomplete one. `has_new_partitions`
+    is true if the source has partitions that were not added here yet. `ends` has the source's end offsets."""
 
-    refusals: list[str]
+    failed: list[str]
+    behind: list[str]
     has_new_partitions: bool
     ends: Mapping[TopicPartition, FoundOffset]
 
@@ -45,12 +46,13 @@ async def find_missing(link: Link, topics: Sequence[TopicStatus]) -> Missing:
         ends = await ask_once(link.name, link.settings, read_ends)
     except KafkaError as error:
         raise without_source(link.name, error) from None
-    whys = (
-        why_incomplete("{}-{}".format(*one), *mirrored_partitions.get(one, (None, None)), source_end=found.offset)
-        for one, found in ends.items()
-    )
-    refusals = [why for why in whys if why]
-    return Missing(refusals, has_new_partitions=len(ends) > len(mirrored_partitions), ends=ends)
+    missing = Missing([], [], has_new_partitions=len(ends) > len(mirrored_partitions), ends=ends)
+    for one, found in ends.items():
+        topic, mirrored = mirrored_partitions.get(one, (None, None))
+        if why := why_incomplete("{}-{}".format(*one), topic, mirrored, source_end=found.offset):
+            has_failed = mirrored is not None and mirrored.state == MirrorState.FAILED.name
+            (missing.failed if has_failed else missing.behind).append(why)
+    return missing
 
 
 async def still_growing(link: Link, topics: Sequence[TopicStatus], before: Missing) -> list[str]:

@@ -56,7 +56,7 @@ from millstream.broker.extensions.mirrors.sync_schemas import (
     accept_schemas,
     sync_schema_settings,
 )
-from millstream.broker.metadata import Mirror, MirrorState
+from millstream.broker.metadata import Mirror, MirrorState, name_some
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # How many topics an error names.
@@ -129,7 +129,7 @@ async def _change_state(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
     if failure is not None:
         raise failure
     if not topics:
-        names = ", ".join(topic.name for topic in status.topics[:NAMED_MAX]) or "none"
+        names = name_topics([topic.name for topic in status.topics]) or "none"
         raise KafkaError(
             ErrorCode.INVALID_REQUEST, f"no copy of {command.name} matches {command.topics!r}. Its topics: {names}"
         )
@@ -145,6 +145,11 @@ async def _change_state(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
     return outcome
 
 
+def name_topics(names: Sequence[str]) -> str:
+    """Some names for an error. Those of users come first: by convention, the topics of tools begin with `_`."""
+    return name_some(sorted(names, key=lambda name: name.startswith("_")), NAMED_MAX)
+
+
 async def _prepare_promotion(
     mirrors: Mirrors, command: ChangeTopics, topics: Sequence[TopicStatus], outcome: Outcome
 ) -> None:
@@ -152,7 +157,7 @@ async def _prepare_promotion(
 
     Reasons against the promotion go to `outcome.refusals`."""
     missing = await find_missing(mirrors.link(command.name), topics)
-    outcome.refusals, quiet_since_s = missing.refusals, time.monotonic()
+    outcome.refusals, quiet_since_s = missing.failed + missing.behind, time.monotonic()
     if outcome.refusals:
         if missing.has_new_partitions and not command.dry_run:
             await _copy_the_rest(mirrors, command.name)
@@ -292,17 +297,22 @@ async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
         outcome.messages = await _mirror_new_topics(mirrors, command.name, lambda name: True)
         status = await describe_one(mirrors, command.name)
         following = [topic for topic in status.topics if topic.state != MirrorState.STOPPED.name]
-        # Missing records are only messages, not refusals: while producers write to the source, some are always missing.
-        missing = (await find_missing(mirrors.link(command.name), following)).refusals if following else []
-        outcome.messages += missing[:NAMED_MAX]
-        if len(missing) > NAMED_MAX:
-            outcome.messages.append(f"{len(missing) - NAMED_MAX} more partitions are not complete")
+        if following:
+            _report_missing(await find_missing(mirrors.link(command.name), following), outcome)
         outcome.messages += known_losses(status.topics)
-        outcome.differences = await _spot_check(mirrors, command.name, following, outcome)
+        outcome.differences += await _spot_check(mirrors, command.name, following, outcome)
         outcome.late, doubts = await _checks(mirrors, command.name).late_records(lambda name: True)
         outcome.messages += map(_doubt, doubts)
     outcome.messages += map(_sentence, await _copy_the_rest(mirrors, command.name))
     return outcome
+
+
+def _report_missing(missing: Missing, outcome: Outcome) -> None:
+    """A failed copy is a difference. A lag is only a message: while producers write to the source, there is one."""
+    outcome.differences += missing.failed
+    outcome.messages += missing.behind[:NAMED_MAX]
+    if len(missing.behind) > NAMED_MAX:
+        outcome.messages.append(f"{len(missing.behind) - NAMED_MAX} more partitions are not complete")
 
 
 async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) -> Outcome:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from typing import NoReturn
+
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.mirrors import ChangeTopics, DeleteMirror, Outcome, send_command
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.mirrors import ChangeTopics, DeleteMirror, Outcome, describe_mirror, send_command
+from millstream.broker.metadata import name_partitions
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.mirrors_create import alter, create
-from millstream.broker.tools.cli.mirrors_options import DryRun, Name, Topics
+from millstream.broker.tools.cli.mirrors_options import DryRun, Name, Topics, end_with_differences
 from millstream.broker.tools.cli.mirrors_promote import compare_with_source, copy_late, failover, promote, sync
 from millstream.broker.tools.cli.mirrors_status import list_all, status
 from millstream.broker.tools.cli.mirrors_verify import verify
@@ -28,13 +32,29 @@ app.command("status", cls=KafkaCommand)(status)
 @app.command("pause", cls=KafkaCommand)
 def pause(client: Client, name: Name, topics: Topics = ".*") -> None:
     """Stop copying until `resume`. The copies stay readable."""
-    _change(client, ChangeTopics(name, "pause", topics), "Paused")
+    outcome = _change(client, ChangeTopics(name, "pause", topics), "Paused")
+    # Topics in the other states that refuse a pause copy nothing.
+    if copying := [refusal for refusal in outcome.refusals if "LOG_TRUNCATION" in refusal.partition(":")[2]]:
+        _fail(outcome, f"{counted(len(copying), 'topic')} will go on copying after the comparison. Pause again then")
 
 
 @app.command("resume", cls=KafkaCommand)
 def resume(client: Client, name: Name, topics: Topics = ".*") -> None:
     """Continue to copy after `pause`."""
-    _change(client, ChangeTopics(name, "resume", topics), "Resumed")
+    from millstream.broker.patterns import name_matcher
+
+    outcome = _change(client, ChangeTopics(name, "resume", topics), "Resumed")
+    matches = name_matcher(topics)
+    failed = [
+        f"{topic.name}-{each.partition}"
+        for topic in describe_mirror(client, name).topics
+        for each in topic.partitions
+        if each.state == "FAILED" and matches(topic.name)
+    ]
+    if failed:
+        _fail(
+            outcome, f"failed copies do not resume: {name_partitions(failed)}. See `millstream mirrors status {name}`"
+        )
 
 
 @app.command("recover", cls=KafkaCommand)
@@ -43,11 +63,19 @@ def recover(client: Client, name: Name, topics: Topics = ".*") -> None:
     _change(client, ChangeTopics(name, "recover", topics), "Recovering")
 
 
-def _change(client: Client, command: ChangeTopics, done: str) -> None:
+def _change(client: Client, command: ChangeTopics, done: str) -> Outcome:
     outcome = send_command(client, command, Outcome)
     for refusal in outcome.refusals:
         say(f"Unchanged: {refusal}")
     say(f"{done} {counted(len(outcome.topics), 'topic')}.")
+    return outcome
+
+
+def _fail(outcome: Outcome, message: str) -> NoReturn:
+    """Exit with 3 if the command has worked for some topics, and otherwise with 1."""
+    if outcome.topics:
+        end_with_differences(message)
+    raise ClientError(message)
 
 
 app.command("sync", cls=KafkaCommand)(sync)

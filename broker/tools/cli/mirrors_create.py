@@ -17,6 +17,7 @@ from millstream.broker.tools.cli.mirrors_options import (
     OtherRegistry,
     Settings,
     SourceConfig,
+    end_with_differences,
 )
 from millstream.broker.tools.cli.options import (
     DEFAULT_BOOTSTRAP,
@@ -95,6 +96,8 @@ def create(
     The source can be Apache Kafka from 2.1 on, or another Millstream. Other brokers are untried. The copies have the
     same offsets, so a consumer only changes its address. They are read-only until `promote` or `failover`.
 
+    With --once, the exit status is 3 if the copy lacks topics, records, the offsets of all groups, or all schemas.
+
     \b
     Examples:
       millstream mirrors create main --from kafka.example.org:9092 --topics 'orders.*'
@@ -111,18 +114,21 @@ def create(
         **connection_settings(command_config, schema_registry),
         **parse_settings(settings or [], option="--set"),
     }
+    is_incomplete = False
     with connected(bootstrap_server, command_config=cluster_config) as client:
         outcome = send_command(client, CreateMirror(name, texts, existing), Outcome)
         if once:
             from millstream.broker.tools.cli.mirrors_once import copy_once
 
-            copy_once(client, name, outcome)
+            is_incomplete = not copy_once(client, name, outcome)
     if as_json:
         show_json(msgspec.to_builtins(outcome))
     elif not once:
         say(f"Copying {counted(len(outcome.topics), 'topic')}. To watch it: millstream mirrors status {name}")
         for refusal in outcome.refusals:
             say(f"Not copied: {refusal}")
+    if is_incomplete:
+        end_with_differences("the copy lacks what is named above, and the mirror has ended")
 
 
 def alter(

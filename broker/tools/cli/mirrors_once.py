@@ -7,6 +7,7 @@ import time
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import (
+    ESSENTIALS_NOT_COPIED,
     ChangeTopics,
     DeleteMirror,
     Outcome,
@@ -14,6 +15,8 @@ from millstream.broker.client.mirrors import (
     describe_mirror,
     send_command,
 )
+from millstream.broker.extensions.mirrors.completeness import known_losses
+from millstream.broker.extensions.mirrors.origins import FROM_HERE
 from millstream.broker.tools.cli.mirrors_promote import wait_until_writable
 from millstream.broker.tools.cli.output import counted, progress_bar, say
 
@@ -25,16 +28,34 @@ STALLED_S = 300.0
 Offsets = dict[tuple[str, int], int]
 
 
-def copy_once(client: Client, name: str, created: Outcome) -> None:
+def copy_once(client: Client, name: str, created: Outcome) -> bool:
     """Wait until the mirrored topics have what the source had at the beginning. Then make them ordinary topics, and
     delete the mirror.
 
+    Returns whether the copy is complete. Otherwise, what it lacks has been printed.
     Raises ClientError if a mirrored topic has failed. The mirror then stays, and its status says more."""
     for refusal in created.refusals:
         say(f"Not copied: {refusal}")
     if not created.topics:
         send_command(client, DeleteMirror(name), Outcome)
         raise ClientError("there is nothing to copy, so the mirror was deleted again")
+    _wait_for_records(client, name)
+    losses = known_losses(describe_mirror(client, name).topics)
+    skipped = send_command(client, SyncMirror(name, with_topics=False), Outcome).messages
+    for message in [*losses, *skipped]:
+        say(message)
+    topics = send_command(client, ChangeTopics(name, "failover"), Outcome).topics
+    wait_until_writable(client, name, [topic.name for topic in describe_mirror(client, name).topics])
+    for message in send_command(client, DeleteMirror(name), Outcome).messages:
+        say(message)
+    refused = f", but not the {len(created.refusals)} named above" if created.refusals else ""
+    say(f"Copied {counted(len(topics), 'topic')}{refused}. To keep them for tests: millstream backup DIRECTORY")
+    # This cluster already has the topics that the source has copied from here.
+    lacks_topics = any(not refusal.endswith(FROM_HERE) for refusal in created.refusals)
+    return not (lacks_topics or losses or any(message.startswith(ESSENTIALS_NOT_COPIED) for message in skipped))
+
+
+def _wait_for_records(client: Client, name: str) -> None:
     wanted = _wait_for_ends(client, name)
     with progress_bar("Copying", total=None) as advance:
         copied, changed_s = 0, time.monotonic()
@@ -48,13 +69,6 @@ def copy_once(client: Client, name: str, created: Outcome) -> None:
                 copied, changed_s = total, time.monotonic()
             _require_progress(name, changed_s)
             time.sleep(POLL_S)
-    for message in send_command(client, SyncMirror(name, with_topics=False), Outcome).messages:
-        say(message)
-    topics = send_command(client, ChangeTopics(name, "failover"), Outcome).topics
-    wait_until_writable(client, name, [topic.name for topic in describe_mirror(client, name).topics])
-    send_command(client, DeleteMirror(name), Outcome)
-    refused = f", but not the {len(created.refusals)} named above" if created.refusals else ""
-    say(f"Copied {counted(len(topics), 'topic')}{refused}. To keep them for tests: millstream backup DIRECTORY")
 
 
 def _wait_for_ends(client: Client, name: str) -> Offsets:

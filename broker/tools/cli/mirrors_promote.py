@@ -13,6 +13,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import (
     COPY_LATE,
+    ESSENTIALS_NOT_COPIED,
     NOT_CHECKED,
     STOPPED,
     ChangeTopics,
@@ -34,7 +35,8 @@ def sync(client: Client, name: Name) -> None:
     """Copy new topics, offsets of groups, settings and permissions now. Otherwise, that happens every minute.
 
     Use it when the consumers have stopped, before they start at the other cluster. It also compares some records of
-    both sides. The exit status is 3 if they differ, or if the source has got records after the promotion.
+    both sides. The exit status is 3 if they differ, if a copy has failed, or if the source has got records after the
+    promotion. It is 1 if the offsets of groups or the schemas cannot be copied at all.
     """
     outcome = send_command(client, SyncMirror(name), Outcome)
     for message in [*outcome.messages, *outcome.refusals, *outcome.differences, *late_sentences(name, outcome)]:
@@ -43,6 +45,8 @@ def sync(client: Client, name: Name) -> None:
         end_with_differences(f"the clusters differ. To compare everything: millstream mirrors verify {name}")
     if outcome.refusals:
         raise ClientError("wait until all records are copied, and run this again")
+    if any(message.startswith(ESSENTIALS_NOT_COPIED) for message in outcome.messages):
+        raise ClientError("consumers cannot move yet, because the offsets of groups or the schemas are not copied")
     if any(message.startswith(NOT_CHECKED) for message in outcome.messages):
         say("Nothing else is known to be missing.")
     else:
@@ -158,6 +162,8 @@ def copy_late(client: Client, name: Name, topics: Topics = ".*") -> None:
         say(message)
     if outcome.refusals or left.refusals:
         end_with_differences("the source still has records that this cluster lacks")
+    if left.messages:
+        raise ClientError("the source may have more late records, because not everything could be checked")
 
 
 def _wait_after_change(client: Client, name: str, topics: list[str]) -> None:

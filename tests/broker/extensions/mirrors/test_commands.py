@@ -6,6 +6,7 @@ import pytest
 
 from millstream.broker.client.mirrors import PartitionStatus, TopicStatus
 from millstream.broker.extensions.mirrors.completeness import why_incomplete
+from millstream.broker.extensions.mirrors.moving import name_topics
 from millstream.broker.extensions.mirrors.rhythms import rhythm_of
 
 
@@ -43,3 +44,8 @@ def test_copy_is_complete_only_when_it_equals_its_source(state: str, end_offset:
 def test_promotion_waits_for_two_pauses_of_a_slow_producer(times, waits_s):
     rhythm = rhythm_of(times, 100)
     assert (rhythm.undecided_s if rhythm.is_worth_waiting else 0) == waits_s
+
+
+def test_error_names_the_topics_of_users_before_those_of_tools():
+    names = [*(f"_tool-{number}" for number in range(5)), "orders"]
+    assert name_topics(names) == "orders, _tool-0, _tool-1, _tool-2, _tool-3 and 1 more"

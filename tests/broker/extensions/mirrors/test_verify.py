@@ -19,6 +19,7 @@ from support.waiting import wait_until
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.client.records import delete_records
+from millstream.broker.client.topics import delete_topic
 from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.verify import Verifier
 from millstream.broker.extensions.mirrors.verify_compacted import SEARCHED_OFFSETS_MAX
@@ -285,6 +286,8 @@ def test_source_that_hides_a_promoted_topic_is_not_said_to_be_copied(mirror, oth
 
     assert "the login may not see it any more" in mirror.run("status")[1]
     assert "the login may not see it any more" in json.loads(mirror.run("status", "--json")[1])["unchecked"][0]
+    code, said = mirror.run("copy-late")
+    assert (code, "may have more late records" in said) == (1, True)
 
 
 @pytest.mark.exhaustive
@@ -565,3 +568,91 @@ def test_promotion_names_a_producer_that_is_too_slow_to_wait_for(ages_s, is_name
     code, said = mirror.run("promote")
 
     assert (code, "got records about every" in said, "every 600 s" in said) == (0, is_named, is_named)
+
+
+def copy_once(name, here, other, capfd):
+    """The exit status and the output. The mirror copies the topics that begin with its name."""
+    options = ["--from", other.bootstrap, "--topics", f"{name}.*", "--set=fetch.wait.max.ms=50", "--once", "--json"]
+    return Commands(name, here, capfd).run("create", *options)
+
+
+def test_one_time_copy_is_incomplete_when_a_topic_is_refused(here, other, capfd):
+    for bootstrap, topic in ((other.direct, "once-new"), (other.direct, "once-taken"), (here, "once-taken")):
+        create_topic(bootstrap, topic)
+
+    code, said = copy_once("once", here, other, capfd)
+
+    assert (code, "Not copied: once-taken" in said) == (DIFFERS, True)
+    assert json.loads(said.splitlines()[0])["topics"] == ["once-new"]
+
+
+@pytest.mark.exhaustive
+def test_one_time_copy_is_incomplete_when_the_source_deletes_records_meanwhile(here, other, capfd):
+    def delete_after_the_first_batch(request, ask):
+        for each in request.topics[0].partitions if request.topics else ():
+            each.partition_max_bytes = 1
+            if each.fetch_offset == 1:
+                with connected(other.direct) as client:
+                    delete_records(client, {("expiring", 0): 2})
+        return ask()
+
+    writer = producer(other.direct, linger_ms=0)
+    for record in RECORDS[:3]:
+        deliver(writer, "expiring", [record])
+    other.changes[ApiKey.FETCH] = delete_after_the_first_batch
+
+    code, said = copy_once("expiring", here, other, capfd)
+
+    assert (code, "expiring-0 lacks 1 records" in said) == (DIFFERS, True)
+
+
+@pytest.mark.exhaustive
+def test_sync_fails_when_no_group_can_be_copied(mirror, other):
+    def refuse(_, ask):
+        response = ask()
+        response.error_code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+        return response
+
+    create_topic(other.direct, mirror.name)
+    other.changes[ApiKey.LIST_GROUPS] = refuse
+    mirror.begin("--from", other.bootstrap)
+
+    code, said = mirror.run("sync")
+
+    assert (code, "consumers cannot move yet" in said) == (1, True)
+
+
+@pytest.mark.exhaustive
+def test_sync_and_resume_fail_when_a_copy_has_failed(here, other, capfd):
+    mirror = Commands("recreated", here, capfd)
+    create_topic(other.direct, mirror.name)
+    mirror.create("--from", other.bootstrap)
+    with connected(other.direct) as client:
+        delete_topic(client, mirror.name)
+    create_topic(other.direct, mirror.name)
+    wait_until(lambda: mirror.states() == {"recreated-0": "FAILED"})
+
+    for command, expected, text in (("sync", DIFFERS, "recreated-0 has failed"), ("resume", 1, "do not resume")):
+        code, said = mirror.run(command)
+        assert (code, text in said) == (expected, True), said
+
+
+@pytest.mark.exhaustive
+def test_pause_fails_while_a_copy_is_compared_with_its_source(mirror, other):
+    def refuse(_, ask):
+        response = ask()
+        for each in [each for topic in response.responses for each in topic.partitions]:
+            each.error_code, each.records = ErrorCode.LEADER_NOT_AVAILABLE, b""
+        return response
+
+    deliver(producer(other.direct), mirror.name, RECORDS[:1])
+    mirror.begin("--from", other.bootstrap)
+    mirror.wait_until_synced()
+    assert mirror.run("failover")[0] == mirror.run("delete")[0] == 0
+    other.changes[ApiKey.FETCH] = refuse
+    mirror.begin("--from", other.bootstrap, "--existing")
+
+    code, said = mirror.run("pause")
+
+    assert (code, "will go on copying" in said) == (1, True), said
+    other.changes.clear()
