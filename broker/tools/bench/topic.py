@@ -33,7 +33,7 @@ REPLICAS_ON_OLD_BROKERS_MAX = 3
 # For how long the removal of the topic is tried again, whatever --request-timeout-ms is.
 REMOVAL_S_MAX = 30.0
 # Errors of CreateTopics after which the topic may exist nevertheless.
-_UNCERTAIN = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.UNKNOWN_SERVER_ERROR)
+_UNCERTAIN = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_CONTROLLER, ErrorCode.UNKNOWN_SERVER_ERROR)
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +113,8 @@ def _create_temporary(client: Client, options: BenchOptions, own: list[str]) -> 
     try:
         _create(client, unique)
     except KafkaError as error:
+        if error.code is ErrorCode.TOPIC_ALREADY_EXISTS:
+            return unique  # the name is random, so an attempt whose response was lost has created it
         if error.code not in _UNCERTAIN:
             own.clear()
         if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED or options.mode == "metadata":

@@ -10,6 +10,7 @@ import sys
 from contextlib import closing
 
 import pytest
+from support.mirrors.proxy import proxied_node
 from support.waiting import wait_until
 
 import millstream
@@ -21,6 +22,7 @@ from millstream.broker.tools.bench.results import SilentObserver
 from millstream.broker.tools.bench.run import run_benchmark
 from millstream.broker.tools.bench.target import NO_LIMIT, UNKNOWN_DURABILITY, durability_of
 from millstream.broker.tools.bench.topic import TopicWishes, topic_for_run
+from millstream.protocol import ApiKey
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
 pytestmark = pytest.mark.slow
@@ -162,6 +164,21 @@ def test_ctrl_c_shows_the_result_so_far_and_ends_with_130(command, client):
     assert process.returncode == 130
     assert "every acknowledged record" in printed
     assert topics_of(client) == []
+
+
+def test_topic_is_used_and_removed_when_the_response_to_its_creation_is_lost(tmp_path):
+    def lose_response(_, ask):
+        node.changes.clear()
+        ask()
+        raise ConnectionResetError
+
+    with proxied_node(tmp_path) as node, closing(new_client(node.bootstrap)) as client:
+        node.changes[ApiKey.CREATE_TOPICS] = lose_response
+
+        with topic_for_run(client, BenchOptions(bootstrap_servers=node.bootstrap), TopicWishes(), pytest.fail) as topic:
+            assert (node.changes, topics_of(client)) == ({}, [topic.options.topic])
+
+        assert topics_of(client) == []
 
 
 @pytest.mark.exhaustive
