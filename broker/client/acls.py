@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from itertools import product
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import check
+from millstream.broker.client.errors import check, check_all
 from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource, word_of
 from millstream.protocol.messages.acls import (
     ANY,
@@ -97,8 +97,12 @@ def create_request(acls: Sequence[Acl]) -> CreateAclsRequest:
 
 def create_acls(client: Client, acls: Sequence[Acl]) -> None:
     response = client.send_to_any(create_request(acls), CreateAclsResponse)
-    for acl, result in zip(acls, response.results, strict=True):
-        check(result.error_code, result.error_message, about=f"cannot create an ACL for {acl.principal}")
+    check_all(
+        [
+            (result.error_code, result.error_message, f"cannot create an ACL for {acl.principal}")
+            for acl, result in zip(acls, response.results, strict=True)
+        ]
+    )
 
 
 def describe_request(wanted: DeleteAclsFilter) -> DescribeAclsRequest:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from millstream.protocol import ErrorCode, KafkaError
 
 
@@ -47,3 +49,18 @@ def check(error_code: int, message: str | None, *, about: str) -> None:
     text = message or about
     # Prefix the message with `about`, unless the broker's message already begins with it.
     raise KafkaError(ErrorCode(error_code), text if text.startswith(about) else f"{about}: {text}")
+
+
+def check_all(results: Sequence[tuple[int, str | None, str]]) -> None:
+    """`check` each (error code, message, about) of a request whose changes the broker makes one by one.
+
+    The first error is raised. It says how many of the other changes were made."""
+    made = sum(error_code == ErrorCode.NONE for error_code, _, _ in results)
+    try:
+        for error_code, message, about in results:
+            check(error_code, message, about=about)
+    except KafkaError as error:
+        if not made:
+            raise
+        rest = f"The broker has made {made} of the {len(results)} changes"
+        raise KafkaError(error.code, f"{error.message.removesuffix('.')}. {rest}") from None

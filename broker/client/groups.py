@@ -140,8 +140,8 @@ def group_lag(client: Client, group: str, members: list[Member]) -> list[Partiti
     return [PartitionLag(*one, committed.get(one), ends.get(one), holders.get(one)) for one in sorted(partitions)]
 
 
-def uncommitted_records(client: Client, lags: Collection[PartitionLag]) -> dict[TopicPartition, int]:
-    """The number of records in each partition without a committed offset, in all topics of `lags`.
+def uncommitted_offsets(client: Client, lags: Collection[PartitionLag]) -> dict[TopicPartition, range]:
+    """The offsets of the records in each partition without a committed offset, in all topics of `lags`.
 
     Partitions without records or without a leader are left out."""
     topics = {each.topic for each in lags}
@@ -154,7 +154,7 @@ def uncommitted_records(client: Client, lags: Collection[PartitionLag]) -> dict[
         if partition.leader_id >= 0 and (key := (topic.name or "", partition.partition_index)) not in committed
     ]
     first, ends = first_offsets(client, uncommitted), end_offsets(client, uncommitted)
-    return {one: ends[one] - first[one] for one in sorted(uncommitted) if ends[one] > first[one]}
+    return {one: range(first[one], ends[one]) for one in sorted(uncommitted) if ends[one] > first[one]}
 
 
 def existing_partitions(client: Client, partitions: Collection[TopicPartition]) -> dict[TopicPartition, bool]:

@@ -14,9 +14,11 @@ from itertools import chain
 from typing import NamedTuple
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError, check
+from millstream.broker.client.connection import Connection
+from millstream.broker.client.errors import ClientError, TimedOut, Unreachable, check
 from millstream.broker.client.requests import produce_request
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
+from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse, ProduceResponse
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
 from millstream.protocol.partitioner import partition_of
@@ -92,6 +94,8 @@ class Producer:
         if acks == ACKS_ALL and ApiKey.INIT_PRODUCER_ID in client.any().api_versions:
             self._producer_id, self._producer_epoch = client.retry(lambda: new_producer_id(client))
         self._sequences: dict[int, int] = {}
+        # The connections that have carried records with acks=0.
+        self._unconfirmed: set[Connection] = set()
         self.written_count = 0
         self.value_bytes = 0
         self.last_offsets: dict[int, int] = {}
@@ -153,6 +157,21 @@ class Producer:
                 refused |= error.reasons
         return refused
 
+    def require_no_refusal(self) -> None:
+        """Wait until the brokers have handled the records with acks=0. Raises ClientError if some may be missing.
+
+        A broker refuses such records by closing the connection. The answer to a later request rules that out."""
+        while self._unconfirmed:
+            try:
+                self._unconfirmed.pop().send(MetadataRequest(topics=[]), MetadataResponse)
+            except TimedOut:
+                continue  # that is no refusal: a quota can delay the broker for longer than the timeout
+            except Unreachable as error:
+                raise ClientError(
+                    f"records may be missing, because {error}. With --acks 0, that is how a broker refuses records. "
+                    "With --acks 1, it gives the reason"
+                ) from None
+
     def unacknowledged(self) -> list[int]:
         """The records that may be unwritten after `flush` has failed, each as the `number` passed to `add`."""
         return [each.number for collected in self._collected.values() for each in collected]
@@ -190,6 +209,7 @@ class Producer:
                 topic_ids={self._topic: self._topic_id},
             )
             if self._acks == 0:
+                self._unconfirmed.add(connection)
                 connection.send_without_response(request, max_version=self._max_version)
                 for _, partition in led:
                     self._remove(partition, len(self._next_batch(partition)))

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError, check
+from millstream.broker.client.errors import ClientError, check, check_all
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.replicas import (
     AlterPartitionReassignmentsRequest,
@@ -54,10 +54,13 @@ def reassign(client: Client, replicas: Mapping[TopicPartition, Sequence[int] | N
     request = AlterPartitionReassignmentsRequest(topics=list(topics.values()))
     response = client.send_to_any(request, AlterPartitionReassignmentsResponse)
     check(response.error_code, response.error_message, about="cannot move partitions")
-    for result in response.responses:
-        for partition_result in result.partitions:
-            about = f"{result.name}-{partition_result.partition_index}"
-            check(partition_result.error_code, partition_result.error_message, about=about)
+    check_all(
+        [
+            (each.error_code, each.error_message, f"{result.name}-{each.partition_index}")
+            for result in response.responses
+            for each in result.partitions
+        ]
+    )
 
 
 def replica_sizes(client: Client) -> ReplicaSizes:

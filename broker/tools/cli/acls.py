@@ -25,7 +25,7 @@ from millstream.broker.security import CLUSTER_NAME, Acl, AclEffect, Operation, 
 from millstream.broker.text import with_full_stop
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json, with_options
-from millstream.broker.tools.cli.output import counted, show_result, show_rows, warn
+from millstream.broker.tools.cli.output import counted, say_no_effect, show_result, show_rows, warn
 from millstream.protocol.messages.acls import ANY, MATCH, DeleteAclsFilter
 
 app = typer.Typer(
@@ -198,6 +198,7 @@ def create_acls(
     for _, principal, _ in subjects:
         if ":" not in principal:
             raise typer.BadParameter(f"{principal} is not a principal; did you mean User:{principal}?")
+    _note_unused_hosts(allow, allow_host, deny, deny_host)
     acls = []
     for resource, name in resources:
         wanted = [*(operation or ()), *_needed(resource, producer=producer, consumer=consumer)]
@@ -208,6 +209,12 @@ def create_acls(
         _check(acls)
     send_create(client, acls)
     show_result({"created": len(acls)}, f"Created {counted(len(acls), 'ACL')}.", as_json=as_json)
+
+
+def _note_unused_hosts(allow: Allowed, allow_host: AllowedHosts, deny: Denied, deny_host: DeniedHosts) -> None:
+    for option, principals, hosts in (("--allow", allow, allow_host), ("--deny", deny, deny_host)):
+        if hosts and not principals:
+            say_no_effect(f"{option}-host", f"it only limits {option}, as in {option} 'User:*'")
 
 
 def _needed(resource: Resource, *, producer: bool, consumer: bool) -> list[Operation]:
@@ -259,6 +266,7 @@ def delete_acls(
     whom += product([AclEffect.DENY], deny or (), deny_host or _ANY_HOST)
     if not resources and not whom:
         raise typer.BadParameter("name a principal or a resource, such as --topic")
+    _note_unused_hosts(allow, allow_host, deny, deny_host)
     if producer or consumer:
         filters = [
             each

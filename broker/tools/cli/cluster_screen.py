@@ -148,9 +148,9 @@ def _most_important(
 ) -> tuple[list[PartitionState], list[PartitionState]]:
     """The partitions to show, and those to hide.
 
-    If some must be hidden, those without a leader or with a small ISR come first."""
+    If some must be hidden, those without a leader come first, and then those with a small ISR."""
     if len(partitions) > rows_max:
-        partitions = sorted(partitions, key=lambda partition: partition.is_fully_replicated)
+        partitions = sorted(partitions, key=lambda partition: (partition.leader >= 0, partition.is_fully_replicated))
     return partitions[:rows_max], partitions[rows_max:]
 
 

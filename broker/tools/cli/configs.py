@@ -15,7 +15,7 @@ from millstream.broker.client.configs import SOURCES, TYPES, Alterations, alter_
 from millstream.broker.client.errors import check
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json, parse_lists, parse_settings
-from millstream.broker.tools.cli.output import counted, show_result, show_rows
+from millstream.broker.tools.cli.output import counted, say, show_result, show_rows
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.configs import (
     ListConfigResourcesRequest,
@@ -125,6 +125,9 @@ def describe(
         else "All settings have their default value; --all shows them."
     )
     show_rows(rows, columns=columns, as_json=as_json, empty=empty)
+    found = {config.name for config in configs}
+    if (rows or as_json) and (unknown := [each for each in key or () if each not in found]):
+        say(f"There is no setting {' or '.join(unknown)}.")
 
 
 @app.command("alter", cls=KafkaCommand)

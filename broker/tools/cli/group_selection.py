@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import typer
 
@@ -20,18 +20,30 @@ _TYPES = ("", "classic", "consumer")
 _PROTOCOLS = ("", "consumer")
 
 
-def chosen_groups(client: Client, names: list[str] | None, *, all_groups: bool) -> list[str]:
+class ChosenGroups(NamedTuple):
+    """`is_complete` is false if all groups were asked for, and a coordinator is missing."""
+
+    names: list[str]
+    is_complete: bool = True
+
+    def require_complete(self) -> None:
+        """Raises ClientError if groups may have been left out. Call it after the work on the others."""
+        if not self.is_complete:
+            raise ClientError("groups without a coordinator were left out: run this again when the cluster is healthy")
+
+
+def chosen_groups(client: Client, names: list[str] | None, *, all_groups: bool) -> ChosenGroups:
     """The named groups, or with `all_groups` all consumer groups. Raises ClientError if there is none."""
     if bool(names) == all_groups:
         raise typer.BadParameter("name groups, or give --all-groups")
     if names:
-        return list(dict.fromkeys(names))
+        return ChosenGroups(list(dict.fromkeys(names)))
     found = [
         group.group_id
         for group in list_groups(client)
         if (group.group_type or "").lower() in _TYPES and group.protocol_type in _PROTOCOLS
     ]
-    warn_if_incomplete(client, CONSUMER_OFFSETS, "groups may be left out")
+    is_complete = not warn_if_incomplete(client, CONSUMER_OFFSETS, "groups may be left out")
     if not found:
         raise ClientError("there are no consumer groups")
-    return found
+    return ChosenGroups(found, is_complete)

@@ -19,7 +19,7 @@ from millstream.broker.client.groups import (
     group_lag,
     is_share_group,
     list_groups,
-    uncommitted_records,
+    uncommitted_offsets,
 )
 from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue, forget_topics
 from millstream.broker.metadata import CONSUMER_OFFSETS
@@ -55,8 +55,8 @@ app.command("pause")(pause)
 app.command("resume")(resume)
 
 Row: TypeAlias = dict[str, object]
-# The number of records in each partition without a committed offset.
-Uncommitted: TypeAlias = Mapping[TopicPartition, int]
+# The offsets in each partition that has records, but no committed offset.
+Uncommitted: TypeAlias = Mapping[TopicPartition, range]
 COLUMNS = {
     "topic": "TOPIC",
     "partition": "PARTITION",
@@ -143,9 +143,9 @@ def describe(
 ) -> None:
     """Show the members of groups, and the committed offset and lag in each partition.
 
-    The lag is the difference between the end offset of the partition and the committed offset. The lag of the group
-    also counts all records of partitions without a committed offset. A share group has a start offset instead: the
-    first record that it has not finished. Its lag is the number of unfinished records.
+    The lag is the difference between the end offset of the partition and the committed offset. Without a committed
+    offset, all records of the partition count. A share group has a start offset instead: the first record that it has
+    not finished. Its lag is the number of unfinished records.
     A streams group shows the topics that its application reads.
 
     Below the table are the causes of a lag that brokers can know, such as an open transaction or members that time out,
@@ -157,7 +157,7 @@ def describe(
       millstream groups describe billing --members
       millstream groups describe billing shipping --json
     """
-    described = [_described(client, group) for group in chosen_groups(client, groups, all_groups=all_groups)]
+    described = [_described(client, group) for group in chosen_groups(client, groups, all_groups=all_groups).names]
     if as_json:
         show_json([_as_object(*each) | _explained(client, each[0], each[1], each[3]).as_json() for each in described])
         return
@@ -166,7 +166,7 @@ def describe(
         if members:
             _show_members(description)
         elif not state:
-            _show_offsets(description, rows, queue)
+            _show_offsets(description, _with_uncommitted(rows, uncommitted), queue)
             _show_uncommitted(uncommitted)
         if members or not state:
             _explained(client, description, rows, uncommitted).say()
@@ -179,14 +179,14 @@ def _described(client: Client, group: str) -> tuple[GroupDescription, list[Row],
         queue = describe_queue(client, group)
         return description, _share_rows(description, queue.partitions), queue, {}
     lags = group_lag(client, group, description.members)
-    return description, [_lag_row(lag) for lag in lags], None, uncommitted_records(client, lags)
+    return description, [_lag_row(lag) for lag in lags], None, uncommitted_offsets(client, lags)
 
 
 def _explained(client: Client, description: GroupDescription, rows: list[Row], uncommitted: Uncommitted) -> Explanation:
     positions: dict[TopicPartition, int | None] = dict.fromkeys(uncommitted)
     lagging = list(uncommitted)
     for row in rows:
-        key, position = (str(row["topic"]), int(str(row["partition"]))), row.get("committed", row.get("start"))
+        key, position = _partition_of(row), row.get("committed", row.get("start"))
         positions[key] = position if isinstance(position, int) else None
         if row["lag"]:
             lagging.append(key)
@@ -195,10 +195,11 @@ def _explained(client: Client, description: GroupDescription, rows: list[Row], u
 
 def _show_state(description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted) -> None:
     state = "paused" if queue is not None and queue.is_paused else description.state
+    is_known = bool(uncommitted) or any(row["lag"] is not None or row.get("end") is not None for row in rows)
     show(
         f"{description.group}  {state}  {counted(len(description.members), 'member')}  "
         f"{description.assignor or 'no assignor'}  coordinator {description.coordinator}  "
-        f"lag {_total_lag(rows, uncommitted)}"
+        f"lag {_total_lag(rows, uncommitted) if is_known else 'unknown'}"
     )
 
 
@@ -216,6 +217,19 @@ def _show_members(description: GroupDescription) -> None:
     show_rows(rows, columns=MEMBER_COLUMNS, as_json=False, empty="The group has no members.")
 
 
+def _with_uncommitted(rows: list[Row], uncommitted: Uncommitted) -> list[Row]:
+    """The rows of the table, whose lags add up to that of the group. In JSON, `uncommitted` is a list of its own."""
+    by_partition = {_partition_of(row): row for row in rows}
+    for key, offsets in uncommitted.items():
+        row = by_partition.get(key) or _lag_row(PartitionLag(*key, None, None, None))
+        by_partition[key] = row | {"end": offsets.stop, "lag": len(offsets)}
+    return [by_partition[key] for key in sorted(by_partition)]
+
+
+def _partition_of(row: Row) -> TopicPartition:
+    return str(row["topic"]), int(str(row["partition"]))
+
+
 def _show_offsets(description: GroupDescription, rows: list[Row], queue: Queue | None) -> None:
     columns = SHARE_COLUMNS if description.protocol_type == SHARE_PROTOCOL else COLUMNS
     if len({member.protocol for member in description.members}) > 1:
@@ -229,12 +243,12 @@ def _show_offsets(description: GroupDescription, rows: list[Row], queue: Queue |
 
 
 def _show_uncommitted(uncommitted: Uncommitted) -> None:
-    for (topic, index), records in uncommitted.items():
-        say(f"{topic}-{index} has no committed offset, so the lag includes its {counted(records, 'record')}.")
+    for (topic, index), offsets in uncommitted.items():
+        say(f"{topic}-{index} has no committed offset, so the lag includes its {counted(len(offsets), 'record')}.")
 
 
 def _total_lag(rows: list[Row], uncommitted: Uncommitted) -> int:
-    return sum(lag for row in rows if isinstance(lag := row["lag"], int)) + sum(uncommitted.values())
+    return sum(lag for row in rows if isinstance(lag := row["lag"], int)) + sum(map(len, uncommitted.values()))
 
 
 def _share_rows(description: GroupDescription, offsets: Mapping[TopicPartition, ShareOffset]) -> list[Row]:
@@ -298,7 +312,8 @@ def _as_object(
         ],
         "offsets": rows,
         "uncommitted": [
-            {"topic": topic, "partition": index, "records": records} for (topic, index), records in uncommitted.items()
+            {"topic": topic, "partition": index, "records": len(offsets)}
+            for (topic, index), offsets in uncommitted.items()
         ],
         "lag": _total_lag(rows, uncommitted),
     }
@@ -315,7 +330,8 @@ def delete(client: Client, groups: Groups = None, all_groups: AllGroups = False,
       millstream groups delete billing
     """
     deleted, failures = [], []
-    for group in chosen_groups(client, groups, all_groups=all_groups):
+    chosen = chosen_groups(client, groups, all_groups=all_groups)
+    for group in chosen.names:
         try:
             if all_groups and has_redrive_progress(client, group):
                 say(f"Left out a group: {group} has the progress of `millstream groups redrive`.")
@@ -326,6 +342,7 @@ def delete(client: Client, groups: Groups = None, all_groups: AllGroups = False,
             failures.append(error)
     show_result({"deleted": deleted}, f"Deleted: {', '.join(deleted)}." if deleted else "", as_json=as_json)
     raise_all(failures)
+    chosen.require_complete()
 
 
 @app.command("delete-offsets", cls=KafkaCommand)

@@ -27,6 +27,8 @@ class LineImport:
         self._headers = headers
         self._skip = skip
         self._line = 0
+        # The last line that the producer has got, or that needs no record.
+        self._added_line = 0
 
     def write(self, chunks: Iterable[Chunk], advance: Callable[[int], None]) -> None:
         """Write the lines of each chunk when it arrives. `advance` gets the size of each chunk.
@@ -40,6 +42,7 @@ class LineImport:
                         self._line += 1
                         if line is not None and self._line > self._skip:
                             self._add(line)
+                        self._added_line = self._line
                     self._producer.flush()
                     advance(size)
         except InvalidRecord as error:
@@ -90,7 +93,7 @@ class LineImport:
             raise
         except BaseException:
             unknown = self._producer.unacknowledged()
-            last = min(unknown) - 1 if unknown else self._line
+            last = min(unknown) - 1 if unknown else self._added_line
             if self._producer.written_count:
                 say(f"Stopped.{self._how_to_continue(last)}")
                 if len(unknown) == 1:

@@ -189,10 +189,9 @@ def cancel(client: Client, partitions: Partitions = None, as_json: Json = False)
       millstream partitions cancel
     """
     cancelled = partition_names(cancel_moves(client, named_partitions(client, partitions) if partitions else None))
+    nothing = "None of these partitions is moving." if partitions else "No partition is moving."
     show_result(
-        {"cancelled": cancelled},
-        f"Cancelled: {', '.join(cancelled)}." if cancelled else "No partition is moving.",
-        as_json=as_json,
+        {"cancelled": cancelled}, f"Cancelled: {', '.join(cancelled)}." if cancelled else nothing, as_json=as_json
     )
 
 

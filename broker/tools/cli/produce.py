@@ -181,6 +181,7 @@ def produce(
         with progress_bar("Producing", total=size) as advance:
             chunks = read_lines(file, checks, lambda: _line_bytes_max(client, topic, compression))
             lines.write(chunks, advance)
+        producer.require_no_refusal()
     seconds, count = time.monotonic() - started_s, producer.written_count
     show_result(
         {"topic": topic, "records": count, "bytes": producer.value_bytes, "seconds": seconds},

@@ -4,6 +4,7 @@ A pause helps while a service that the group's consumers depend on is down."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Annotated
 
@@ -16,7 +17,8 @@ from millstream.broker.client.groups import is_share_group
 from millstream.broker.client.share_groups import ShareOffset
 from millstream.broker.config.group_configs import PAUSE
 from millstream.broker.tools.cli.options import Json
-from millstream.broker.tools.cli.output import show_result
+from millstream.broker.tools.cli.output import show_result, warn
+from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
 
 Group = Annotated[str, typer.Argument(help="Name of the share group.")]
@@ -45,7 +47,12 @@ def resume(client: Client, group: Group, as_json: Json = False) -> None:
       millstream groups resume thumbnails
     """
     alter_configs(client, ResourceType.GROUP, group, Alterations(delete=[PAUSE]), validate_only=False)
-    show_result({"group": group, "paused": False}, f"Resumed {group}.", as_json=as_json)
+    message = f"Resumed {group}."
+    with suppress(KafkaError):  # the user may be allowed to change the group's settings, but not to describe it
+        if not is_share_group(client, group):
+            warn(f"there is no share group {group}, so nothing was resumed")
+            message = ""
+    show_result({"group": group, "paused": False}, message, as_json=as_json)
 
 
 def sentences(topic: str, index: int, offset: ShareOffset) -> list[str]:

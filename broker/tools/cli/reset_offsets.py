@@ -97,9 +97,9 @@ def reset_offsets(
     stored = _stored_offsets(client, target, execute=execute)
     chosen = chosen_groups(client, groups, all_groups=all_groups)
     if all_groups and stored is not None:
-        _report_missing_groups(stored, chosen)
+        _report_missing_groups(stored, chosen.names)
     resets = []
-    for group in chosen:
+    for group in chosen.names:
         try:
             if all_groups and has_redrive_progress(client, group):
                 raise NoOffsets(f"{group} has the progress of `millstream groups redrive`")
@@ -120,6 +120,8 @@ def reset_offsets(
         _export(resets, is_one=is_one, as_written=as_written)
     else:
         _show(resets, is_one=is_one, executed=execute, as_json=as_json)
+    if execute or export:
+        chosen.require_complete()
 
 
 def _check_topics(target: Target, topics: list[str] | None, *, all_topics: bool) -> None:

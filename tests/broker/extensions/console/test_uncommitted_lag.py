@@ -75,8 +75,7 @@ def test_consumer_that_never_commits_has_all_records_as_its_lag(
     assert all(each["member"] and each["lag_seconds"] > 0 for each in group["partitions"])
     assert metrics[f'kafka_consumergroup_group_max_lag_seconds{{group="{name}"}}'] > 0
     assert not any("current_offset" in each for each in metrics)
-    # Kafka's tool has a dash for both the offset and the lag.
-    assert re.search(rf"^{name} +1 +- +{RECORDS} +- ", capfd.readouterr().out, re.MULTILINE)
+    assert re.search(rf"^{name} +1 +- +{RECORDS} +{RECORDS} ", capfd.readouterr().out, re.MULTILINE)
 
 
 def test_stopped_group_lags_by_the_records_that_its_other_partitions_still_have(

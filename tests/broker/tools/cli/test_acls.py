@@ -131,3 +131,17 @@ def test_blanks_around_a_name_are_ignored(secured, capfd) -> None:
     assert run(arguments) == 0
     assert run(["acls", "list", "--topic", "z", "--json", "-b", secured.bootstrap]) == 0
     assert listed(capfd.readouterr().out) == ["User:blank * allow all topic literal z"]
+
+
+def test_error_says_that_the_valid_entries_were_created(acls: Run) -> None:
+    said = acls("create --allow User:half --deny User:half --deny-host 10.0.0.0/99 --topic half --as-written", code=1)
+
+    assert "has made 1 of the 2 changes" in said
+    assert listed(acls("delete --principal User:half --json")) == ["User:half * allow all topic literal half"]
+
+
+def test_host_without_its_principal_gets_a_note(secured: BrokerProcess, capfd: pytest.CaptureFixture[str]) -> None:
+    options = ["--allow", "User:host", "--deny-host", "10.0.0.1", "--topic", "host", "-b", secured.bootstrap]
+    for command in ("create", "delete"):
+        assert run(["acls", command, *options]) == 0
+        assert "--deny-host has no effect" in capfd.readouterr().err

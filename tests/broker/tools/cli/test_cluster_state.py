@@ -19,3 +19,11 @@ def test_internal_topics_and_too_many_partitions_take_one_line_each(capfd):
     assert rows[0].startswith("without-0: leader none")
     assert hidden == "and 71 more partitions, 71 of them with all replicas in sync"
     assert summary == "internal topics: 52 partitions, 50 of them with all replicas in sync, 2 without a leader"
+
+
+def test_partition_without_a_leader_is_shown_before_those_with_a_small_isr(capfd):
+    small_isr = [PartitionState("wide", index, 1, 0, (1,), 2, None) for index in range(ROWS_MAX)]
+
+    PlainScreen().show(ClusterState({1: "running"}, 1, small_isr + partitions("without", 1, leader=-1)))
+
+    assert "without-0: leader none" in capfd.readouterr().err

@@ -13,7 +13,13 @@ from support.processes.group_members import Members
 
 from millstream import __version__
 from millstream.broker.client.configs import describe_many_configs
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.offsets import commit_offsets
+from millstream.broker.client.producer import Producer
+from millstream.broker.client.reassignments import reassign
+from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, InputFormat, line_parser
 from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.line_import import LineImport
 from millstream.broker.tools.cli.options import connected
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
@@ -171,9 +177,30 @@ def test_records_are_consumed_with_every_compression_and_acks(
     millstream("topics", "create", topic)
     wanted = [f"line {number}" for number in range(100)]
     millstream("produce", topic, "--file", lines(*wanted), "-z", codec, "--acks", acks)
-    # With acks=0, the records may arrive after the first fetch, so the consumer must wait for them.
-    shown = millstream("consume", topic, "--follow", "-n", "100")
-    assert shown.splitlines() == wanted
+    assert millstream("consume", topic, "--follow", "-n", "100").splitlines() == wanted
+
+
+def test_produce_fails_when_records_with_acks_0_are_refused(millstream: Run, lines: Callable[..., str]) -> None:
+    millstream("topics", "create", "needs-keys", "-c", "cleanup.policy=compact")
+
+    assert "records may be missing" in millstream("produce", "needs-keys", "-f", lines("x"), "--acks", "0", code=1)
+
+
+def test_import_continues_at_the_line_whose_schema_could_not_be_read(
+    broker: BrokerProcess, capfd: pytest.CaptureFixture[str]
+) -> None:
+    parse = line_parser(InputFormat.VALUE, key_separator=None, tombstones=False, encoders=NO_SCHEMAS, key=None)
+
+    def parse_the_first(line: bytes) -> Any:
+        if line != b"first":
+            raise ClientError("the registry does not answer")
+        return parse(line)
+
+    with connected(broker.bootstrap) as client, pytest.raises(ClientError):
+        lines = LineImport(Producer(client, "stopped-import"), parse_the_first, headers=[], skip=0)
+        lines.write([([b"first"], 6), ([b"second"], 7)], lambda size: None)
+
+    assert capfd.readouterr().err.endswith("add --skip-lines 1\n")
 
 
 def test_produce_writes_keys_headers_and_tombstones(millstream: Run, lines: Callable[..., str]) -> None:
@@ -231,6 +258,21 @@ def test_group_resumes_at_its_committed_offset(millstream: Run, lines: Callable[
     assert "resumer" in [row["group"] for row in millstream("groups", "list", "--json")]
 
 
+def test_rows_of_a_group_add_up_to_its_lag_when_a_partition_has_no_commit(
+    millstream: Run, broker: BrokerProcess, lines: Callable[..., str]
+) -> None:
+    millstream("topics", "create", "summed", "-p", "2")
+    for partition in "01":
+        millstream("produce", "summed", "-p", partition, "-f", lines("one", "two", "three"))
+    with connected(broker.bootstrap) as client:
+        commit_offsets(client, "summer", {("summed", 1): 1})
+
+    state, _, *rows = millstream("groups", "describe", "summer").splitlines()
+
+    assert state.endswith("lag 5")
+    assert [row.split()[1:5] for row in rows] == [["0", "-", "3", "3"], ["1", "1", "3", "2"]]
+
+
 def test_group_offsets_change_only_with_execute(millstream: Run, lines: Callable[..., str]) -> None:
     millstream("topics", "create", "reset")
     millstream("produce", "reset", "-f", lines("one", "two", "three"))
@@ -260,6 +302,7 @@ def test_group_and_its_offsets_are_deleted(millstream: Run, lines: Callable[...,
     millstream("consume", "forgotten", "-g", "forgetter")
 
     millstream("groups", "delete-offsets", "forgetter", "-t", "forgotten")
+    assert millstream("groups", "describe", "forgetter").endswith("lag unknown\n")
     assert millstream("consume", "forgotten", "-g", "forgetter") == "one\n"
 
     millstream("groups", "delete", "forgetter")
@@ -332,3 +375,27 @@ def test_topic_is_created_automatically_when_producing_to_one_partition(
 
 def test_running_node_is_not_removed_from_the_cluster(millstream: Run) -> None:
     assert "stop it first" in millstream("cluster", "unregister", "1", code=1)
+
+
+@pytest.mark.parametrize(
+    ("command", "said"),
+    [
+        ("groups resume misspelled", "Warning: there is no share group misspelled, so nothing was resumed."),
+        ("configs describe topic idle -k retention.ms -k retention.msec", "There is no setting retention.msec."),
+        ("partitions cancel idle", "None of these partitions is moving."),
+    ],
+)
+def test_command_says_which_name_had_no_effect(
+    millstream: Run, broker: BrokerProcess, capfd: pytest.CaptureFixture[str], command: str, said: str
+) -> None:
+    millstream("topics", "create", "idle", "--if-not-exists")
+
+    assert run([*command.split(), "-b", broker.bootstrap]) == 0
+    assert capfd.readouterr().err == f"{said}\n"
+
+
+def test_refused_move_says_that_the_others_were_started(millstream: Run, broker: BrokerProcess) -> None:
+    millstream("topics", "create", "half-moved", "-p", "2")
+
+    with connected(broker.bootstrap) as client, pytest.raises(KafkaError, match="has made 1 of the 2 changes"):
+        reassign(client, {("half-moved", 0): [1], ("half-moved", 1): [9]})

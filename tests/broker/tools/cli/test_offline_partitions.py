@@ -48,6 +48,10 @@ def test_lists_warn_and_the_overview_names_the_cause_when_a_coordinator_is_dead(
         address = ["-b", cluster.bootstrap]
         for topic in ("__consumer_offsets", "__transaction_state"):
             assert run(["topics", "create", topic, "--replica-assignment", "1,3", *address]) == 0
+        cluster.create_topic("orders", replication_factor=3)
+        with connected(cluster.bootstrap) as client:
+            for group in "ab":  # one on each coordinator
+                commit_offsets(client, group, {("orders", 0): 0})
         assert run(["groups", "list", *address]) == 0
         assert "may be missing" not in capfd.readouterr().err
         cluster.kill(3)
@@ -58,6 +62,9 @@ def test_lists_warn_and_the_overview_names_the_cause_when_a_coordinator_is_dead(
         for command in ("groups", "transactions"):
             assert run([command, "list", *address]) == 0
             assert "may be missing" in capfd.readouterr().err
+        for command in (["reset-offsets", "--all-topics", "--to-earliest", "--execute"], ["delete"]):
+            assert run(["groups", *command, "--all-groups", *address]) == 1
+            assert "groups without a coordinator were left out" in capfd.readouterr().err
         [red] = re.findall('<ul class="problem">(.*?)</ul>', console.page("/"))
         assert red.startswith("<li>Node 3 is not available")
         assert "Without a leader" not in red
