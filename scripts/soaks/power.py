@@ -19,8 +19,9 @@ import sys
 import tempfile
 from pathlib import Path
 
-from power.loop_disk import missing_for
 from power.outages import outages
+
+from laboratory.loop_disk import missing_for
 
 IN_NAMESPACE = "MILLSTREAM_SOAK_HAS_OWN_MOUNTS"
 REPORT_EVERY = 25

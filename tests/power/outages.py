@@ -22,9 +22,9 @@ from pathlib import Path
 from support.processes.cluster_process import ClusterProcess
 from support.waiting import wait_until
 
+from laboratory.loop_disk import LoopDisk, loop_disk
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.log import BOOT_ID
-from power.loop_disk import LoopDisk, loop_disk
 from power.overlap import signs_of_overlap, slow_down_syncs
 from power.workloads import GroupOffsets, Stream, Transactions, Workload
 

@@ -8,10 +8,10 @@ from contextlib import closing
 
 import pytest
 
+from laboratory.loop_disk import loop_disk, missing_for
 from millstream.broker.log import Disk
 from millstream.broker.platform.disk_reserve import RESERVE_BYTES_MAX, DiskReserve
 from millstream.wal import OsFilesystem, SyncFailed
-from power.loop_disk import loop_disk, missing_for
 from power.outages import CUT, WEIGHTS, outages
 
 pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(300)]
