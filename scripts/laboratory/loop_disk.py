@@ -1,4 +1,4 @@
-"""A real file system on a loop device. Its image is in memory, so syncs and mounts are fast."""
+"""A real file system on a loop device. Its image is in memory, so it is fast unless it has limits."""
 
 from __future__ import annotations
 
@@ -11,8 +11,11 @@ import struct
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
+
+from laboratory.cloud_volume import VolumeLimits, limited_image, missing_for_limits, volume_queue
+from laboratory.noise import process_cpu_s
 
 # XFS needs 300 MiB.
 SIZE_MIB = 400
@@ -20,9 +23,11 @@ SIZE_MIB = 400
 SHUT_DOWN, WITHOUT_FLUSH = 0x8004587D, 2
 TRIM = 0xC0185879
 SYNC_FILE_RANGE_WRITE = 2
+# The field of a device's statistics that counts the written sectors, and their size.
+_WRITTEN_SECTORS, _SECTOR_BYTES = 6, 512
 
 
-def missing_for(filesystem: str) -> str:
+def missing_for(filesystem: str, limits: VolumeLimits | None = None) -> str:
     """What this machine lacks for a `LoopDisk`. Empty if it has everything."""
     if sys.platform != "linux" or os.geteuid() or not os.access("/dev/loop-control", os.W_OK):
         return "Linux, root and loop devices"
@@ -30,22 +35,44 @@ def missing_for(filesystem: str) -> str:
         return f"mkfs.{filesystem}, and {filesystem} in the kernel"
     if not shutil.which("unshare") or subprocess.run(["unshare", "--mount", "true"], capture_output=True).returncode:
         return "the permission to mount"
-    return ""
+    return "" if limits is None else missing_for_limits()
 
 
 class LoopDisk:
-    def __init__(self, path: Path, pool: Path) -> None:
+    """`server_pid` is the process that limits the image, if there is one."""
+
+    def __init__(self, path: Path, image: Path, server_pid: int | None) -> None:
         self.path = path
-        self._pool = pool
-        self.image = pool / "image"
+        self.image = image
+        self._pool = image.parent
+        self._server_pid = server_pid
+        self._queue_settings = ExitStack()
 
     def mount(self) -> None:
         _run("mount", "-o", "loop", self.image, self.path)
+        if self._server_pid is not None:
+            self._queue_settings.enter_context(volume_queue(self._device()))
+
+    def close(self) -> None:
+        """Unmount it, if it is mounted. The kernel frees the loop device when the last file is closed."""
+        try:
+            self._queue_settings.close()
+        finally:
+            subprocess.run(["umount", "--lazy", "--quiet", self.path])
 
     def reboot(self) -> None:
         """Drop the page cache. No file may be open."""
+        self._queue_settings.close()
         _run("umount", self.path)
         self.mount()
+
+    def cpu_s(self) -> float:
+        """The CPU time that its limits have cost."""
+        return 0.0 if self._server_pid is None else process_cpu_s(self._server_pid)
+
+    def written_bytes(self) -> int:
+        """A counter of the bytes that have reached the device. Only compare values of the same mount."""
+        return int((self._device() / "stat").read_text().split()[_WRITTEN_SECTORS]) * _SECTOR_BYTES
 
     def cut_power(self) -> None:
         self._control(SHUT_DOWN, struct.pack("I", WITHOUT_FLUSH))
@@ -68,14 +95,19 @@ class LoopDisk:
     @contextmanager
     def exhausted_pool(self) -> Iterator[None]:
         """The write-back of new blocks fails, as on a thin volume whose pool is full."""
-        _run("fallocate", "-l", f"{SIZE_MIB}M", self.image)
+        size_bytes = self.image.stat().st_size
+        _run("fallocate", "-l", str(size_bytes), self.image)
         _run("sync", "-f", self.path)
-        self._control(TRIM, struct.pack("QQQ", 0, SIZE_MIB << 20, 0))
+        self._control(TRIM, struct.pack("QQQ", 0, size_bytes, 0))
         _fill(self._pool / "filler")
         try:
             yield
         finally:
             (self._pool / "filler").unlink()
+
+    def _device(self) -> Path:
+        number = self.path.stat().st_dev
+        return Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
 
     def _control(self, request: int, argument: bytes) -> None:
         descriptor = os.open(self.path, os.O_RDONLY)
@@ -86,18 +118,21 @@ class LoopDisk:
 
 
 @contextmanager
-def loop_disk(path: Path, filesystem: str) -> Iterator[LoopDisk]:
+def loop_disk(
+    path: Path, filesystem: str, limits: VolumeLimits | None = None, *, size_mib: int = SIZE_MIB
+) -> Iterator[LoopDisk]:
     pool = path.with_name(f"{path.name}-pool")
-    disk = LoopDisk(path, pool)
+    image = pool / "image"
     with ExitStack() as mounts:
         for directory in (path, pool):
             directory.mkdir(parents=True)
-        _run("mount", "-t", "tmpfs", "-o", f"size={SIZE_MIB + 1}m", "tmpfs", pool)
+        _run("mount", "-t", "tmpfs", "-o", f"size={size_mib + 1}m", "tmpfs", pool)
         mounts.callback(_run, "umount", "--lazy", pool)
-        _run("truncate", "-s", f"{SIZE_MIB}M", disk.image)
-        _run(f"mkfs.{filesystem}", "-q", *(("-b", "4096") if filesystem == "ext4" else ()), disk.image)
+        _run("truncate", "-s", f"{size_mib}M", image)
+        _run(f"mkfs.{filesystem}", "-q", *(("-b", "4096") if filesystem == "ext4" else ()), image)
+        server_pid = None if limits is None else mounts.enter_context(limited_image(image, limits, path.parent))
+        disk = mounts.enter_context(closing(LoopDisk(path, image, server_pid)))
         disk.mount()
-        mounts.callback(_run, "umount", "--lazy", path)
         yield disk
 
 

@@ -24,7 +24,7 @@ class NoiseMeter:
     """
 
     def __init__(self, brokers_cpu_s: Callable[[], float]) -> None:
-        """`brokers_cpu_s` returns the CPU time of all brokers that are running."""
+        """`brokers_cpu_s` returns the CPU time of all brokers that are running, and of the model of their volume."""
         self._brokers_cpu_s = brokers_cpu_s
         self._began = time.monotonic()
         self._before_s = self._others_s()
@@ -50,6 +50,12 @@ def filesystem_of(path: str) -> str:
     path = os.path.realpath(path)
     on = [(point, kind) for point, kind in mounts if (path + "/").startswith(point.rstrip("/") + "/")]
     return max(on, key=lambda found: len(found[0]), default=("", ""))[1]
+
+
+def process_cpu_s(pid: int) -> float:
+    with open(f"/proc/{pid}/stat") as file:
+        fields = file.read().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / _CLOCK_TICKS
 
 
 def _busy_s() -> float:
