@@ -2,10 +2,12 @@
 
     scripts/soak power --cuts 500                             half of them on ext4, and half on XFS
     scripts/soak power --nodes 1 3 --flush commit interval os  the cuts are divided among all combinations
-    scripts/soak power --syncs slow                           only with syncs that overlap; otherwise half of the cuts
+    scripts/soak power --syncs slow                           only with syncs that overlap; otherwise a third
+    scripts/soak power --syncs saturated                      only on a saturated cloud volume; otherwise a third
 
-Needs Linux, root, mkfs and cc. It has its own mount namespace, so nothing stays mounted. A difference ends the run with
-exit code 1, and keeps the logs and files of the nodes. tests/power/outages.py says what must survive.
+Needs Linux, root, mkfs and cc, and libfuse3-dev for `saturated`. It has its own mount namespace, so nothing stays
+mounted. A difference ends the run with exit code 1, and keeps the logs and files of the nodes. tests/power/outages.py
+says what must survive.
 """
 
 from __future__ import annotations
@@ -15,16 +17,18 @@ import itertools
 import os
 import random
 import shutil
+import signal
 import sys
 import tempfile
 from pathlib import Path
 
-from power.outages import outages
+from power.outages import limits_for, outages
 
 from laboratory.loop_disk import missing_for
 
 IN_NAMESPACE = "MILLSTREAM_SOAK_HAS_OWN_MOUNTS"
 REPORT_EVERY = 25
+SYNCS = ("fast", "slow", "saturated")
 
 
 def main() -> None:
@@ -33,14 +37,17 @@ def main() -> None:
     parser.add_argument("--filesystem", nargs="+", choices=("ext4", "xfs"), default=["ext4", "xfs"])
     parser.add_argument("--nodes", nargs="+", type=int, choices=(1, 3), default=[1])
     parser.add_argument("--flush", nargs="+", choices=("commit", "interval", "os"), default=["commit"])
-    parser.add_argument("--syncs", nargs="+", choices=("fast", "slow"), default=["fast", "slow"])
+    parser.add_argument("--syncs", nargs="+", choices=SYNCS, default=SYNCS)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 30))
     options = parser.parse_args()
-    for missing in filter(None, map(missing_for, options.filesystem)):
-        sys.exit(f"power cuts need {missing}")
+    for filesystem, syncs in itertools.product(options.filesystem, options.syncs):
+        if missing := missing_for(filesystem, limits_for(syncs)):
+            sys.exit(f"power cuts with --filesystem {filesystem} --syncs {syncs} need {missing}")
     if IN_NAMESPACE not in os.environ:
         command = ["unshare", "--mount", sys.executable, *sys.orig_argv[1:]]
         os.execvpe(command[0], command, {**os.environ, IN_NAMESPACE: "1"})
+    # Exit normally on SIGTERM, so that the nodes are stopped and the disks unmounted.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     combinations = list(itertools.product(options.filesystem, options.nodes, options.flush, options.syncs))
     for seed, (filesystem, nodes, flush, syncs) in enumerate(combinations, options.seed):
         _soak(filesystem, nodes, flush, syncs, seed, cuts=-(-options.cuts // len(combinations)))
@@ -56,7 +63,7 @@ def _soak(filesystem: str, nodes: int, flush: str, syncs: str, seed: int, *, cut
             if running.cuts >= cuts or running.counts.total() % REPORT_EVERY == 0:
                 writes = sum(workload.acknowledged for workload in running.workloads)
                 print(f"  no difference after {running.cuts} cuts, {writes} writes: {dict(running.counts)}", flush=True)
-        print(f"  journals that were cut while syncs overlapped: {dict(running.signs)}", flush=True)
+        print(f"  the state at cuts under load: {dict(running.signs)}", flush=True)
     shutil.rmtree(directory)
 
 

@@ -5,6 +5,12 @@
 | commit | any | none |
 | interval, os | one of three | none |
 | interval, os | the only one | the end since the last clean stop, except in a topic with `flush.messages=1` |
+
+| syncs | the disk | further producers |
+|---|---|---|
+| fast | memory | none |
+| slow | syncs are delayed, so that they overlap | some with small batches |
+| saturated | a model of a cloud volume | enough to saturate it: commits sync segments, and write-back is behind |
 """
 
 from __future__ import annotations
@@ -22,9 +28,11 @@ from pathlib import Path
 from support.processes.cluster_process import ClusterProcess
 from support.waiting import wait_until
 
+from laboratory.cloud_volume import VolumeLimits
 from laboratory.loop_disk import LoopDisk, loop_disk
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.log import BOOT_ID
+from power import saturation
 from power.overlap import signs_of_overlap, slow_down_syncs
 from power.workloads import GroupOffsets, Stream, Transactions, Workload
 
@@ -52,7 +60,8 @@ class Outages:
         self._start_s = 0.3
         self.counts: Counter[str] = Counter()
         self.cuts = 0
-        # What the journals looked like after power cuts under load.
+        self._is_saturating = False
+        # What the journals and disks looked like at power cuts under load.
         self.signs: Counter[str] = Counter()
         self.workloads: list[Workload] = []
         self._add(Stream, "small", (10, 200, 900), {})
@@ -67,6 +76,12 @@ class Outages:
         for number in range(EAGER_PRODUCERS):
             self._add(Stream, f"eager-{number}", (10, 200, 900, 5000), {"internal.segment.bytes": "1000000"})
             self.workloads[-1].pause_s = 0.002
+
+    def add_saturating_producers(self) -> None:
+        self._is_saturating = True
+        for number, sizes in enumerate(saturation.RECORD_SIZES):
+            self._add(Stream, f"saturating-{number}", sizes, {"internal.segment.bytes": "3000000"})
+            self.workloads[-1].pause_s = 0.0
 
     def _add(self, kind: type[Workload], *arguments: object) -> None:
         client = Client(Bootstrap(parse_addresses(self._cluster.bootstrap), CLIENT_TIMEOUT_S))
@@ -119,15 +134,24 @@ class Outages:
         if kind == KILL or (kind == CUT_OF_START and self._rng.random() < 0.5):
             for node in nodes:
                 node.kill()
-        else:
+        elif kind == STOP_AND_CUT:
             self._cut(victims)
-            if kind != STOP_AND_CUT:
-                self.signs.update(sign for node_id in victims for sign in signs_of_overlap(self._disks[node_id].path))
+        else:
+            self._cut_under_load(victims)
         if kind == CUT_OF_START:
             for node in nodes:
                 node.begin()
             self._let_run(victims, self._rng.uniform(0, self._start_s))
             self._cut(victims)
+
+    def _cut_under_load(self, victims: list[int]) -> None:
+        disks = [self._disks[node_id] for node_id in victims]
+        if self._is_saturating and saturation.is_saturated(disks):
+            self.signs[saturation.SATURATED] += 1
+        self._cut(victims)
+        self.signs.update(sign for disk in disks for sign in signs_of_overlap(disk.path))
+        if self._is_saturating and any(saturation.has_synced_segments(disk.path) for disk in disks):
+            self.signs[saturation.SEGMENTS_SYNCED] += 1
 
     def _cut(self, victims: list[int]) -> None:
         for node_id in victims:
@@ -155,6 +179,10 @@ def _work(workload: Workload, ending: threading.Event) -> None:
         workload.step()
 
 
+def limits_for(syncs: str) -> VolumeLimits | None:
+    return saturation.VOLUME_LIMITS if syncs == "saturated" else None
+
+
 @contextmanager
 def outages(
     directory: Path, *, filesystem: str, nodes: int, flush: str, seed: int, syncs: str = "fast"
@@ -164,9 +192,11 @@ def outages(
     if flush == "interval":
         settings["log.flush.interval.ms"] = "200"
     cluster = ClusterProcess(directory, nodes, settings)
+    limits = limits_for(syncs)
     with ExitStack() as stack:
         disks = {
-            key: stack.enter_context(loop_disk(node.data_directory, filesystem)) for key, node in cluster.nodes.items()
+            key: stack.enter_context(loop_disk(node.data_directory, filesystem, limits))
+            for key, node in cluster.nodes.items()
         }
         if syncs == "slow":
             slow_down_syncs(cluster.nodes.values(), directory)
@@ -174,6 +204,8 @@ def outages(
             with cluster, closing(Outages(cluster, disks, random.Random(seed))) as running:
                 if syncs == "slow":
                     running.add_eager_producers()
+                elif syncs == "saturated":
+                    running.add_saturating_producers()
                 yield running
         except Exception:
             for disk in disks.values():
