@@ -9,7 +9,6 @@ from __future__ import annotations
 import datetime
 import os
 import platform
-import shutil
 import signal
 import subprocess
 import sys
@@ -24,7 +23,14 @@ import typer
 from laboratory import results
 from laboratory.noise import IN_MEMORY, filesystem_of
 from laboratory.peer import KAFKA_VERSION, java_version, why_no_peer
-from laboratory.performance_page import missing, render, render_consumers, render_single_records
+from laboratory.performance_page import (
+    missing,
+    render,
+    render_consumers,
+    render_single_records,
+    render_speed,
+    render_volume,
+)
 from laboratory.scenarios import (
     ALL_SCENARIOS,
     COMPARISONS,
@@ -32,6 +38,7 @@ from laboratory.scenarios import (
     SCENARIOS,
     SIDES,
     SINGLE_RECORD_SCENARIOS,
+    VOLUME_SCENARIOS,
     Scenario,
 )
 from laboratory.suite import Suite
@@ -39,11 +46,13 @@ from millstream.protocol import IS_COMPILED
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = (ROOT / "docs" / "PERFORMANCE.md", ROOT / "README.md")
+MAIN_RESULTS, VOLUME_RESULTS = ROOT / "docs" / "performance.json", ROOT / "docs" / "performance-volume.json"
 # Each file of results, with its scenarios and the function that fills their tables.
 GROUPS = (
-    (ROOT / "docs" / "performance.json", SCENARIOS, render),
+    (MAIN_RESULTS, SCENARIOS, render),
     (ROOT / "docs" / "performance-single-records.json", SINGLE_RECORD_SCENARIOS, render_single_records),
     (ROOT / "docs" / "performance-consumers.json", CONSUMER_SCENARIOS, render_consumers),
+    (VOLUME_RESULTS, VOLUME_SCENARIOS, render_volume),
 )
 # The source folders. The commit is marked if one of them has uncommitted changes.
 MEASURED = ("millstream", "broker", "protocol", "raft", "wal")
@@ -58,7 +67,7 @@ def main(
         str, typer.Option(metavar="PYTHON", help="Also measure the Millstream that this Python has installed.")
     ] = "",
     rounds: Annotated[int, typer.Option(min=1, help="How often each side gets each load; `event` 3 × as often.")] = 3,
-    seconds: Annotated[int, typer.Option(min=2, help="How long a load is measured.")] = 3,
+    seconds: Annotated[int, typer.Option(min=2, help="How long a load is measured; some have a minimum.")] = 3,
     list_only: Annotated[bool, typer.Option("--list", help="List the scenarios, and exit.")] = False,
     write: Annotated[bool, typer.Option("--write/--no-write", help="Save the results, and update the pages.")] = True,
 ) -> None:
@@ -73,10 +82,10 @@ def main(
     if list_only:
         say("\n".join(f"{each.name:<14}{each.title}" for each in scenarios))
         return
-    if shutil.which("cc") is None:
-        for skipped in [each for each in scenarios if each.needs_compiler]:
-            say(f"{skipped.name} is skipped: it needs a C compiler (cc)")
-            scenarios.remove(skipped)
+    for scenario in scenarios.copy():
+        if needed := scenario.missing_on_machine():
+            say(f"{scenario.name} is skipped: it needs {needed}")
+            scenarios.remove(scenario)
     left_out = set() if baseline else {"baseline"}
     if against == "none":
         left_out.add("kafka")
@@ -119,6 +128,10 @@ def write_pages() -> None:
             continue
         for page in PAGES:
             page.write_text(fill(page.read_text(), stored))
+    stored, on_volume = results.load(MAIN_RESULTS), results.load(VOLUME_RESULTS)
+    if not missing(stored) and not missing(on_volume, VOLUME_SCENARIOS):
+        for page in PAGES:
+            page.write_text(render_speed(page.read_text(), stored, on_volume))
 
 
 def machine() -> dict[str, Any]:

@@ -41,6 +41,8 @@ JAVA_RECORDS = 1_500_000
 COMPACTED_EVENTS, COMPACTED_KEYS = 500_000, 250_000
 # Lines of the payload file for three nodes have at least this size, and about 1 KB on average.
 _LARGE_EVENT_BYTES_MIN = 850
+# With its key and its share of the batch header, a record with this value takes 1,000 bytes in the log.
+_VALUE_BYTES, _RECORD_BYTES = 970, 1000
 _SEGMENT_MS = 600_000
 _POLL_INTERVAL_S = 0.05
 
@@ -59,6 +61,13 @@ def _produce(turn: Turn, meter: Meter, fields: dict[str, Any]) -> Figures:
         "records_per_cpu_s": meter.records_per_cpu_s(),
         "stored_bytes_per_s": stored_bytes * result.throughput_msg_per_sec,
     }
+
+
+def produce_steadily(turn: Turn, *, mb_per_s: int, records_per_batch: int) -> Figures:
+    """Send records of 1 KB at a fixed rate. The requests rotate through 24 partitions, with batches for eight each."""
+    requests = {"partitions": 24, "partitions_per_request": 8, "records_per_request": records_per_batch}
+    rate_limit = mb_per_s * 1e6 / _RECORD_BYTES
+    return produce(turn, **requests, concurrency=48, message_size=_VALUE_BYTES, rate_limit=rate_limit)
 
 
 def produce_to_replicas(turn: Turn, **fields: Any) -> Figures:

@@ -6,17 +6,19 @@ import re
 import statistics
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from laboratory.noise import NOISY_CORES
 from laboratory.results import LATENCIES, Rounds, median, ratio_text, ratios, value_text
-from laboratory.scenarios import CONSUMER_SCENARIOS, SCENARIOS, SINGLE_RECORD_SCENARIOS, Scenario
+from laboratory.scenarios import CONSUMER_SCENARIOS, SCENARIOS, SINGLE_RECORD_SCENARIOS, VOLUME_SCENARIOS, Scenario
 
 Stored = Mapping[str, Any]
 
 _OPERATIONS = ("start", "memory", "failover")
 # The loads that the README shows, in its order.
 _HEADLINE = ("cluster", "equal", "batches", "zstd", "latency")
+_HEADLINE_ON_VOLUME = "volume-50"
 # The loads of the README's first table, with their titles there.
 _THREE_NODES = {"headline": "acks=1", "headline-all": "acks=all"}
 # The rows of the first table.
@@ -31,7 +33,7 @@ def missing(stored: Stored, scenarios: Sequence[Scenario] = SCENARIOS) -> list[s
 
 def render(page: str, stored: Stored) -> str:
     makers: dict[str, Callable[[Stored], str]] = {
-        "loads": _loads, "costs": _costs, "operations": _operations, "machine": _machine, "speed": _speed,
+        "loads": _loads, "costs": _costs, "operations": _operations, "machine": _machine,
     }  # fmt: skip
     return _fill(page, makers, stored)
 
@@ -44,18 +46,29 @@ def render_single_records(page: str, stored: Stored) -> str:
     return _fill(page, {"single-records": _single_records, "three-nodes": _three_nodes}, stored)
 
 
+def render_volume(page: str, stored: Stored) -> str:
+    return _fill(page, {"volume": _volume}, stored)
+
+
+def render_speed(page: str, stored: Stored, on_volume: Stored) -> str:
+    """The README's table, which has rows from two files of results."""
+    return _fill(page, {"speed": partial(_speed, on_volume=on_volume)}, stored)
+
+
 def _fill(page: str, makers: Mapping[str, Callable[[Stored], str]], stored: Stored) -> str:
     pattern = rf"(<!-- ({'|'.join(makers)}) -->).*?(<!-- end -->)"
     return re.sub(pattern, lambda match: match[1] + makers[match[2]](stored) + match[3], page, flags=re.S)
 
 
-def _speed(stored: Stored) -> str:
-    return headline(stored) + "\nMeasured on {date} with commit {commit}.\n".format(**stored["about"])
+def _speed(stored: Stored, on_volume: Stored) -> str:
+    first, last = ("on {date} with commit {commit}".format(**each["about"]) for each in (stored, on_volume))
+    measured = first if first == last else f"{first}, and the last row {last}"
+    return f"{headline(stored, on_volume)}\nMeasured {measured}.\n"
 
 
-def headline(stored: Stored) -> str:
-    """How many rows of the first table are slower, and some of them with both comparisons."""
-    found = stored["scenarios"]
+def headline(stored: Stored, on_volume: Stored) -> str:
+    """How many rows of the first table are slower, some of them with both comparisons, and a load on a volume."""
+    found = {**stored["scenarios"], **on_volume["scenarios"]}
     slower = [
         each for each in _LOADS if statistics.median(ratios(found[each.name], "durable", "kafka", each.metric)) < 1
     ]
@@ -67,8 +80,11 @@ def headline(stored: Stored) -> str:
         return [scenario.title, ours, *(text or "not measured" for text in both)]
 
     titles = ["load", "Millstream", "ratio to Kafka as shipped", "ratio, both with fsync"]
-    table = _table(titles, [cells(each) for name in _HEADLINE for each in _LOADS if each.name == name])
-    return f"\nMillstream is slower than Kafka as shipped in {len(slower)} of {len(_LOADS)} loads.\n{table}"
+    shown = [each for name in _HEADLINE for each in _LOADS if each.name == name]
+    [last] = [each for each in VOLUME_SCENARIOS if each.name == _HEADLINE_ON_VOLUME]
+    shown.append(replace(last, title=f"p99 of producers with {last.title}"))
+    summary = f"On a local disk, Millstream is slower than Kafka as shipped in {len(slower)} of {len(_LOADS)} loads."
+    return f"\n{summary}\n{_table(titles, [cells(each) for each in shown])}"
 
 
 def _loads(stored: Stored) -> str:
@@ -114,6 +130,10 @@ def _single_records(stored: Stored) -> str:
     return _row_for_each_metric(stored, SINGLE_RECORD_SCENARIOS, {"records_per_s": "rate", **LATENCIES})
 
 
+def _volume(stored: Stored) -> str:
+    return _row_for_each_metric(stored, VOLUME_SCENARIOS, {"stored_bytes_per_s": "rate", **LATENCIES})
+
+
 def _three_nodes(stored: Stored) -> str:
     def cells(rounds: Rounds) -> list[str]:
         metrics = ("records_per_s", "p99_us")
@@ -132,7 +152,8 @@ def _row_for_each_metric(stored: Stored, scenarios: Sequence[Scenario], names: M
         for number, metric in enumerate(each for each in names if each in rounds["durable"][0]):
             title, *cells = _beside_kafka(replace(scenario, metric=metric), rounds)
             rows.append(["" if number else title, names[metric], *cells])
-    measured = "\nMeasured on {date} with commit {commit}, in {rounds} rounds, on {cores} cores ({cpu}).\n"
+    count = "one round" if stored["about"]["rounds"] == 1 else "{rounds} rounds"
+    measured = "\nMeasured on {date} with commit {commit}, in " + count + ", on {cores} cores ({cpu}).\n"
     return _table(["load", "", "Millstream", "Kafka as shipped", "ratio"], rows) + measured.format(**stored["about"])
 
 

@@ -62,6 +62,8 @@ def describe_turn(metric: str, figures: Figures) -> str:
     for name, title in LATENCIES.items():
         if name in figures and name != metric:
             text += f", {title} {value_text(figures[name], name)}"
+    if metric in LATENCIES and "stored_bytes_per_s" in figures:
+        text += f", at {value_text(figures['stored_bytes_per_s'], 'stored_bytes_per_s')}"
     if "records_per_cpu_s" in figures:
         text += f", {1e6 / figures['records_per_cpu_s']:.2f} µs of CPU per record"
     text += "".join(f", {value_text(figures[name], name)}" for name in ("cores", "read_bytes_per_s") if name in figures)

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
 from laboratory import loads
+from laboratory.cloud_volume import SMALL_VOLUME, VolumeLimits
 from laboratory.cluster_servers import NODES, ClusterServers
 from laboratory.cluster_variants import SYNC_DELAY_MS, SecureCluster, SlowSyncCluster
 from laboratory.consumer_loads import read_from_disk, wait_for_records
 from laboratory.failover import fail_over
+from laboratory.loop_disk import missing_for
 from laboratory.turn import Figures, Turn
 from millstream.protocol.messages.produce import ACKS_ALL
 
@@ -31,6 +34,7 @@ SIDES = {
 }
 # (ours, theirs)
 COMPARISONS = (("durable", "kafka"), ("os", "kafka"), ("durable", "kafka-durable"), ("durable", "baseline"))
+VOLUME_FILESYSTEM = "ext4"
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +42,9 @@ class Scenario:
     """`metric` is the main one of the figures that `load` returns.
 
     `cluster` is None for a single node.
+    `volume` has the limits of the brokers' disk. With None, they use the temporary directory.
+    `warm_up_load` replaces `load` in the warm-up. Scenarios with the same one share their warm-up.
+    `warm_up_limit_s`: the warm-up ends after this time for each node, even if the JVM still compiles.
     `writes_much`: a turn writes hundreds of megabytes, so the free memory is prepared for it (free_memory.py).
     `round_factor` multiplies the number of rounds, for loads whose rounds differ the most."""
 
@@ -47,15 +54,25 @@ class Scenario:
     metric: str = "records_per_s"
     sides: tuple[str, ...] = ("durable", "kafka", "baseline")
     cluster: type[ClusterServers] | None = None
+    volume: VolumeLimits | None = None
     warms_up: bool = True
+    warm_up_load: Callable[[Turn], Figures] | None = None
+    warm_up_limit_s: float = 75.0
     needs_java: bool = False
     needs_compiler: bool = False
     writes_much: bool = False
     round_factor: int = 1
+    duration_s_min: float = 0.0
 
     @property
     def nodes(self) -> int:
         return 1 if self.cluster is None else NODES
+
+    def missing_on_machine(self) -> str:
+        """What this machine lacks for the scenario, apart from Java. Empty if it has everything."""
+        if self.needs_compiler and shutil.which("cc") is None:
+            return "a C compiler (cc)"
+        return "" if self.volume is None else missing_for(VOLUME_FILESYSTEM, self.volume)
 
 
 _ALL = ("durable", "os", "kafka", "kafka-durable", "baseline")
@@ -147,4 +164,16 @@ CONSUMER_SCENARIOS = (
     ),
 )  # fmt: skip
 
-ALL_SCENARIOS = (*SCENARIOS, *SINGLE_RECORD_SCENARIOS, *CONSUMER_SCENARIOS)
+# A JVM compiles what it has run often, so small requests warm it up sooner.
+_small_requests = partial(loads.produce_steadily, mb_per_s=20, records_per_batch=1)
+# Their turns are long enough for several checkpoints.
+VOLUME_SCENARIOS = tuple(
+    Scenario(
+        f"volume-{mb_per_s}", f"{mb_per_s} MB/s on a small cloud volume",
+        partial(loads.produce_steadily, mb_per_s=mb_per_s, records_per_batch=records_per_batch), "p99_us",
+        volume=SMALL_VOLUME, warm_up_load=_small_requests, warm_up_limit_s=25.0, writes_much=True, duration_s_min=15.0,
+    )
+    for mb_per_s, records_per_batch in ((20, 8), (50, 16), (90, 16))
+)  # fmt: skip
+
+ALL_SCENARIOS = (*SCENARIOS, *SINGLE_RECORD_SCENARIOS, *CONSUMER_SCENARIOS, *VOLUME_SCENARIOS)

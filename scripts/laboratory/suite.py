@@ -11,32 +11,46 @@ import os
 import time
 from collections.abc import Callable, Collection, Generator, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from laboratory.cluster_servers import MakeNode
 from laboratory.free_memory import warm_free_memory
+from laboratory.loop_disk import LoopDisk, loop_disk
 from laboratory.noise import NoiseMeter
 from laboratory.peer import Kafka
 from laboratory.results import Rounds, describe_turn
-from laboratory.scenarios import BROKER_SETTINGS, SIDES, Scenario
+from laboratory.scenarios import BROKER_SETTINGS, SIDES, VOLUME_FILESYSTEM, Scenario
 from laboratory.servers import Millstream, UnderTest
 from laboratory.time_limit import time_limit
-from laboratory.turn import Figures, Turn
+from laboratory.turn import LEAD_IN_S, Figures, Turn
 from millstream.broker.client.topics import delete_topic
 from millstream.broker.tools.bench.cluster import new_client
 
 TURN_LIMIT_S = 300.0
 # A JVM is warm when its compiler needs less than this part of a core during a turn.
 COMPILING_CORES_MAX = 0.08
-# The warm-up for a scenario ends after this time for each node, even if the JVM still compiles.
-WARM_UP_LIMIT_S = 75.0
-WARM_UP_TURN_S = 5.0  # also for each node
+WARM_UP_TURN_S = 5.0  # for each node
+# A volume has space for all that it can write in one turn, and this much for the WALs of all sides.
+VOLUME_EXTRA_MIB = 2048
 _POLL_INTERVAL_S = 0.05
 # For all brokers: they would wait 15 s before a compaction, and a minute before they delete a file.
 _WITHOUT_WAITING = {"log.cleaner.backoff.ms": "500", "log.segment.delete.delay.ms": "0"}
+
+
+@dataclass(slots=True)
+class _Setup:
+    """The running brokers by name, and their disk if it is a volume. `warm_loads` have had their warm-up."""
+
+    servers: dict[str, UnderTest]
+    directory: Path
+    volume: LoopDisk | None
+    warm_loads: set[Callable[[Turn], Figures]] = field(default_factory=set)
+
+    def cpu_s(self) -> float:
+        return sum(server.cpu_s() for server in self.servers.values()) + (self.volume.cpu_s() if self.volume else 0.0)
 
 
 @dataclass(kw_only=True, slots=True)
@@ -52,18 +66,16 @@ class Suite:
 
     def run(self, scenarios: Sequence[Scenario]) -> Generator[tuple[Scenario, Rounds | None]]:
         """Yields each scenario with its figures, or with None if it has failed. The next one then gets new brokers."""
-        for _, same_brokers in itertools.groupby(scenarios, lambda scenario: scenario.cluster):
+        for _, same_brokers in itertools.groupby(scenarios, lambda scenario: (scenario.cluster, scenario.volume)):
             left = list(same_brokers)
             while left:
                 scenario = left[0]
                 try:
-                    with TemporaryDirectory(prefix="millstream-bench-") as name:
-                        directory = Path(name)
-                        with self._brokers(left, directory) as servers:
-                            while left:
-                                scenario = left[0]
-                                yield scenario, self._measure(scenario, servers, directory)
-                                del left[0]
+                    with self._set_up(left) as setup:
+                        while left:
+                            scenario = left[0]
+                            yield scenario, self._measure(scenario, setup)
+                            del left[0]
                 except Exception as error:  # noqa: BLE001 - the other scenarios are measured all the same
                     self.say(f"{scenario.name} failed: {error or type(error).__name__}")
                     yield scenario, None
@@ -71,6 +83,20 @@ class Suite:
 
     def _sides_of(self, scenario: Scenario) -> list[str]:
         return [side for side in scenario.sides if side in self.sides]
+
+    def _duration_s_of(self, scenario: Scenario) -> float:
+        return max(self.duration_s, scenario.duration_s_min)
+
+    @contextmanager
+    def _set_up(self, scenarios: list[Scenario]) -> Iterator[_Setup]:
+        with ExitStack() as stack:
+            directory, volume = Path(stack.enter_context(TemporaryDirectory(prefix="millstream-bench-"))), None
+            if (limits := scenarios[0].volume) is not None:
+                turn_s = LEAD_IN_S + max(map(self._duration_s_of, scenarios))
+                size_mib = VOLUME_EXTRA_MIB + (round(limits.bytes_per_s * turn_s) >> 20)
+                directory /= "volume"
+                volume = stack.enter_context(loop_disk(directory, VOLUME_FILESYSTEM, limits, size_mib=size_mib))
+            yield _Setup(stack.enter_context(self._brokers(scenarios, directory)), directory, volume)
 
     @contextmanager
     def _brokers(self, scenarios: list[Scenario], directory: Path) -> Iterator[dict[str, UnderTest]]:
@@ -87,32 +113,35 @@ class Suite:
                 server.start()
             yield servers
 
-    def _measure(self, scenario: Scenario, servers: dict[str, UnderTest], directory: Path) -> Rounds:
-        def take_turn(side: str, label: str, duration_s: float = self.duration_s) -> Figures:
+    def _measure(self, scenario: Scenario, setup: _Setup) -> Rounds:
+        def take_turn(scenario: Scenario, side: str, label: str, duration_s: float) -> Figures:
             self._turn_count += 1
             topic = f"{scenario.name}{self._turn_count}"
-            turn = Turn(servers[SIDES[side].broker], topic, SIDES[side].topic_configs, duration_s, directory)
+            server = setup.servers[SIDES[side].broker]
+            turn = Turn(server, topic, SIDES[side].topic_configs, duration_s, setup.directory)
             with time_limit(TURN_LIMIT_S + duration_s, f"the turn of {side}"):
-                figures = _take_turn(scenario, turn, servers.values())
+                figures = _take_turn(scenario, turn, setup)
             self.say(f"{scenario.name:<14}{label:<9}{side:<14}{describe_turn(scenario.metric, figures)}")
             return figures
 
         sides = self._sides_of(scenario)
-        if scenario.warms_up and "kafka" in sides:
+        warming = replace(scenario, load=scenario.warm_up_load or scenario.load)
+        if scenario.warms_up and "kafka" in sides and warming.load not in setup.warm_loads:
             turn_s = WARM_UP_TURN_S * scenario.nodes
-            warm_up(partial(take_turn, "kafka", "warm-up", turn_s), WARM_UP_LIMIT_S * scenario.nodes)
+            warm_up(partial(take_turn, warming, "kafka", "warm-up", turn_s), scenario.warm_up_limit_s * scenario.nodes)
+            setup.warm_loads.add(warming.load)
         rounds: Rounds = {side: [] for side in sides}
         for number in range(self.rounds * scenario.round_factor):
             for side in reversed(sides) if number % 2 else sides:
-                rounds[side].append(take_turn(side, f"round {number + 1}"))
+                rounds[side].append(take_turn(scenario, side, f"round {number + 1}", self._duration_s_of(scenario)))
         return rounds
 
 
-def _take_turn(scenario: Scenario, turn: Turn, servers: Collection[UnderTest]) -> Figures:
+def _take_turn(scenario: Scenario, turn: Turn, setup: _Setup) -> Figures:
     os.sync()
     if scenario.writes_much:
         warm_free_memory()
-    noise = NoiseMeter(lambda: sum(server.cpu_s() for server in servers))
+    noise = NoiseMeter(setup.cpu_s)
     began, compiled_s = time.monotonic(), turn.server.compiler_cpu_s()
     figures = scenario.load(turn)
     figures["others_cores"] = noise.others_cores()

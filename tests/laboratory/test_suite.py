@@ -9,8 +9,23 @@ import pytest
 from style.source_files import ROOT
 
 from laboratory import results
-from laboratory.performance_page import headline, missing, render, render_consumers, render_single_records
-from laboratory.scenarios import ALL_SCENARIOS, CONSUMER_SCENARIOS, SCENARIOS, SIDES, SINGLE_RECORD_SCENARIOS
+from laboratory.performance_page import (
+    headline,
+    missing,
+    render,
+    render_consumers,
+    render_single_records,
+    render_speed,
+    render_volume,
+)
+from laboratory.scenarios import (
+    ALL_SCENARIOS,
+    CONSUMER_SCENARIOS,
+    SCENARIOS,
+    SIDES,
+    SINGLE_RECORD_SCENARIOS,
+    VOLUME_SCENARIOS,
+)
 from laboratory.suite import COMPILING_CORES_MAX, Suite, warm_up
 from laboratory.turn import require_all_records
 from millstream.broker.tools.bench.cluster import BenchError
@@ -71,11 +86,13 @@ def test_headline_counts_the_slower_loads_and_has_both_comparisons():
     found["batches"]["kafka-durable"][0]["records_per_s"] = 0.25
     found["latency"]["kafka"][0]["p99_us"] = 3.0
     found["start"]["kafka"][0]["start_s"] = 0.1
+    on_volume = {"volume-50": rounds_of("p99_us", durable=[4e4], kafka=[1e4])}
 
-    text = headline({"scenarios": found})
+    text = headline({"scenarios": found}, {"scenarios": on_volume})
 
     assert "slower than Kafka as shipped in 1 of " in text
     assert f"| {BY_NAME['batches'].title} | 1 records/s | 0.50 (0.50–0.50) | 4.00 (4.00–4.00) |" in text
+    assert "50 MB/s on a small cloud volume | 40 ms | 0.25 (0.25–0.25) | not measured |" in text
 
 
 @pytest.mark.parametrize(("compiling", "limit_s", "turns"), [([0.0, 0.5, 0.0, 1.0], 600.0, 3), ([1.0] * 3, 0.0, 2)])
@@ -145,7 +162,9 @@ def test_scenario_measures_millstream(name):
 @pytest.mark.parametrize("page", ["docs/PERFORMANCE.md", "README.md"])
 def test_page_shows_the_stored_results(page):
     stored, text = results.load(ROOT / "docs" / "performance.json"), (ROOT / page).read_text()
+    on_volume = results.load(ROOT / "docs" / "performance-volume.json")
 
-    assert missing(stored) == []
+    assert missing(stored) == missing(on_volume, VOLUME_SCENARIOS) == []
+    assert render_speed(render_volume(text, on_volume), stored, on_volume) == text
     assert render(text, stored) == text
     assert render_single_records(text, results.load(ROOT / "docs" / "performance-single-records.json")) == text
