@@ -4,7 +4,7 @@ A commit costs as much processor time as many small requests, so a busy event lo
 
 | at the end of an event-loop iteration | the commit begins |
 |---|---|
-| the loop is not busy, the commit is large, or many requests wait for it | at once |
+| few entries are not durable yet | at once |
 | otherwise | when the loop has no more requests, and after a few iterations at the latest |
 
 A running commit delays it further, unless `overlap` lets several run.
@@ -19,28 +19,22 @@ from __future__ import annotations
 import math
 
 from millstream.broker.durability.sync_overlap import SyncOverlap
-from millstream.broker.event_loop.loop_iteration import may_gather
+from millstream.broker.event_loop.loop_iteration import GATHERED_ITERATIONS
 
-# With this many entries waiting, or while the event loop is busy, a commit is delayed to collect more.
+# With this many entries waiting, a commit is delayed to collect more.
 DELAYED_ENTRIES_MIN = 8
-# A commit of at least this size is not delayed. Copying its bytes costs more than starting the commit.
-LARGE_COMMIT_BYTES_MIN = 64 * 1024
-# A commit begins when this many requests wait for it, so that the event loop has others to handle during its sync.
-MANY_REQUESTS_MIN = 40
-# An event-loop iteration that appends this much, about ten single records, shows that the loop is busy.
-# It counts as busy until this many iterations have appended less.
-BUSY_BYTES_MIN = 4 * 1024
-BUSY_ITERATIONS = 16
 # The time of a larger commit shows the bandwidth of the disk, which overlapping syncs do not raise.
 MEASURED_BYTES_MAX = 256 * 1024
 
 # If a log has this many bytes in a commit, its segment is synced, and the journal only refers to the records.
 SEGMENT_ONLY_BYTES_MIN = 256 * 1000
-# The same on a saturated disk. Cloud volumes allow about one request for each 40 KB of their bandwidth.
-SATURATED_SEGMENT_ONLY_BYTES_MIN = 48 * 1000
+# The same on a saturated disk. A cloud volume allows one request for about 40 KB, which a copy of half as much costs.
+SATURATED_SEGMENT_ONLY_BYTES_MIN = 24 * 1000
 # The disk is saturated if a commit takes this many times as long as the quickest one, and this much more.
 SATURATED_FACTOR = 3
 SATURATED_EXTRA_S = 0.002
+# It stays so for this many commits, because a small, quick one often follows each large one.
+SATURATED_COMMITS = 4
 
 
 class CommitPolicy:
@@ -50,32 +44,19 @@ class CommitPolicy:
         self.overlap = SyncOverlap()
         # If smaller commits are slow, bandwidth is not the cause, and further syncs would make them slower.
         self.commit_bytes_min = self.segment_only_bytes_min = SEGMENT_ONLY_BYTES_MIN
-        # For how many more iterations with appends the event loop counts as busy.
-        self._busy_iterations = 0
         self._delayed_iterations = 0
-        self._delayed_requests = 0
         self._quickest_s = math.inf
+        self._saturated_commits = 0
 
-    def begins_at_once(self, new_bytes: int, entry_count: int, request_count: int) -> bool:
-        """Call it after each iteration with appends. If False, ask `waits_longer` in each of the next iterations.
+    def begins_at_once(self, entry_count: int) -> bool:
+        """Call it after each iteration with appends. If False, ask `waits_longer` in each of the next iterations."""
+        return entry_count < DELAYED_ENTRIES_MIN
 
-        `entry_count` entries are not durable yet. `request_count` new requests wait for nothing but the disk."""
-        if new_bytes >= BUSY_BYTES_MIN:
-            self._busy_iterations = BUSY_ITERATIONS
-        elif self._busy_iterations:
-            self._busy_iterations -= 1
-        is_busy = self._busy_iterations or entry_count >= DELAYED_ENTRIES_MIN
-        self._delayed_requests += request_count
-        if is_busy and new_bytes < LARGE_COMMIT_BYTES_MIN and self._delayed_requests < MANY_REQUESTS_MIN:
-            return False
-        self._delayed_requests = 0
-        return True
-
-    def waits_longer(self, has_requests: bool, waited_s: float) -> bool:
-        if has_requests and may_gather(self._delayed_iterations, waited_s):
+    def waits_longer(self, has_requests: bool) -> bool:
+        if has_requests and self._delayed_iterations < GATHERED_ITERATIONS:
             self._delayed_iterations += 1
             return True
-        self._delayed_iterations = self._delayed_requests = 0
+        self._delayed_iterations = 0
         return False
 
     def commit_ended(self, took_s: float, frame_bytes: int, is_plain: bool, began_alone: bool) -> None:
@@ -85,6 +66,9 @@ class CommitPolicy:
         if frame_bytes and took_s < self._quickest_s:
             self._quickest_s = took_s
         if took_s > SATURATED_FACTOR * self._quickest_s + SATURATED_EXTRA_S:
+            self._saturated_commits = SATURATED_COMMITS
             self.segment_only_bytes_min = SATURATED_SEGMENT_ONLY_BYTES_MIN
-        else:
-            self.segment_only_bytes_min = SEGMENT_ONLY_BYTES_MIN
+        elif self._saturated_commits:
+            self._saturated_commits -= 1
+            if not self._saturated_commits:
+                self.segment_only_bytes_min = SEGMENT_ONLY_BYTES_MIN

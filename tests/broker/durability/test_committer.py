@@ -12,12 +12,7 @@ import pytest
 from simulation import SimulatedFilesystem
 
 from millstream.broker.durability import SEGMENT_ONLY_BYTES_MIN, Committer, IntervalCommitter, PageCache, Reference
-from millstream.broker.durability.commit_policy import (
-    BUSY_BYTES_MIN,
-    DELAYED_ENTRIES_MIN,
-    LARGE_COMMIT_BYTES_MIN,
-    MANY_REQUESTS_MIN,
-)
+from millstream.broker.durability.commit_policy import DELAYED_ENTRIES_MIN
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.platform.platform import Platform, WorkerThread
 from millstream.wal import Journal, StorageError, SyncFailed
@@ -46,49 +41,19 @@ def test_callbacks_run_in_order_and_before_catch_up_returns() -> None:
     asyncio.run(scenario())
 
 
-def test_large_commit_begins_before_the_next_iteration() -> None:
-    async def scenario() -> None:
-        has_begun, disk = threading.Event(), SimulatedFilesystem()
-        committer = committer_on(disk, [])
-        disk.before_operation = lambda operation, path: has_begun.set()
-        committer.start()
-        for _ in range(DELAYED_ENTRIES_MIN):
-            committer.append(1, [bytes(LARGE_COMMIT_BYTES_MIN // DELAYED_ENTRIES_MIN)], lambda: None)
-
-        committer.wake()
-
-        assert has_begun.wait(60)  # blocks the event loop
-        committer.stop()
-
-    asyncio.run(scenario())
-
-
-def test_large_append_to_a_segment_is_not_delayed_when_the_loop_is_busy() -> None:
-    async def scenario() -> None:
-        has_begun, committer = threading.Event(), committer_on(SimulatedFilesystem(), [])
-        committer.start()
-        committer.append(1, [bytes(BUSY_BYTES_MIN)], lambda: None)
-        commit_references(committer, [has_begun.set], [])
-
-        committer.wake()
-
-        assert has_begun.wait(60)  # blocks the event loop
-        committer.stop()
-
-    asyncio.run(scenario())
-
-
-def test_busy_loop_delays_each_commit_only_until_many_requests_wait_for_it() -> None:
+@pytest.mark.parametrize(("count", "is_delayed"), [(DELAYED_ENTRIES_MIN - 1, False), (DELAYED_ENTRIES_MIN, True)])
+def test_commit_of_few_entries_begins_before_the_next_iteration(count: int, is_delayed: bool) -> None:
     async def scenario() -> None:
         committer = committer_on(SimulatedFilesystem(), [])
         committer.start()
-        for _ in range(3):
-            committer.append(1, [bytes(BUSY_BYTES_MIN)], lambda: None)
-            committer.wake(MANY_REQUESTS_MIN - 1)
-            assert committer.journal.has_queued
-            committer.wake(1)
-            assert not committer.journal.has_queued
-            await committer.catch_up()
+        for _ in range(count):
+            committer.append(1, [b"x"], lambda: None)
+
+        committer.wake()
+
+        assert committer.journal.has_queued == is_delayed
+        await asyncio.sleep(0)  # an iteration without requests
+        assert not committer.journal.has_queued
         committer.stop()
 
     asyncio.run(scenario())
