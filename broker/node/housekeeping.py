@@ -43,15 +43,9 @@ logger = logging.getLogger(__name__)
 
 # A checkpoint is made when the journal has grown by this size. Recovery replays that much in about a second.
 JOURNAL_BYTES_PER_CHECKPOINT = 128 * 1024 * 1024
-# A periodic checkpoint goes slowly, so that clients hardly notice it: for half of its interval, for this time at most,
-# and until the journal has grown by this size.
-CHECKPOINT_PACED_MS_MAX = 30_000
-JOURNAL_BYTES_PACED_MAX = 2 * JOURNAL_BYTES_PER_CHECKPOINT
 # Backups postpone checkpoints, unless the journal has grown by this size.
 JOURNAL_BYTES_DURING_BACKUP_MAX = 16 * 1024 * 1024 * 1024
 CHECKPOINT_CHECK_S = 1.0
-# Each piece of a spare segment delays the commits beside it, so only one is written in this time.
-SPARE_PIECE_PERIOD_MS = 20
 # Delay before a failed checkpoint is repeated: short enough to recover soon, long enough to spare a failing disk.
 CHECKPOINT_RETRY_MS = 5_000
 # How often the node tries to open offline partitions.
@@ -155,15 +149,12 @@ class Housekeeping:
         """Returns early on a full disk, which has no room for zeros, and if the journal needs a checkpoint.
 
         A journal that grows so fast gets its spares from that checkpoint."""
-        loop = asyncio.get_running_loop()
         while self._journal.wants_spare and not self._logs.disk.reserve.is_in_use:
-            next_piece_s = loop.time() + SPARE_PIECE_PERIOD_MS / 1000
             async with self._checkpoint_lock:  # `compact_everything` trims the journal, which may delete the spare
                 if self._journal.wants_spare:
                     await in_worker(self._write_spare_piece)
             if self._grown_bytes >= JOURNAL_BYTES_PER_CHECKPOINT:
                 return
-            await asyncio.sleep(next_piece_s - loop.time())
 
     def _write_spare_piece(self) -> None:
         with self._logs.disk.volume.step(Work.SPARE, PIECE_BYTES):
@@ -186,25 +177,13 @@ class Housekeeping:
         self._schedule_checkpoint()
         try:
             async with self._checkpoint_lock:
-                await self._checkpoint(self._end_of_pacing())
+                await self._checkpoint()
         except StorageError as error:
             self._checkpoint_failed(error)
         else:
             if self._checkpoint_failure:
                 logger.warning("checkpoints succeed again, and the journal no longer grows")
             self._checkpoint_failure = ""
-
-    def _end_of_pacing(self) -> Callable[[], bool]:
-        """Returns a function for any thread, which says whether the checkpoint that begins now must hurry."""
-        paced_ms = min(self._config().log_flush_offset_checkpoint_interval_ms // 2, CHECKPOINT_PACED_MS_MAX)
-        deadline_ms, task = self._clock.monotonic_ms() + paced_ms, asyncio.current_task()
-        assert task is not None, "a coroutine calls this"
-        return lambda: (
-            self._clock.monotonic_ms() >= deadline_ms
-            or self._grown_bytes > JOURNAL_BYTES_PACED_MAX
-            or self._logs.disk.reserve.is_in_use
-            or task.cancelling() > 0  # the node stops
-        )
 
     def _checkpoint_failed(self, error: StorageError) -> None:
         """Schedule another attempt after a failed checkpoint.
@@ -222,13 +201,14 @@ class Housekeeping:
                 "no checkpoint could be made, so the journal grows; trying again every %d s: %s", retry_s, error
             )
 
-    async def _checkpoint(self, is_urgent: Callable[[], bool] = lambda: True) -> None:
+    async def _checkpoint(self) -> None:
         """Sync all logs, and remove what the journal no longer needs."""
         # Records are written to their segment before they are added to the journal. So the segments contain the records
         # of all journal entries before `next_sequence`.
         steps = self._logs.begin_checkpoint_steps(self._journal.next_sequence)
-        checkpoint = await self._slices.run_paced(steps, is_urgent)
-        await self._sync(checkpoint, is_urgent)
+        threads_max = self._logs.disk.volume.sync_threads_from_now()
+        checkpoint = await self._slices.run_paced(steps, is_urgent=lambda: threads_max() > 1)
+        await self._sync(checkpoint)
         await in_worker(self._journal.trim, checkpoint.sequence)
         self._journal_bytes_kept = self._journal.size_bytes
         self._has_kept_journal = not checkpoint.sequence
@@ -252,12 +232,12 @@ class Housekeeping:
             except StorageError as error:
                 self._checkpoint_failed(error)
 
-    async def _sync(self, checkpoint: Checkpoint, is_urgent: Callable[[], bool] = lambda: True) -> None:
+    async def _sync(self, checkpoint: Checkpoint) -> None:
         """Sync the files of a checkpoint. The caller holds `_checkpoint_lock`."""
         # The recovery points must not be ahead of the synced journal. After a crash and a truncation, the replay could
         # otherwise mistake old records for new ones at the same offsets.
         await self._journal_caught_up()
-        await in_worker(checkpoint.run, is_urgent)
+        await in_worker(checkpoint.run)
 
     # --- retention ---------------------------------------------------------------------------------------------
 

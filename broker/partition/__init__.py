@@ -1,6 +1,7 @@
 """The partitions of this node. `Partition` is one of them; `PartitionTable` creates them from the metadata image."""
 
 from millstream.broker.log.log_config import LogConfigs
+from millstream.broker.partition.bulk_records import BulkRecords
 from millstream.broker.partition.follower import FollowerRole, TruncationSteps
 from millstream.broker.partition.high_watermark_file import (
     HIGH_WATERMARKS,
@@ -13,7 +14,6 @@ from millstream.broker.partition.isr import FollowerProgress
 from millstream.broker.partition.large_batches import LargeBatches
 from millstream.broker.partition.leader import LeaderRole, Promise, Proposal
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
-from millstream.broker.partition.mirrored_records import MirroredRecords
 from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.remote_records import RemoteBatches, RemoteRecords, TieredStorage
 from millstream.broker.partition.replica_files import ReplicaFiles
@@ -23,6 +23,7 @@ from millstream.broker.partition.truncation_queue import TruncationQueue, trunca
 
 __all__ = [
     "HIGH_WATERMARKS",
+    "BulkRecords",
     "FollowerProgress",
     "FollowerRole",
     "HighWatermarkCheckpoint",
@@ -31,7 +32,6 @@ __all__ = [
     "LeaderRole",
     "LogConfigs",
     "LogDirectorySync",
-    "MirroredRecords",
     "Partition",
     "PartitionTable",
     "Promise",

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Protocol
 
 from millstream.broker.config.definition import LONG_MAX
@@ -14,7 +15,7 @@ from millstream.broker.durability import Committer, Durability, Reference
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.log import PartitionLog, journal_entries
 from millstream.broker.partition.committed_bytes import CommittedBytes
-from millstream.broker.platform.volume_budget import STEP_BYTES_MIN
+from millstream.broker.platform.volume_budget import SMALL_STEP_BYTES_MIN, write_back_bytes_min
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
@@ -46,6 +47,7 @@ class RecordWriter:
         "_truncation_count",
         "_unflushed_records",
         "_unwritten_bytes",
+        "_unwritten_since",
         "committed_bytes",
         "durable_end_offset",
     )
@@ -64,8 +66,9 @@ class RecordWriter:
         self._refusal = ""
         # Records since the last sync that `flush.messages` required.
         self._unflushed_records = 0
-        # Bytes since the last request for a write-back.
+        # Bytes since the last request for a write-back, and `Volume.committed_bytes` at that time.
         self._unwritten_bytes = 0
+        self._unwritten_since = log.disk.volume.committed_bytes
         self.committed_bytes = CommittedBytes()
 
     def write_out(self) -> bool:
@@ -95,13 +98,20 @@ class RecordWriter:
             if log.config.has_flush_limit:
                 self._apply_flush_limits(record_count)
             self._unwritten_bytes += size_bytes
-            if self._unwritten_bytes >= STEP_BYTES_MIN:
-                self._unwritten_bytes = 0
-                durability.write_back(log, log.prepare_write_back)
+            if self._unwritten_bytes >= SMALL_STEP_BYTES_MIN:
+                self._write_back_if_due()
         if self._refusal and not log.is_closed:
             self._refusal = ""
             logger.warning("%s accepts writes again", log)
         return len(entry) > 0
+
+    def _write_back_if_due(self) -> None:
+        log = self._log
+        committed_bytes = log.disk.volume.committed_bytes
+        bytes_min = write_back_bytes_min(committed_bytes - self._unwritten_since)
+        if self._unwritten_bytes >= bytes_min:
+            self._unwritten_bytes, self._unwritten_since = 0, committed_bytes
+            self._host.durability.write_back(log, partial(log.prepare_write_back, bytes_min))
 
     def _apply_flush_limits(self, record_count: int) -> None:
         """As in Kafka, the write that reaches `flush.messages` is synced before it is acknowledged."""

@@ -1,7 +1,11 @@
-"""The disk of a node, as all threads share it. It makes their steps wait for `VolumeBudget`, and counts them."""
+"""The disk of a node, as all threads share it.
+
+It makes their steps wait for `VolumeBudget`, counts them, and knows whether the segments may have lost records.
+"""
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from collections import deque
@@ -10,6 +14,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from millstream.broker.platform.volume_budget import VolumeBudget, Work
+
+logger = logging.getLogger(__name__)
 
 # A step begins after this wait in any case. One file that cannot be read then does not stop the work on all others.
 STEP_WAIT_S_MAX = 1.0
@@ -28,6 +34,8 @@ class Volume:
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
         self.usage = {work: Usage() for work in Work}
+        # The first failed sync of a log, or "". Until a restart, only the journal is sure to have all records.
+        self.sync_failure = ""
         self._commits = self.usage[Work.COMMIT]
         self._now_s = monotonic_s
         self._budget = VolumeBudget()
@@ -40,6 +48,21 @@ class Volume:
         self._budget.commit_ended(self._now_s())
         self._commits.size_bytes += size_bytes
         self._commits.waited_s += took_s
+
+    @property
+    def committed_bytes(self) -> int:
+        return self._commits.size_bytes
+
+    def sync_threads_from_now(self) -> Callable[[], int]:
+        """For a checkpoint that begins now. Any thread may call the result, see `VolumeBudget.sync_threads`."""
+        began_bytes = self.committed_bytes
+        return lambda: self._budget.sync_threads(self.committed_bytes - began_bytes, self._now_s())
+
+    def sync_failed(self, error: BaseException) -> None:
+        """Any thread. The cause is logged here, because nothing waits for some of these threads."""
+        if not self.sync_failure:
+            self.sync_failure = str(error) or type(error).__name__
+            logger.error("a sync of the segments has failed: %s", self.sync_failure)
 
     @property
     def step_bytes(self) -> int:

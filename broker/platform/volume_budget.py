@@ -6,10 +6,10 @@ held back. All other work comes in steps, and each class of work may have only a
 - A commit waits behind a few steps, however much work there is. It then takes all records that arrived meanwhile.
 - No class waits for another one, so none starves, and together they get all that the commits leave.
 
-| the disk | bytes in a step |
-|---|---|
-| had no commit for `SHARED_S` | `STEP_BYTES_MAX` |
-| is shared with commits | from `STEP_BYTES_MIN` on: doubled after a quick step, halved after a slow one |
+| the disk | bytes in a step | threads of a checkpoint |
+|---|---|---|
+| had no commit for `SHARED_S` | `STEP_BYTES_MAX` | `SYNC_THREADS_MAX` |
+| is shared with commits | doubled after a quick step, halved after a slow one | one, and more as the journal grows |
 """
 
 from __future__ import annotations
@@ -23,6 +23,13 @@ STEP_BYTES_MAX = 8 * 1024 * 1024
 QUICK_STEP_S = 0.001
 SLOW_STEP_S = 0.003
 SHARED_S = 1.0
+# Logs that grow slowly are written back in smaller steps. With many of them, the system would otherwise find hundreds
+# of megabytes after its own delay, and write them all at once.
+SMALL_STEP_BYTES_MIN = 32 * 1024
+SLOW_LOG_COMMITTED_BYTES = 32 * 1024 * 1024
+# File systems combine concurrent syncs, but further threads take requests to the disk and the GIL from commits.
+SYNC_THREADS_MAX = 8
+COMMITTED_BYTES_PER_SYNC_THREAD = 64 * 1024 * 1024
 
 
 class Work(Enum):
@@ -35,12 +42,13 @@ class Work(Enum):
     COMPACTION = "compaction"
     CHECK = "check"
     MIRROR = "mirror"
+    CATCH_UP = "catch_up"
     UPLOAD = "upload"
     READ = "read"
 
 
 # How many whole steps of a class may run at once, if more than one. These classes have several threads.
-_RUNNING_STEPS_MAX = {Work.READ: 2, Work.CHECKPOINT: 2, Work.MIRROR: 2}
+_RUNNING_STEPS_MAX = {Work.READ: 2, Work.CHECKPOINT: 2, Work.MIRROR: 2, Work.CATCH_UP: 2}
 
 
 class VolumeBudget:
@@ -60,6 +68,12 @@ class VolumeBudget:
     def step_bytes(self, now_s: float) -> int:
         return self._shared_step_bytes if now_s < self._shared_until_s else STEP_BYTES_MAX
 
+    def sync_threads(self, committed_bytes: int, now_s: float) -> int:
+        """How many threads a checkpoint may use, if commits have written this much since it began."""
+        if now_s >= self._shared_until_s:
+            return SYNC_THREADS_MAX
+        return min(1 + committed_bytes // COMMITTED_BYTES_PER_SYNC_THREAD, SYNC_THREADS_MAX)
+
     def may_begin(self, work: Work, size_bytes: int, now_s: float) -> bool:
         running_bytes = self._running_bytes[work]
         bytes_max = _RUNNING_STEPS_MAX.get(work, 1) * self.step_bytes(now_s)
@@ -75,3 +89,8 @@ class VolumeBudget:
             self._shared_step_bytes = min(2 * step_bytes, SHARED_STEP_BYTES_MAX)
         elif took_s > SLOW_STEP_S and size_bytes <= step_bytes:
             self._shared_step_bytes = max(step_bytes // 2, STEP_BYTES_MIN)
+
+
+def write_back_bytes_min(committed_bytes: int) -> int:
+    """The bytes that a log needs for a step, if commits of all logs have written this much since its last one."""
+    return STEP_BYTES_MIN if committed_bytes < SLOW_LOG_COMMITTED_BYTES else SMALL_STEP_BYTES_MIN

@@ -9,7 +9,8 @@ from functools import partial
 from zlib import crc32
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.partition import MirroredRecords, Partition, PartitionTable
+from millstream.broker.partition import BulkRecords, Partition, PartitionTable
+from millstream.broker.platform.volume_budget import Work
 from millstream.broker.replication.fetch_session_handler import FetchBounds
 from millstream.broker.replication.fetcher import FetcherLimits
 from millstream.broker.replication.followed import Append
@@ -45,7 +46,8 @@ class Lanes:
         self._is_in_sync = is_in_sync
         self._config = config
         self._known_limits: dict[bool, tuple[BrokerConfig, FetcherLimits]] = {}
-        self._bulk = Lane("copies", self._bulk_limits, bulk_appends.append)
+        self._bulk = Lane("copies", self._bulk_limits, partial(bulk_appends.append, Work.MIRROR))
+        self._append_catching_up = partial(bulk_appends.append, Work.CATCH_UP)
 
     def of(self, partition: Partition) -> Lane:
         if partition.mirror:
@@ -54,7 +56,7 @@ class Lanes:
         has_all = partition.following is not None and partition.following.has_all
         if has_all or self._is_in_sync(partition):
             return Lane(str(number), partial(self._limits, wants_window=True), Partition.append_as_follower)
-        return Lane(f"{number}-catch-up", self._limits, Partition.append_as_follower)
+        return Lane(f"{number}-catch-up", self._limits, self._append_catching_up)
 
     def _limits(self, *, wants_window: bool = False) -> FetcherLimits:
         config = self._config()
@@ -81,36 +83,36 @@ class Lanes:
 
 
 class BulkAppends:
-    """Appends what a follower fetches for mirrored partitions, and owns the tasks that sync large appends."""
+    """Appends what a follower fetches while no producer waits for it, and owns the tasks that sync large appends."""
 
     def __init__(self, partitions: PartitionTable, loop: asyncio.AbstractEventLoop) -> None:
         self._partitions = partitions
         self._loop = loop
         self._syncing: set[asyncio.Task[None]] = set()
 
-    def append(self, partition: Partition, records: bytes | memoryview) -> None:
+    def append(self, work: Work, partition: Partition, records: bytes | memoryview) -> None:
         """Like `Partition.append_as_follower`. Raises KafkaError and StorageError."""
-        mirrored = MirroredRecords(partition, self._partitions)
+        bulk = BulkRecords(partition, self._partitions, work)
         try:
-            mirrored.append(records)
+            bulk.append(records)
         except KafkaError:
             # The batches before the invalid one were appended, and must still become durable.
-            mirrored.journal()
+            bulk.journal()
             raise
-        if mirrored.needs_sync:
-            syncing = self._loop.create_task(_journal_synced(mirrored))
+        if bulk.needs_sync:
+            syncing = self._loop.create_task(_journal_synced(bulk))
             self._syncing.add(syncing)
             syncing.add_done_callback(self._syncing.discard)
         else:
-            mirrored.journal()
+            bulk.journal()
 
     async def finish(self) -> None:
         """Wait for the running syncs. Call it when the fetchers have stopped."""
         await asyncio.gather(*self._syncing, return_exceptions=True)
 
 
-async def _journal_synced(mirrored: MirroredRecords) -> None:
+async def _journal_synced(bulk: BulkRecords) -> None:
     try:
-        await mirrored.sync()
+        await bulk.sync()
     finally:
-        mirrored.journal()
+        bulk.journal()

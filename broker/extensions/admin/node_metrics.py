@@ -124,7 +124,8 @@ def _volume(volume: Volume) -> Iterator[str]:
     yield from family(
         "millstream_disk_bytes_total",
         "Bytes written to the disk or read from it, by `work`: commit (what producers wait for), write_back and "
-        "checkpoint (segments), spare (new WAL files), compaction, check, mirror, upload, and read (old records).",
+        "checkpoint (segments), spare (new WAL files), compaction, check, mirror, catch_up, upload, "
+        "and read (old records).",
         [(work, usage.size_bytes) for work, usage in usages],
     )
     yield from family(

@@ -19,8 +19,9 @@ from millstream.broker.extensions.mirrors.source_reader import Fetched, Position
 from millstream.broker.log import AppendOrigin, Truncation, awaited, journal_entries
 from millstream.broker.metadata import MirrorEvent, MirrorEventKind, MirrorPartition
 from millstream.broker.metadata.mirrors import EVENTS_MAX
-from millstream.broker.partition import MirroredRecords, Partition, PartitionTable, restart_at
+from millstream.broker.partition import BulkRecords, Partition, PartitionTable, restart_at
 from millstream.broker.partition.truncation import truncation_offset
+from millstream.broker.platform.volume_budget import Work
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import (
     ControlType,
@@ -78,7 +79,7 @@ class MirroredPartition:
         self.events: list[tuple[MirrorEventKind, int, int]] = []
         # Whether a fetch has succeeded, which confirms that the copy's log does not diverge from the source's.
         self.has_compared = False
-        self.records = MirroredRecords(partition, partitions)
+        self.records = BulkRecords(partition, partitions, Work.MIRROR)
         # The source's high watermark in an earlier response, and the time of that response. When the copy reaches the
         # offset, it counts as complete as of that time, and this becomes None.
         self._awaited: tuple[int, float] | None = None

@@ -128,8 +128,6 @@ class CheckpointFiles:
         # has their entries.
         self._begun_creation_ids: dict[TopicIdPartition, int] = {}
         self._written_creation_ids: dict[TopicIdPartition, int] = {}
-        # The first failure of a sync, after which the segments may lack records. It stays until a restart.
-        self.sync_failure = ""
         # Deleted partitions that are still listed in the files.
         self._outdated: set[TopicPartition] = set()
         # Whether a file may differ from the contents in memory, as after a failed write.
@@ -146,14 +144,6 @@ class CheckpointFiles:
             (EMPTY_PRODUCER_STATES, self.empty_until),
             (CLEANER_OFFSETS, self.cleaned_until),
         ]
-
-    def sync_failed(self, error: BaseException) -> None:
-        """Record and log the first failed sync of a segment.
-
-        Can be called from any thread. The cause is logged here, because nobody waits for some of these threads."""
-        if not self.sync_failure:
-            self.sync_failure = str(error) or type(error).__name__
-            logger.error("a sync of the segments has failed: %s", self.sync_failure)
 
     def _tables(self) -> dict[str, Table]:
         return dict(self._files()) | {EPOCH_CHECKSUMS: self.epoch_checksums, CLOSED_SIZES: self.closed_sizes}

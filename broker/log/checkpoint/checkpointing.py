@@ -9,6 +9,7 @@ checkpoint takes its work over.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
@@ -20,11 +21,8 @@ from millstream.broker.log.files.partition_directory import DelayedDeletions, Pa
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.wal import StorageError, SyncFailed
 
-# An urgent checkpoint syncs in up to `SYNC_THREADS` threads, because file systems combine concurrent syncs. It gets a
-# further thread for each `LOGS_FOR_THREADS` logs. Fewer logs have more new bytes each, and commits wait behind all
-# bytes that are being synced.
-SYNC_THREADS = 8
-LOGS_FOR_THREADS = 64
+# The logs that one thread syncs in a round. Before each round, the volume says how many threads there may be.
+LOGS_PER_THREAD = 64
 
 
 class Checkpoint:
@@ -42,28 +40,29 @@ class Checkpoint:
         self.work: list[LogCheckpoint] = []
         self._files = files
         self._filesystem = disk.filesystem
+        self._volume = disk.volume
         self._is_current = is_current
         self._deletions = deletions
         self.sync_root = False
 
-    def run(self, is_urgent: Callable[[], bool] = lambda: True) -> None:
+    def run(self) -> None:
         """Sync all logs, then write the checkpoint files. Raises StorageError.
 
         After SyncFailed, this process must not checkpoint these files again: the kernel drops data that it could not
         write, so a second sync could succeed without it."""
         disk = Disk(self._filesystem, 4)
         try:
-            self._sync_logs(is_urgent)
+            self._sync_logs()
             if self.sync_root or any(work.changes.new_files for work in self.work):
                 disk.sync_directory(self._files.directory)
-            if failure := self._files.sync_failure:
+            if failure := self._volume.sync_failure:
                 # Another sync has failed and may have lost records. The kernel reports that only once, so the success
                 # of this checkpoint's syncs proves nothing.
                 raise SyncFailed(f"{failure}; only the journal has all records")
             self._publish(disk)
             self.work, self.sync_root = [], False
         except SyncFailed as error:
-            self._files.sync_failed(error)
+            self._volume.sync_failed(error)
             raise
         finally:
             disk.close()
@@ -74,34 +73,19 @@ class Checkpoint:
             if self._is_current(work.log):
                 work.return_changes()
 
-    def _sync_logs(self, is_urgent: Callable[[], bool]) -> None:
+    def _sync_logs(self) -> None:
+        threads_max = self._volume.sync_threads_from_now()
         _run_step(LogCheckpoint.write_new_files, self.work)
-        self._in_threads(LogCheckpoint.sync_files, is_urgent)
+        self._in_rounds(LogCheckpoint.sync_files, threads_max)
         _run_step(LogCheckpoint.rename_new_files, self.work)
-        self._in_threads(LogCheckpoint.sync_names, is_urgent)
+        self._in_rounds(LogCheckpoint.sync_names, threads_max)
 
-    def _in_threads(self, step: Callable[[LogCheckpoint], None], is_urgent: Callable[[], bool]) -> None:
-        """Run a `step` that waits for the disk for all logs.
-
-        Several threads take the disk and the GIL from clients, so one does the work until it `is_urgent`."""
+    def _in_rounds(self, step: Callable[[LogCheckpoint], None], threads_max: Callable[[], int]) -> None:
+        """Run a `step` that waits for the disk for all logs."""
         done_count = 0
-        while done_count < len(self.work) and not is_urgent():
-            _run_step(step, [self.work[done_count]])
-            done_count += 1
-        rest = self.work[done_count:]
-        count = min(1 + len(rest) // LOGS_FOR_THREADS, SYNC_THREADS)
-        if count == 1:
-            _run_step(step, rest)
-            return
-        with ThreadPoolExecutor(count, "checkpoint") as threads:
-            parts = [rest[first::count] for first in range(count)]
-            done = [threads.submit(_run_step, step, part) for part in parts]
-        failures = [failure for part in done if isinstance(failure := part.exception(), StorageError)]
-        # Raise a SyncFailed in preference to other errors: those can be retried, but a failed sync cannot.
-        for failure in sorted(failures, key=lambda failure: not isinstance(failure, SyncFailed)):
-            raise failure
-        for part in done:
-            part.result()
+        while works := self.work[done_count : done_count + threads_max() * LOGS_PER_THREAD]:
+            _run_in_threads(step, works, math.ceil(len(works) / LOGS_PER_THREAD))
+            done_count += len(works)
 
     def _publish(self, disk: Disk) -> None:
         with self._files.lock:
@@ -113,6 +97,20 @@ class Checkpoint:
         _run_step(lambda work: work.discard_files(self._deletions), current)
 
 
+def _run_in_threads(step: Callable[[LogCheckpoint], None], works: list[LogCheckpoint], count: int) -> None:
+    if count == 1:
+        _run_step(step, works)
+        return
+    with ThreadPoolExecutor(count, "checkpoint") as threads:
+        done = [threads.submit(_run_step, step, works[first::count]) for first in range(count)]
+    failures = [failure for part in done if isinstance(failure := part.exception(), StorageError)]
+    # Raise a SyncFailed in preference to other errors: those can be retried, but a failed sync cannot.
+    for failure in sorted(failures, key=lambda failure: not isinstance(failure, SyncFailed)):
+        raise failure
+    for part in done:
+        part.result()
+
+
 def _run_step(step: Callable[[LogCheckpoint], None], works: list[LogCheckpoint]) -> None:
     """Run `step` for each log. Errors of a log that was deleted in the meantime do not matter."""
     for work in works:
@@ -122,7 +120,7 @@ def _run_step(step: Callable[[LogCheckpoint], None], works: list[LogCheckpoint])
             if work.log.is_closed:
                 continue
             if isinstance(error, SyncFailed):
-                work.log.sync_failed(error)  # at once, because the syncs of other threads may take long
+                work.log.disk.volume.sync_failed(error)  # at once, because the syncs of other threads may take long
             raise
 
 
@@ -155,7 +153,7 @@ class Checkpoints:
 
     def begin(self, logs: Sequence[PartitionLog] | None = None) -> Steps[Checkpoint]:
         """Begin a checkpoint of `logs`, or of all logs that have changed."""
-        if failure := self._files.sync_failure:
+        if failure := self._disk.volume.sync_failure:
             raise SyncFailed(f"{failure}; a failed sync cannot be repeated: restart this node to recover")
         self.take_back_work()
         # Fix the list of logs now. A log that changes later can wait for the next checkpoint, because this one does not

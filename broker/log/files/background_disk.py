@@ -7,7 +7,7 @@ from functools import partial
 
 from millstream.broker.log.files.disk import Buffer, Disk
 from millstream.broker.platform.page_cache import is_cached
-from millstream.broker.platform.volume_budget import STEP_BYTES_MIN, Work
+from millstream.broker.platform.volume_budget import Work
 
 
 class BackgroundDisk(Disk):
@@ -28,18 +28,12 @@ class BackgroundDisk(Disk):
 
     def append(self, path: str, buffers: Sequence[Buffer]) -> int:
         size_bytes = super().append(path, buffers)
-        self.write_back(path)
+        self.write_back(path, self._work)
         return size_bytes
 
     def sync(self, path: str) -> bool:
-        self.write_back(path)
+        self.write_back(path, self._work)
         if not (rest_bytes := self.unwritten_bytes(path)):
             return super().sync(path)
         with self.volume.step(self._work, rest_bytes):
             return super().sync(path)
-
-    def write_back(self, path: str) -> None:
-        """Write most of what the file has now to the disk. That does not make it durable."""
-        rest_bytes = self.unwritten_bytes(path)
-        while rest_bytes >= STEP_BYTES_MIN and (step_bytes := self.write_step(path, self._work)):
-            rest_bytes -= step_bytes

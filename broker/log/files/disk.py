@@ -376,12 +376,18 @@ class Disk:
         written = self._written_in(parent_of(path)).get(path)
         return 0 if written is None else written.unwritten_bytes
 
-    def write_step(self, path: str, work: Work) -> int:
-        """Write the oldest unwritten bytes to the disk, if they fill a step. Returns their number. Worker threads only.
+    def write_back(self, path: str, work: Work) -> None:
+        """Repeat `write_step` for what the file has now."""
+        rest_bytes = self.unwritten_bytes(path)
+        while rest_bytes >= STEP_BYTES_MIN and (step_bytes := self.write_step(path, work, STEP_BYTES_MIN)):
+            rest_bytes -= step_bytes
 
-        They are not durable, but a sync then has less to write. Fails like `sync`."""
+    def write_step(self, path: str, work: Work, bytes_min: int) -> int:
+        """Write the oldest unwritten bytes to the disk, if there are `bytes_min`. Returns their number.
+
+        They are not durable, but a sync then has less to write. Fails like `sync`. Worker threads only."""
         written = self._written_in(parent_of(path)).get(path)
-        if written is None or (unwritten_bytes := written.unwritten_bytes) < STEP_BYTES_MIN:
+        if written is None or (unwritten_bytes := written.unwritten_bytes) < bytes_min:
             return 0
         size_bytes = min(unwritten_bytes, self.volume.step_bytes)
         with self.volume.step(work, size_bytes):
@@ -450,7 +456,7 @@ class LogFilesystem:
 
     Open files stay usable. They belong to the log, even if its directory was renamed."""
 
-    __slots__ = ("_filesystem", "_is_closed", "_lock", "_sync_error", "written")
+    __slots__ = ("_filesystem", "_is_closed", "_lock", "written")
 
     def __init__(self, filesystem: Filesystem, written: dict[str, WrittenFile]) -> None:
         self._filesystem = filesystem
@@ -459,8 +465,6 @@ class LogFilesystem:
         # Held during each operation, so that `close` waits for running operations.
         self._lock = threading.Lock()
         self._is_closed = False
-        # The arguments of the OSError with which the sync of a directory has failed.
-        self._sync_error: tuple[object, ...] | None = None
 
     @property
     def is_closed(self) -> bool:
@@ -515,13 +519,13 @@ class LogFilesystem:
 
         After a failure, every later call fails, too. A checkpoint must not miss the error that a compaction got."""
         self._check(path)
-        if self._sync_error is not None:
-            raise OSError(*self._sync_error)
+        if (known := self.written.get(path)) is not None and known.error is not None:
+            raise OSError(*known.error.args)
         try:
             self._filesystem.sync_directory(path)
         except OSError as error:
             if error.errno not in _NOT_OPENED:
-                self._sync_error = error.args
+                self.written.setdefault(path, WrittenFile()).failed(error)
             raise
 
     def free_bytes(self, path: str) -> int:

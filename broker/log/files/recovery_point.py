@@ -52,11 +52,6 @@ class Lowering(NamedTuple):
 class OffsetFiles(Protocol):
     """The checkpoint files of the node, which `CheckpointFiles` implements. Their changes are durable on return."""
 
-    # The error message of a failed sync, or "" if no sync has failed. After a failure, segments may lack records.
-    sync_failure: str
-
-    def sync_failed(self, error: BaseException) -> None: ...
-
     def lower(self, disk: Disk, lowerings: Sequence[Lowering]) -> None: ...
 
     def restarted(self, disk: Disk, logs: Sequence[RecoverableLog]) -> None: ...

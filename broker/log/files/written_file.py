@@ -80,7 +80,7 @@ class WrittenFile:
                 try:
                     self._watch = writer.watch()
                 except OSError as error:
-                    self._failed(error)
+                    self.failed(error)
             if writer is not self._borrowed:
                 self._close(writer)
 
@@ -105,7 +105,7 @@ class WrittenFile:
             try:
                 operation(file)
             except OSError as error:
-                self._failed(error)
+                self.failed(error)
             finally:
                 with self._lock:
                     self._borrowed = None
@@ -132,8 +132,8 @@ class WrittenFile:
         try:
             file.close()
         except OSError as error:
-            self._failed(error)
+            self.failed(error)
 
-    def _failed(self, error: OSError) -> None:
+    def failed(self, error: OSError) -> None:
         # Store a copy. The traceback of the original refers to the watch.
         self.error = self.error or OSError(*error.args)

@@ -52,7 +52,7 @@ from millstream.broker.log.segments.segment import Segment
 from millstream.broker.log.segments.segment_check import report_failed_read
 from millstream.broker.log.segments.stored_slices import NEVER_STORED
 from millstream.broker.log.segments.synced_entries import SYNCED_EPOCHS_MAX, SegmentSync
-from millstream.broker.platform.volume_budget import Work
+from millstream.broker.platform.volume_budget import STEP_BYTES_MIN, Work
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import StorageError, SyncFailed
 
@@ -258,8 +258,10 @@ class PartitionLog:
 
         Running it before `write_out` takes this sync out of the group commit, so other appends do not wait for it.
         Returns None if the records must be written to the journal instead, see synced_entries.py."""
-        point, files = self.recovery, self.recovery.files
-        if self.creation_id == UNKNOWN_CREATION or point.has_new_start or files is None or files.sync_failure:
+        point = self.recovery
+        if self.creation_id == UNKNOWN_CREATION or point.has_new_start or point.files is None:
+            return None
+        if self.disk.volume.sync_failure:
             return None
         if self.segments[0].base_offset > point.offset:
             return None  # the producers of deleted segments that were never synced are only in the journal
@@ -269,9 +271,9 @@ class PartitionLog:
         """Returns a function for any thread, which makes all written records durable without the journal."""
         return self._queue_sync().run
 
-    def prepare_write_back(self) -> Callable[[], int]:
+    def prepare_write_back(self, bytes_min: int = STEP_BYTES_MIN) -> Callable[[], int]:
         """Returns a function for a worker thread, which does `Disk.write_step` for the active segment."""
-        return partial(self._syncs().write_step, self.segments.active.log_path, Work.WRITE_BACK)
+        return partial(self._syncs().write_step, self.segments.active.log_path, Work.WRITE_BACK, bytes_min)
 
     def _queue_sync(self) -> SegmentSync:
         sync = self._syncs()
@@ -279,11 +281,9 @@ class PartitionLog:
         return sync
 
     def _syncs(self) -> SegmentSync:
-        sync, files = self._segment_sync, self.recovery.files
-        assert files is not None, "the log manager has adopted the log"
-        if sync is None:
-            sync = self._segment_sync = SegmentSync(self.disk, lambda: files.sync_failure, files.sync_failed)
-        return sync
+        if self._segment_sync is None:
+            self._segment_sync = SegmentSync(self.disk)
+        return self._segment_sync
 
     def write_pending(self) -> None:
         """Write the appended batches. The next `write_out` still returns them for the journal."""
@@ -326,17 +326,8 @@ class PartitionLog:
             try:
                 self.disk.sync(path)
             except SyncFailed as error:
-                self.sync_failed(error)
+                self.disk.volume.sync_failed(error)
                 raise
-
-    def sync_failed(self, error: BaseException) -> None:
-        """Record that a sync of this log has failed.
-
-        The kernel reports a write error only once, so a later successful sync does not prove that the data is durable.
-
-        Can be called from any thread."""
-        if self.recovery.files is not None:
-            self.recovery.files.sync_failed(error)
 
     def _truncate(self, offset: int) -> str | None:
         self._segment_sync = None

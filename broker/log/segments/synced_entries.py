@@ -25,7 +25,8 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 from millstream.broker.log.files.disk import Disk, LogDisk
@@ -52,23 +53,9 @@ class SegmentSync:
     Call `add` and `enter` on the event loop. The other methods may be called on any thread, and by several at once.
     """
 
-    __slots__ = (
-        "_disk",
-        "_entry_end",
-        "_named_segment",
-        "_paths",
-        "_running",
-        "_sync_failed",
-        "_sync_failure",
-        "_synced_end",
-    )
+    __slots__ = ("_disk", "_entry_end", "_named_segment", "_paths", "_running", "_synced_end")
 
-    def __init__(
-        self, disk: LogDisk, sync_failure: Callable[[], str], sync_failed: Callable[[BaseException], None]
-    ) -> None:
-        """`sync_failed(error)` records a failed sync. `sync_failure()` returns the recorded reason, or "" if none."""
-        self._sync_failure = sync_failure
-        self._sync_failed = sync_failed
+    def __init__(self, disk: LogDisk) -> None:
         self._disk = Disk(disk.filesystem, 1)
         self._disk.volume = disk.volume
         self._paths: deque[tuple[str, bool]] = deque()  # (path, whether it is a directory)
@@ -107,17 +94,22 @@ class SegmentSync:
     def run_in_steps(self, work: Work) -> None:
         """Like `run`, for records that no producer waits for."""
         for path, is_directory in dict.fromkeys(self._paths.copy()):
-            rest_bytes = 0 if is_directory else self._disk.unwritten_bytes(path)
-            while rest_bytes > 0 and (step_bytes := self.write_step(path, work)):
-                rest_bytes -= step_bytes
+            if not is_directory:
+                with self._reporting_failure():
+                    self._disk.write_back(path, work)
         self.run()
 
-    def write_step(self, path: str, work: Work) -> int:
+    def write_step(self, path: str, work: Work, bytes_min: int) -> int:
         """See `Disk.write_step`."""
+        with self._reporting_failure():
+            return self._disk.write_step(path, work, bytes_min)
+
+    @contextmanager
+    def _reporting_failure(self) -> Iterator[None]:
         try:
-            return self._disk.write_step(path, work)
+            yield
         except SyncFailed as error:
-            self._sync_failed(error)  # from now on the journal gets all records, and keeps them
+            self._disk.volume.sync_failed(error)  # from now on the journal gets all records, and keeps them
             raise
 
     def _sync(self) -> None:
@@ -139,9 +131,9 @@ class SegmentSync:
             else:
                 # Records may be lost: the sync failed, or an unexpected error left its result unknown. Record the
                 # failure, so that no later checkpoint declares these records durable, not even the one at shutdown.
-                self._sync_failed(error)
+                self._disk.volume.sync_failed(error)
             raise
-        if failure := self._sync_failure():
+        if failure := self._disk.volume.sync_failure:
             # Another sync has failed and may have lost records. The kernel reports that only once, so the success of
             # this sync proves nothing.
             raise SyncFailed(f"{failure}; no large record is acknowledged until this node is restarted")

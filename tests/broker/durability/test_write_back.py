@@ -1,22 +1,33 @@
 """Records reach the disk in steps, on real files. A step promises nothing, but its error counts."""
 
+import asyncio
 import errno
 import itertools
 import os
 import threading
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 from support.log import batch
 from support.log.batches import NOW_MS
+from support.waiting import wait_until
 
+from millstream.broker.durability import Committer
 from millstream.broker.durability.write_back import WriteBack
+from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.log import LogManager
 from millstream.broker.log.files import written_file
 from millstream.broker.log.files.background_disk import BackgroundDisk
+from millstream.broker.partition.record_writer import RecordWriter
 from millstream.broker.platform.platform import WorkerThread
-from millstream.broker.platform.volume_budget import STEP_BYTES_MIN, Work
-from millstream.wal import IS_LINUX, OsFilesystem, StorageError, SyncFailed, linux
+from millstream.broker.platform.volume_budget import (
+    SLOW_LOG_COMMITTED_BYTES,
+    SMALL_STEP_BYTES_MIN,
+    STEP_BYTES_MIN,
+    Work,
+)
+from millstream.wal import IS_LINUX, Journal, OsFilesystem, StorageError, SyncFailed, linux
 
 pytestmark = pytest.mark.skipif(not IS_LINUX, reason="only Linux writes parts of a file")
 
@@ -77,6 +88,21 @@ def test_steps_write_all_but_the_end_and_move_no_recovery_point(node, ranges, is
     assert node.volume.usage[Work.WRITE_BACK].size_bytes == 3 * STEP_BYTES_MIN
 
 
+def test_log_that_grows_slowly_is_written_back_after_others_have_committed_much(node, ranges, tmp_path):
+    log = node.logs.get_or_create("slow", bytes(16), 0)
+    with closing(asyncio.new_event_loop()) as loop, closing(Journal.open(OsFilesystem(), f"{tmp_path}/j")) as journal:
+        committer = Committer(journal, loop=loop, end_of_iteration=EndOfIteration(loop), on_failure=pytest.fail)
+        writer = RecordWriter(log, SimpleNamespace(durability=committer, references=lambda: None), lambda: None)
+        committer.start()
+        for committed_bytes in (0, SLOW_LOG_COMMITTED_BYTES - 1, 1):
+            node.volume.commit_ended(committed_bytes, 0.001)
+            log.appender.append_as_leader(batch(bytes(SMALL_STEP_BYTES_MIN)), leader_epoch=1, now_ms=NOW_MS)
+            writer.write_out()
+        wait_until(lambda: ranges, "a step")
+        committer.stop()
+    assert ranges == [(0, log.size_bytes)]
+
+
 def test_checkpoint_takes_only_the_steps_that_are_left(node, ranges):
     node.log.prepare_write_back()()
     node.logs.checkpoint(0)
@@ -111,7 +137,7 @@ def test_step_of_a_deleted_log_writes_nothing(node, ranges):
     step = node.log.prepare_write_back()
     node.logs.delete(node.log)
     assert step() == 0
-    assert not node.logs.files.sync_failure
+    assert not node.volume.sync_failure
 
 
 def test_error_of_a_step_keeps_the_journal_and_sends_it_all_records(node, monkeypatch):

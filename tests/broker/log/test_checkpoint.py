@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import itertools
 import threading
 
 import pytest
@@ -14,8 +13,9 @@ from support.log.logs import LogOnDisk
 
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import PartitionLog
-from millstream.broker.log.checkpoint.checkpointing import LOGS_FOR_THREADS
+from millstream.broker.log.checkpoint.checkpointing import LOGS_PER_THREAD
 from millstream.broker.log.checkpoint.log_checkpoint import LogCheckpoint
+from millstream.broker.platform.volume_budget import COMMITTED_BYTES_PER_SYNC_THREAD
 from millstream.wal import StorageError
 
 TOPIC_ID = b"m" * 16
@@ -170,22 +170,35 @@ def test_new_file_still_needs_a_sync_when_it_was_created_during_a_checkpoint() -
     assert [path.rpartition("/")[2] for path in node.log.new_files.paths] == ["copy-source"]
 
 
-@pytest.mark.parametrize("paced_count", [0, 3, 10**6])
-def test_checkpoint_syncs_each_log_once_and_in_several_threads_only_when_it_is_urgent(paced_count: int) -> None:
-    node, questions, syncs = LogOnDisk(), itertools.count(), []
+@pytest.mark.parametrize(
+    ("committed_bytes", "alone_count"),
+    [(None, 0), (1, 2 * LOGS_PER_THREAD + 5), (COMMITTED_BYTES_PER_SYNC_THREAD // LOGS_PER_THREAD, LOGS_PER_THREAD)],
+    ids=["idle disk", "small commits", "growing journal"],
+)
+def test_checkpoint_syncs_each_log_once_and_in_as_many_threads_as_the_volume_allows(
+    committed_bytes: int | None, alone_count: int
+) -> None:
+    node, syncs = LogOnDisk(), []
     node.logs.checkpoint(0)
-    logs = [node.logs.get_or_create("many", TOPIC_ID, partition) for partition in range(LOGS_FOR_THREADS + 5)]
+    logs = [node.logs.get_or_create("many", TOPIC_ID, partition) for partition in range(2 * LOGS_PER_THREAD + 5)]
     for log in logs:
         append(log, b"x")
+
+    def commit() -> None:
+        if committed_bytes is not None:
+            node.logs.disk.volume.commit_ended(committed_bytes, 0.001)
+            node.logs.disk.volume.commit_began()
 
     def note(operation: str, path: str) -> None:
         if "sync" in operation and path.endswith(".log"):
             syncs.append((path, threading.current_thread()))
+            commit()
 
+    commit()
     node.disk.before_operation = note
-    node.logs.begin_checkpoint(0).run(lambda: next(questions) >= paced_count)
+    node.logs.begin_checkpoint(0).run()
     assert sorted(path for path, _ in syncs) == sorted(log.active.log_path for log in logs)
-    assert sum(thread is threading.current_thread() for _, thread in syncs) == min(paced_count, len(logs))
+    assert sum(thread is threading.current_thread() for _, thread in syncs) == alone_count
 
 
 def log_with_two_deleted_segments() -> LogOnDisk:

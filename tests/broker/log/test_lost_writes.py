@@ -126,8 +126,10 @@ def test_stop_syncs_all_segments_when_the_previous_checkpoint(runs):
     node.log.roll()
     checkpoint = node.logs.begin_checkpoint(9)
     if runs:
+        node.disk.before_operation = lambda operation, path: 1 / 0
         with pytest.raises(ZeroDivisionError):
-            checkpoint.run(lambda: 1 / 0)
+            checkpoint.run()
+        node.disk.before_operation = None
 
     node.logs.close()
 

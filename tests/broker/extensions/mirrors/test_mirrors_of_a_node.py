@@ -107,7 +107,7 @@ def test_error_of_a_mirror_is_forgotten_when_it_is_deleted(node: DataNode) -> No
 
 
 def test_commits_of_other_clients_do_not_sync_copied_records(node: DataNode) -> None:
-    node.services.logs._new_creation_id = lambda: 1  # large records are then written once, as in every node
+    node.services.logs.new_creation_id = lambda: 1  # large records are then written once, as in every node
     partition = node.create("copied")
     node.partitions.write_large_once(lambda: nullcontext(True))
     copy = MirroredPartition(partition, partition.leader_epoch, node.partitions)

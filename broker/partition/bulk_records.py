@@ -1,4 +1,4 @@
-"""Appends to mirrored partitions, on the leader and on its followers.
+"""Appends to mirrored partitions, and to replicas that catch up.
 
 No client waits for these records. So a worker thread syncs them in their segment before the journal refers to them.
 Otherwise the journal would do this large sync, and delay the commits of other clients:
@@ -20,18 +20,19 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import StorageError
 
 
-class MirroredHost(WriterHost, Protocol):
-    """What `MirroredRecords` needs from its node. `PartitionTable` implements it."""
+class BulkHost(WriterHost, Protocol):
+    """What `BulkRecords` needs from its node. `PartitionTable` implements it."""
 
     def schedule_write(self, partition: Partition) -> None: ...
 
 
-class MirroredRecords:
-    __slots__ = ("_appended_end", "_host", "_partition", "_unjournalled_bytes")
+class BulkRecords:
+    __slots__ = ("_appended_end", "_host", "_partition", "_unjournalled_bytes", "_work")
 
-    def __init__(self, partition: Partition, host: MirroredHost) -> None:
+    def __init__(self, partition: Partition, host: BulkHost, work: Work) -> None:
         self._partition = partition
         self._host = host
+        self._work = work
         self._unjournalled_bytes = 0
         # The log end offset after the last `append`. -1 before the first append, and after an error.
         self._appended_end = -1
@@ -68,7 +69,7 @@ class MirroredRecords:
         sync = self._partition.log.begin_sync()
         if sync is not None:
             with suppress(StorageError):  # after a failure, the journal gets a copy of the records instead
-                await in_worker(sync.run_in_steps, Work.MIRROR)
+                await in_worker(sync.run_in_steps, self._work)
 
     def journal(self) -> None:
         """Schedule the journal entry of the appended records for the end of this event-loop iteration."""

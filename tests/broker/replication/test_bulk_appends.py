@@ -1,12 +1,14 @@
-"""Followers of a partition that a mirror writes."""
+"""Followers for which no producer waits: those of mirrored partitions, and those that catch up."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
+from functools import partial
 from typing import Any
 
+import pytest
 from support.network.served import until
 from support.processes.data_node import DataNode, data_node
 
@@ -14,8 +16,9 @@ from millstream.broker.metadata import METADATA_VERSION
 from millstream.broker.metadata.features import NEWEST_LEVEL
 from millstream.broker.metadata.records import FeatureLevelRecord
 from millstream.broker.partition import Partition
+from millstream.broker.platform.volume_budget import Work
 from millstream.broker.replication import FetchBounds, Fetcher, FetcherLimits, FetchSessionHandler, FollowerServices
-from millstream.broker.replication.lanes import BulkAppends
+from millstream.broker.replication.lanes import BulkAppends, Lanes
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
 from millstream.protocol.records import Record, build_batch
@@ -54,7 +57,7 @@ class Leader:
 def node_with_copy() -> Iterator[tuple[DataNode, Partition]]:
     with data_node() as node:
         node.metadata.propose(FeatureLevelRecord(METADATA_VERSION, NEWEST_LEVEL))  # as in every new cluster
-        node.services.logs._new_creation_id = lambda: 1  # large records are then written once, as in every node
+        node.services.logs.new_creation_id = lambda: 1  # large records are then written once, as in every node
         copied = node.create("copied")
         node.partitions.write_large_once(lambda: nullcontext(True))
         yield node, copied
@@ -65,7 +68,9 @@ def fetcher_of(node: DataNode, leader: Leader) -> Fetcher:
     return Fetcher(
         LEADER,
         leader,
-        FollowerServices(loop, node.partitions.write_out, BulkAppends(node.partitions, loop).append),
+        FollowerServices(
+            loop, node.partitions.write_out, partial(BulkAppends(node.partitions, loop).append, Work.MIRROR)
+        ),
         new_session=lambda: FetchSessionHandler(1, 1),
         limits=lambda: LIMITS,
     )
@@ -95,6 +100,24 @@ def test_follower_syncs_copied_records_apart_from_other_clients_and_before_it_fe
         node.metadata.run(until(lambda: len(leader.fetch_offsets) > 1))
         assert leader.fetch_offsets == [0, 1]
         node.metadata.run(fetcher.stop())
+
+
+@pytest.mark.parametrize("is_in_sync", [False, True])
+def test_replica_syncs_its_records_apart_from_commits_only_while_it_catches_up(is_in_sync: bool) -> None:
+    with node_with_copy() as (node, replica):
+
+        async def append() -> None:
+            bulk_appends = BulkAppends(node.partitions, asyncio.get_running_loop())
+            replica.follow(LEADER, replica.leader_epoch + 1)
+            lanes = Lanes(lambda: node.metadata.config, bulk_appends, lambda _: is_in_sync)
+            lanes.of(replica).append(replica, RECORDS)
+            await until(lambda: replica.log.journalled_end_offset == 1)
+
+        node.metadata.run(append())
+        synced_before = len(node.disk.trace)
+        node.commit()
+        assert (("datasync", replica.log.active.log_path) in node.disk.trace[synced_before:]) == is_in_sync
+        assert replica.durable_end_offset == 1
 
 
 def test_answer_about_a_former_position_does_not_delete_records_that_are_being_synced() -> None:

@@ -1,4 +1,4 @@
-"""A node fills the spare segment of its journal slowly, and only until a checkpoint is due."""
+"""A node fills the spare segment of its journal in steps, and only until a checkpoint is due."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from support.groups.loop import VirtualTimeLoop
 from support.processes.data_node import data_node
 
 from millstream.broker.node import housekeeping as housekeeping_module
-from millstream.broker.node.housekeeping import SPARE_PIECE_PERIOD_MS
 from millstream.broker.platform.disk_reserve import DiskReserve
+from millstream.broker.platform.volume_budget import Work
 from millstream.wal import Journal, JournalLimits
 from millstream.wal.directory import PIECE_BYTES
 
@@ -25,16 +25,24 @@ def grow(journal, size_bytes):
     journal.commit()
 
 
-def test_each_piece_is_followed_by_a_pause():
+def after_first_piece(node, action):
+    def before(operation, path):
+        if path == SPARE and "sync" in operation:
+            node.disk.before_operation = None
+            action()
+
+    node.disk.before_operation = before
+
+
+def test_each_piece_is_a_step_of_the_volume():
     with data_node() as node, closing(VirtualTimeLoop()) as loop:
         journal = Journal.open(node.disk, "data/other-journal", LIMITS)
         grow(journal, PIECE_BYTES)
-        loop.call_later(0.001, grow, journal, LIMITS.segment_bytes // 3)
 
         loop.run(node.housekeeping(journal)._maintain_journal())
 
         assert node.disk.size(SPARE) == LIMITS.segment_bytes
-        assert loop.now_ms == PIECES * SPARE_PIECE_PERIOD_MS
+        assert node.services.logs.disk.volume.usage[Work.SPARE].size_bytes == LIMITS.segment_bytes
 
 
 def test_checkpoint_does_not_wait_for_the_spare_and_replaces_it(monkeypatch):
@@ -42,10 +50,10 @@ def test_checkpoint_does_not_wait_for_the_spare_and_replaces_it(monkeypatch):
     with data_node() as node, closing(VirtualTimeLoop()) as loop:
         journal = Journal.open(node.disk, "data/other-journal", LIMITS)
         grow(journal, PIECE_BYTES)
-        loop.call_later(0.001, grow, journal, LIMITS.segment_bytes)
+        after_first_piece(node, lambda: grow(journal, LIMITS.segment_bytes))
 
         loop.run(node.housekeeping(journal)._prepare_spare())
-        assert node.disk.size(SPARE) == 2 * PIECE_BYTES
+        assert node.disk.size(SPARE) == PIECE_BYTES
 
         journal.trim(journal.next_sequence)
         assert not node.disk.exists(SPARE)
@@ -75,7 +83,7 @@ def test_no_piece_is_written_while_the_disk_is_full(tmp_path):
         journal = Journal.open(node.disk, "data/other-journal", LIMITS)
         housekeeping = node.housekeeping(journal)
         grow(journal, PIECE_BYTES)
-        loop.call_later(0.001, setattr, reserve, "is_in_use", True)
+        after_first_piece(node, lambda: setattr(reserve, "is_in_use", True))
 
         loop.run(housekeeping._maintain_journal())
         assert node.disk.size(SPARE) == PIECE_BYTES
