@@ -6,6 +6,7 @@ import asyncio
 import gc
 import logging
 import sys
+from collections import deque
 from collections.abc import Awaitable, Callable, Generator
 from typing import ParamSpec, TypeAlias, TypeVar
 
@@ -83,6 +84,41 @@ class Drainer:
             await self._drain()
         finally:
             self._task = None
+
+
+class WorkerQueue:
+    """Runs blocking functions on a thread, one after the other, for callers that cannot await."""
+
+    def __init__(self, name: str, *, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._waiting: deque[tuple[Callable[[], None], asyncio.Future[None]]] = deque()
+        self._drainer = Drainer(name, self._drain, loop=loop)
+        self._is_stopped = False
+
+    def submit(self, work: Callable[[], None]) -> asyncio.Future[None]:
+        """Returns a future that is done after `work`, which must handle its errors."""
+        done: asyncio.Future[None] = self._loop.create_future()
+        if self._is_stopped:
+            work()
+            done.set_result(None)
+        else:
+            self._waiting.append((work, done))
+            self._drainer.begin()
+        return done
+
+    async def stop(self) -> None:
+        """Finish all functions. `submit` runs later ones immediately."""
+        await self._drainer.settled()
+        self._is_stopped = True
+
+    async def _drain(self) -> None:
+        while self._waiting:
+            work, done = self._waiting.popleft()
+            try:
+                await in_worker(work)
+            except Exception:  # log it, and go on with the next one
+                logger.exception("%r failed on a worker thread", work)
+            done.set_result(None)
 
 
 async def _repeat(period_s: float | Callable[[], float], name: str, run: Callable[[], Awaitable[None]]) -> None:

@@ -82,7 +82,7 @@ from millstream.broker.log.segments.indexes import (
 from millstream.broker.log.segments.leader_epochs import LeaderEpochs
 from millstream.broker.log.segments.reading import ReadResult, TimestampOffset, whole_batches
 from millstream.broker.log.segments.segment import Damage, Segment, offsets_text
-from millstream.broker.log.segments.segment_check import STEP_BYTES, check_segment, is_damaged_at
+from millstream.broker.log.segments.segment_check import STEP_BYTES, check_segment, is_damaged_at, sync_damage_markers
 from millstream.broker.log.segments.stored_slices import NEVER_STORED, StoredSlice
 from millstream.broker.log.segments.synced_entries import SegmentSync
 from millstream.broker.log.segments.validation import (
@@ -180,6 +180,7 @@ __all__ = [
     "rescue_segments",
     "stored_outlines",
     "swap_repaired",
+    "sync_damage_markers",
     "sync_together",
     "until_cached",
     "validate",

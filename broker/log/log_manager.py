@@ -11,14 +11,15 @@
 
 A partition that cannot be opened does not affect the others. It is listed in `offline` with the reason.
 
-Everything runs on the event loop, except `Checkpoint.run`, `Compaction.run` and `remove_paths`, which belong on a
-worker thread.
+Everything runs on the event loop, except `Checkpoint.run`, `Compaction.run`, `remove_paths` and the functions that
+methods return for a worker thread.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.log.checkpoint.checkpoint_files import BOOT_ID, MAY_LACK_RECORDS, CheckpointFiles
@@ -406,10 +407,26 @@ class LogManager:
 
         If an operator restores the missing directory, its creation id differs from the recorded one. The next start
         then knows that another directory was used in between."""
+        self._name_directories(self.disk, keys)
+
+    def prepare_naming(self, keys: Iterable[TopicIdPartition]) -> Callable[[], None]:
+        """Returns a function for a worker thread, which does `name_directories` for the logs that are still open."""
+        logs = {key: log for key in keys if (log := self.logs.get(key)) is not None}
+        # This generator runs under the lock of the files. The journal may lack the id that follows a closed log.
+        still_open = (key for key, log in logs.items() if not log.is_closed)
+        return partial(self._name_directories, Disk(self.disk.filesystem, 1), still_open)
+
+    def _name_directories(self, disk: Disk, keys: Iterable[TopicIdPartition]) -> None:
         try:
-            self.files.name_directories(self.disk, keys)
+            self.files.name_directories(disk, keys)
         except StorageError as error:
             logger.warning("%s; the next checkpoint tries again", error)
+
+    def blocking_part(self, topic: str, partition: int) -> Callable[[], None] | None:
+        """Returns a function for a worker thread, if the creation or deletion of this log would wait for the disk."""
+        if not self.files.would_block((topic, partition)):
+            return None
+        return partial(self.files.prepare_for, Disk(self.disk.filesystem, 1), (topic, partition))
 
     def delete(self, log: PartitionLog, now_ms: int = 0) -> None:
         """Delete the log. Its directory is renamed now, and removed `file.delete.delay.ms` after `now_ms`."""

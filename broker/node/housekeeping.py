@@ -29,6 +29,7 @@ from millstream.broker.log import (
     check_segment,
     read_retention_timestamps,
     remove_paths,
+    sync_damage_markers,
 )
 from millstream.broker.metadata import CONSUMER_OFFSETS, TRANSACTION_STATE
 from millstream.broker.node.late_transactions import LateTransactionWatch
@@ -380,6 +381,8 @@ class Housekeeping:
             await in_worker(compaction.run)
         except StorageError as error:
             self._cleaner.failed(work.log, error, self._clock.earliest_ms())
+            if work.log.segments.damaged:
+                await in_worker(sync_damage_markers, work.log)
             return True
         if not await run_with_worker(self._cleaner.swap(compaction)):
             # The log changed during the compaction. Try again after the back-off, not in an endless loop.

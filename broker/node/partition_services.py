@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 
 from millstream.broker import replication
 from millstream.broker.durability import Committer, IntervalCommitter, PageCache, durability_of
-from millstream.broker.event_loop.background import BackgroundTasks
+from millstream.broker.event_loop.background import BackgroundTasks, WorkerQueue
 from millstream.broker.health.findings import Finding
 from millstream.broker.health.replicas import damage_findings, stalled_findings
 from millstream.broker.node.core import NodeCore
@@ -73,7 +73,8 @@ class PartitionServices:
         )
         self.table.on_report(metadata.lifecycle.report_now)
         self._directory_sync = LogDirectorySync(core.platform.filesystem, loop=loop)
-        self.table.on_opened(self._directory_sync.add)
+        self._checkpoint_writes = WorkerQueue("checkpoint-files", loop=loop)
+        self.table.sync_with(self._directory_sync, self._checkpoint_writes)
         self._truncation_queue = TruncationQueue(core.platform.filesystem, loop=loop)
         self.table.truncate_with(self._truncation_queue.add)
         self.large_batches = LargeBatches(self._directory_sync, clock=core.clock, slices=core.slices, loop=loop)
@@ -140,6 +141,7 @@ class PartitionServices:
         await self.large_batches.stop()
         await self.replication.stop()
         await self._truncation_queue.stop()
+        await self._checkpoint_writes.stop()
         self.table.write_out()
         if isinstance(self.table.durability, PageCache):
             await self.table.durability.stop()

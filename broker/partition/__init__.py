@@ -2,7 +2,7 @@
 
 from millstream.broker.log.log_config import LogConfigs
 from millstream.broker.partition.bulk_records import BulkRecords
-from millstream.broker.partition.follower import FollowerRole, TruncationSteps
+from millstream.broker.partition.follower import FollowerRole
 from millstream.broker.partition.high_watermark_file import (
     HIGH_WATERMARKS,
     HighWatermarkCheckpoint,
@@ -41,7 +41,6 @@ __all__ = [
     "ReplicaFiles",
     "TieredStorage",
     "TruncationQueue",
-    "TruncationSteps",
     "high_watermarks_of",
     "incomplete_partitions",
     "require_accepted",

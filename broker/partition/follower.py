@@ -1,14 +1,8 @@
-"""The follower role of a partition, and the steps of a truncation."""
+"""The follower role of a partition."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-
-from millstream.broker.log import FullTruncation, Truncation
-
-# A truncation of a log's tail or of the whole log. Both have the steps `prepare`, `make` and `sync`, see
-# broker/log/replica/truncation.py.
-TruncationSteps = Truncation | FullTruncation
 
 # The `unclean_leader_epoch` that accepts any truncation, for a metadata.version that does not record unclean elections.
 ANY_EPOCH = 2**31 - 1

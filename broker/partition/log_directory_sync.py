@@ -3,8 +3,8 @@
 The journal relies on the log's files still existing after a crash. So the first write to a new log must sync its
 directory entries (`NewFiles.make_durable`), which takes three syncs. For a topic with a thousand partitions,
 this would block the event loop for seconds. The worker therefore syncs new logs as soon as they are created. A produced
-batch that arrives before the worker has finished waits for it, and a follower fetches its batch again. Any other write
-does the syncs itself.
+batch that arrives before the worker has finished waits for it, and a follower fetches its batch again. A restart at
+another offset waits, too. Any other write does the syncs itself.
 """
 
 from __future__ import annotations
@@ -70,7 +70,8 @@ class LogDirectorySync:
                 _finished(log, names[log], error)
             self._syncing = ()
             for log in logs:
-                for callback in self._callbacks.pop(log, ()):
+                # A log that was added again meanwhile has further files to sync.
+                for callback in () if log in self._waiting else self._callbacks.pop(log, ()):
                     callback()
 
     def _sync(self, names: dict[PartitionLog, tuple[str, ...]]) -> dict[PartitionLog, StorageError | None]:

@@ -16,12 +16,14 @@ a start after a crash could not tell it from a damaged directory that an operato
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 
 from millstream.broker.durability import Durability
+from millstream.broker.event_loop.background import WorkerQueue
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log import LogConfig, LogManager, PartitionLog, TopicIdPartition, journal_entries
@@ -48,6 +50,8 @@ class ReplicaLogs:
         self._durability = durability
         self._end_of_iteration = end_of_iteration
         self.offline = OfflineReplicas()
+        # Writes the checkpoint files. Without it, the event loop does.
+        self.worker: WorkerQueue | None = None
         # Called with each log that was created or opened.
         self.on_opened: Callable[[PartitionLog], None] = _sync_at_first_write
         # Called for a replica that returns to this node, once the journal entry that names its new directory is
@@ -86,7 +90,7 @@ class ReplicaLogs:
         creation_id = self._named.pop(key, None)
         try:
             if is_absent and creation_id is None and self._comes_back(topic, assigned):
-                self._announce(key)
+                self._announce(topic.name, key)
                 return None
             self._announced.pop(key, None)
             log = self._logs.get_or_create(topic.name, topic.topic_id, index, config=config, creation_id=creation_id)
@@ -114,6 +118,16 @@ class ReplicaLogs:
             _log_missing_directory(log, assigned.replicas)
         return log
 
+    def wait_for_files(self, topic: str, index: int) -> Steps[None]:
+        """Wait until this log can be created or deleted without a wait for the checkpoint files."""
+        if (prepared := self._prepare_files(topic, index)) is not None:
+            yield  # the first step of a metadata subscriber cannot wait for a future
+            yield prepared
+
+    def _prepare_files(self, topic: str, index: int) -> asyncio.Future[None] | None:
+        work = self._logs.blocking_part(topic, index)
+        return None if work is None or self.worker is None else self.worker.submit(work)
+
     def set_aside_former(self, topics: Iterable[TopicImage]) -> Steps[None]:
         """Make room for new topics that have the names of those which were deleted while this node was down."""
         for topic in topics:
@@ -131,18 +145,24 @@ class ReplicaLogs:
         is_offline = (topic.name, assigned.partition) in self._logs.offline
         return follows and not is_offline and self._logs.had_directory((topic.topic_id, assigned.partition))
 
-    def _announce(self, key: TopicIdPartition) -> None:
+    def _announce(self, topic: str, key: TopicIdPartition) -> None:
         if key in self._announced:
             return
         creation_id = self._announced[key] = self._logs.new_creation_id()
         payload = journal_entries.encode_restarted(*key, 0, creation_id)
         try:
             self._durability.append_durably(
-                journal_entries.RESTARTED, payload, partial(self._is_named, key, creation_id)
+                journal_entries.RESTARTED, payload, partial(self._is_announced, topic, key, creation_id)
             )
         except StorageError:
             del self._announced[key]
             raise
+
+    def _is_announced(self, topic: str, key: TopicIdPartition, creation_id: int) -> None:
+        if (prepared := self._prepare_files(topic, key[1])) is None:
+            self._is_named(key, creation_id)
+        else:
+            prepared.add_done_callback(lambda _: self._is_named(key, creation_id))
 
     def _is_named(self, key: TopicIdPartition, creation_id: int) -> None:
         if self._announced.get(key) != creation_id:
@@ -163,7 +183,7 @@ class ReplicaLogs:
         self._durability.append_durably(journal_entries.RESTARTED, payload, partial(self._name_directory, key))
 
     def _name_directory(self, key: TopicIdPartition) -> None:
-        """Write the creation id of this replica's new directory to the checkpoint files, at the end of this iteration.
+        """Write the creation id of this replica's new directory to the checkpoint files, after this iteration.
 
         The creation id is a random number that distinguishes the directory from earlier ones of the same replica. The
         journal already has that id, if there is a journal.
@@ -178,7 +198,10 @@ class ReplicaLogs:
 
     def _name_directories(self) -> None:
         keys, self._to_name = self._to_name, []
-        self._logs.name_directories(keys)
+        if self.worker is None:
+            self._logs.name_directories(keys)
+        else:
+            self.worker.submit(self._logs.prepare_naming(keys))
 
     def delete(self, log: PartitionLog, now_ms: int) -> None:
         """Delete the log of a replica.

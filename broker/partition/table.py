@@ -11,9 +11,10 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager
 
 from millstream.broker.durability import Committer, Durability
+from millstream.broker.event_loop.background import WorkerQueue
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.log import LogConfig, LogManager, PartitionLog, TopicIdPartition
+from millstream.broker.log import LogConfig, LogManager, PartitionLog, TopicIdPartition, Truncation
 from millstream.broker.metadata import (
     ELIGIBLE_REPLICAS_MIN_LEVEL,
     EMPTY_IMAGE,
@@ -29,9 +30,10 @@ from millstream.broker.metadata import (
     topic_name_problem,
 )
 from millstream.broker.partition.first_batches import FirstBatches
-from millstream.broker.partition.follower import ANY_EPOCH, TruncationSteps
+from millstream.broker.partition.follower import ANY_EPOCH
 from millstream.broker.partition.group_commit import GroupCommit
 from millstream.broker.partition.isr import UNKNOWN_BROKER_EPOCH
+from millstream.broker.partition.log_directory_sync import LogDirectorySync
 from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.replica_logs import ReplicaLogs
@@ -96,7 +98,8 @@ class PartitionTable:
         self.by_encoded_topic: dict[bytes, dict[int, Partition]] = {}
         self._on_leadership: list[OnLeadership] = []
         self._on_role: list[OnRole] = []
-        self._run_truncation: Callable[[Partition, TruncationSteps], None] = truncate_now
+        self._run_truncation: Callable[[Partition, Truncation], None] = truncate_now
+        self._directory_sync: LogDirectorySync | None = None
         self._on_write_failed: list[Callable[[Partition, StorageError], None]] = []
         self._on_report: Callable[[], None] = _report_later
         # Set by `write_large_once`. While it is None, large appends go to the journal too.
@@ -167,11 +170,12 @@ class PartitionTable:
     def on_role(self, callback: OnRole) -> None:
         self._on_role.append(callback)
 
-    def on_opened(self, callback: Callable[[PartitionLog], None]) -> None:
-        """`callback` gets each log that was created or opened."""
-        self._logs.on_opened = callback
+    def sync_with(self, directory_sync: LogDirectorySync, worker: WorkerQueue) -> None:
+        """Let worker threads sync new directories, and write the checkpoint files for logs that come and go."""
+        self._directory_sync = directory_sync
+        self._logs.on_opened, self._logs.worker = directory_sync.add, worker
 
-    def truncate_with(self, run_truncation: Callable[[Partition, TruncationSteps], None]) -> None:
+    def truncate_with(self, run_truncation: Callable[[Partition, Truncation], None]) -> None:
         self._run_truncation = run_truncation
 
     def write_large_once(self, changing_files: Callable[[], AbstractContextManager[bool]]) -> None:
@@ -209,19 +213,18 @@ class PartitionTable:
                 self._logs.forget_offline(topic, assigned, self.clock.monotonic_ms())
         for partitions in deleted:
             for partition in partitions.values():
+                yield from self._logs.wait_for_files(partition.topic, partition.index)
                 self._close(partition, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
                 yield
         self.files.forget_topics(topic.topic_id for topic in delta.deleted_topics)
         if deleted:
             self.durability.wake()
         for change in delta.partition_changes:
-            self._apply(change.topic, change.partition)
-            yield
+            yield from self._apply_step(change.topic, change.partition)
         yield from self._logs.set_aside_former(delta.created_topics)
         for topic in delta.created_topics:
             for assigned in topic.partitions:
-                self._apply(topic, assigned)
-                yield
+                yield from self._apply_step(topic, assigned)
         if any(
             image.machines_of([node_id]) != delta.base.machines_of([node_id]) for node_id in delta.changed_broker_ids
         ):
@@ -351,6 +354,13 @@ class PartitionTable:
             if topic is not None:
                 yield partition, topic.partitions[partition.index]
 
+    def _apply_step(self, topic: TopicImage, assigned: PartitionImage) -> Steps[None]:
+        is_here = self.find_by_id(topic.topic_id, assigned.partition) is not None
+        if is_here != (self.node_id in assigned.replicas):
+            yield from self._logs.wait_for_files(topic.name, assigned.partition)
+        self._apply(topic, assigned)
+        yield
+
     def _apply(self, topic: TopicImage, assigned: PartitionImage) -> None:
         partition = self.find_by_id(topic.topic_id, assigned.partition)
         if self.node_id not in assigned.replicas:
@@ -385,8 +395,16 @@ class PartitionTable:
         for callback in self._on_write_failed:
             callback(partition, error)
 
-    def run_truncation(self, partition: Partition, steps: TruncationSteps) -> None:
+    def run_truncation(self, partition: Partition, steps: Truncation) -> None:
         self._run_truncation(partition, steps)
+
+    def after_directory_sync(self, log: PartitionLog, callback: Callable[[], None]) -> None:
+        if self._directory_sync is not None:
+            self._directory_sync.add(log)
+            if self._directory_sync.is_pending(log):
+                self._directory_sync.when_synced(log, callback)
+                return
+        callback()
 
     def truncation_finished(self, partition: Partition) -> None:
         topic = self._image.topics_by_id.get(partition.topic_id)

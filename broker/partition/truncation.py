@@ -114,7 +114,6 @@ def restart_at(partition: Partition, offset: int, earlier: EarlierRecords | None
         logger.warning("%s: deleting all records; the leader's log starts at offset %d, above them", partition, offset)
     if log.config.compact and partition.following is not None:
         log.catch_up_source.begin_catch_up(partition.following.leader_id)
-    log.new_files.make_durable()
     steps = FullTruncation(log, offset, earlier, refuses_gaps=partition.may_lose_records)
     if earlier is None:
         payload = journal_entries.encode_restarted(log.topic_id, log.partition, offset, log.creation_id)

@@ -6,6 +6,8 @@ several logs together. Only the truncation itself runs on the event loop, becaus
 
 The checkpoint files have lines for all logs, so they are written once for all truncations that wait.
 
+A truncation is queued again if it needs another round, or if a swap of segments or a checkpoint is in its way.
+
 `Partition.is_truncating` is true until the truncation is durable. Until then the partition does not append and cannot
 become the leader.
 """
@@ -18,15 +20,14 @@ from contextlib import closing
 from functools import partial
 
 from millstream.broker.event_loop.background import Drainer, in_worker
-from millstream.broker.log import Disk, prepare_together, sync_together
-from millstream.broker.partition.follower import TruncationSteps
+from millstream.broker.log import Disk, Truncation, prepare_together, sync_together
 from millstream.broker.partition.partition import Partition
 from millstream.wal import Filesystem, StorageError
 
 # How many logs are truncated in one event-loop iteration.
 TOGETHER_MAX = 20
 
-_Queued = list[tuple[Partition, TruncationSteps]]
+_Queued = list[tuple[Partition, Truncation]]
 
 
 class TruncationQueue:
@@ -38,7 +39,7 @@ class TruncationQueue:
         self._drainer = Drainer("truncations", self._drain, loop=loop)
         self._is_stopped = False
 
-    def add(self, partition: Partition, steps: TruncationSteps) -> None:
+    def add(self, partition: Partition, steps: Truncation) -> None:
         """Queue the truncation of `partition`'s log. The partition is notified of the result."""
         if partition.log.segments.is_swapping:
             partition.log.segments.after_swap(partial(self.add, partition, steps))
@@ -65,15 +66,19 @@ class TruncationQueue:
                 errors = await in_worker(self._prepare, batch, together)
                 batch = [item for item, error in zip(batch, errors, strict=True) if _may_continue(item[0], error)]
                 for partition, steps in batch:
-                    if partition.log.segments.is_swapping:
+                    if partition.log.segments.is_swapping or not steps.is_prepared:
                         self.add(partition, steps)
                     elif _truncate(partition, steps):
                         made.append((partition, steps))
             for batch, together in _batches(made):
                 errors = await in_worker(self._sync, batch, together)
-                for (partition, _), error in zip(batch, errors, strict=True):
-                    if _may_continue(partition, error):
+                for (partition, steps), error in zip(batch, errors, strict=True):
+                    if not _may_continue(partition, error):
+                        continue
+                    if steps.is_done:
                         partition.truncation_synced()
+                    else:
+                        self.add(partition, steps)
 
     def _prepare(self, batch: _Queued, together: _Queued) -> list[StorageError | None]:
         """Runs on the worker thread. Returns the error of each truncation in `batch`, or None."""
@@ -97,15 +102,17 @@ def _batches(queued: _Queued) -> Iterator[tuple[_Queued, _Queued]]:
         yield batch, batch if first else queued
 
 
-def truncate_now(partition: Partition, steps: TruncationSteps) -> None:
+def truncate_now(partition: Partition, steps: Truncation) -> None:
     """Run all steps on the event loop."""
     disk = partition.log.disk
-    if (
+    while (
         _may_continue(partition, _run(steps.prepare, disk))
         and _truncate(partition, steps)
         and _may_continue(partition, _run(steps.sync, disk))
     ):
-        partition.truncation_synced()
+        if steps.is_done:
+            partition.truncation_synced()
+            return
 
 
 def _run(step: Callable[[Disk], None], disk: Disk) -> StorageError | None:
@@ -116,7 +123,7 @@ def _run(step: Callable[[Disk], None], disk: Disk) -> StorageError | None:
     return None
 
 
-def _truncate(partition: Partition, steps: TruncationSteps) -> bool:
+def _truncate(partition: Partition, steps: Truncation) -> bool:
     try:
         steps.make()
     except StorageError as error:

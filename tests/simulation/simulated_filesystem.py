@@ -134,6 +134,8 @@ class SimulatedFilesystem:
         self.wait: Callable[[str, str], None] | None = None
         # Gets the path and the size of each write.
         self.on_write: Callable[[str, int], None] = lambda path, size: None
+        # Gets the path of each file or directory that is synced.
+        self.on_sync: Callable[[str], None] = lambda path: None
         # Called when the crash at `crash_at` happens, before any other code runs.
         self.on_crash: Callable[[], None] | None = None
         self._faults: list[Fault] = []
@@ -252,6 +254,7 @@ class SimulatedFilesystem:
 
     def sync_directory(self, path: str) -> None:
         directory = self.names.directory(path)
+        self.on_sync(path)
         self.step("sync_directory", path)
         directory.sync()
 
@@ -308,6 +311,7 @@ class SimulatedFilesystem:
 
     def sync(self, path: str, content: SimulatedContent) -> None:
         """Run the operation "datasync". If it fails, unsynced data may be lost."""
+        self.on_sync(path)
         try:
             self.step("datasync", path)
         except OSError:

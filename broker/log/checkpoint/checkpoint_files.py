@@ -315,6 +315,16 @@ class CheckpointFiles:
         for key in forgotten:
             self.forget_creation(key)
 
+    def would_block(self, key: TopicPartition) -> bool:
+        """Whether the creation or deletion of this partition's log would wait for the disk. See `prepare_for`."""
+        return self.lock.locked() or key in self._outdated
+
+    def prepare_for(self, disk: Disk, key: TopicPartition) -> None:
+        """Wait until no other thread writes the files, and do the write of `begin_log`. Runs on a worker thread."""
+        with self.lock, suppress(StorageError):  # `begin_log` tries again, and reports the error
+            if key in self._outdated:
+                self.write(disk)
+
     def begin_log(self, disk: Disk, identity: LogIdentity) -> None:
         """Prepare the files for a new partition. Entries of a deleted partition with the same name must not apply to
         it."""
@@ -340,6 +350,15 @@ class CheckpointFiles:
                     key = (point.log.topic, point.log.partition)
                     points[key], starts[key] = recovery_point, log_start
             self._lower(disk, {CLEANER_OFFSETS: points, RECOVERY_POINTS: points, LOG_START_OFFSETS: starts})
+
+    def has_lowered(self, lowering: Lowering) -> bool:
+        """Whether `lower` would neither write the files nor wait for a thread that does."""
+        key = (lowering.point.log.topic, lowering.point.log.partition)
+        return (
+            not self.lock.locked()
+            and max(self.cleaned_until.get(key, 0), self.recovery_points.get(key, 0)) <= lowering.recovery_point
+            and self.log_starts.get(key, 0) <= lowering.log_start
+        )
 
     def restarted(self, disk: Disk, logs: Sequence[RecoverableLog]) -> None:
         """Durably record the new start offsets of logs that have deleted all their records.

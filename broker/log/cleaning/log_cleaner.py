@@ -156,6 +156,7 @@ class LogCleaner:
             return  # not a failure: the log's files changed while the compaction read them
         if isinstance(error, DamageFound):
             report_damage(log, error.segment, error.damage)
+            log.suspect(error.damage[0].start_offset)  # this begins the repair
             return
         if log.segments.damaged:
             return  # the log has known damage; it is compacted again after the repair

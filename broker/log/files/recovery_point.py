@@ -54,6 +54,8 @@ class OffsetFiles(Protocol):
 
     def lower(self, disk: Disk, lowerings: Sequence[Lowering]) -> None: ...
 
+    def has_lowered(self, lowering: Lowering) -> bool: ...
+
     def restarted(self, disk: Disk, logs: Sequence[RecoverableLog]) -> None: ...
 
 
@@ -135,13 +137,16 @@ class RecoveryPoint:
             raise
 
     def restarted(self) -> None:
-        """Note that the log has dropped all its records. `record_starts` must follow before the next append.
-
-        A checkpoint that is running may record the new start offset, too."""
-        self._has_restarted = True
-        self._lowest_end_offset = self.log.log_start_offset
+        """Note that the log has dropped all its records. `restart_synced` must follow."""
         # A checkpoint cannot clear this flag any more: `lower_for_restart` has waited for one that was ending.
         self.has_new_start = True
+
+    def restart_synced(self) -> None:
+        """Note that the old segments are durably removed. `record_starts` must follow before the next append.
+
+        A checkpoint that is running may now record the new start offset, too. Any thread may call this."""
+        self._has_restarted = True
+        self._lowest_end_offset = self.log.log_start_offset
 
     # --- checkpoints -------------------------------------------------------------------------------------------
 

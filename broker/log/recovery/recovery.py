@@ -51,6 +51,7 @@ from millstream.broker.log.segments.segment_check import (
     has_damaged_end,
     is_truncated,
     report_damage,
+    sync_damage_markers,
 )
 from millstream.broker.log.segments.synced_entries import SyncedLog
 from millstream.wal import CorruptionError
@@ -187,6 +188,8 @@ def _check_marked(log: PartitionLog, marked: set[int]) -> None:
     for segment in log.segments:
         if segment.base_offset in marked:
             report_damage(log, segment, SegmentCheck(ExpectedSegment.of(log, segment)).run(log.disk))
+    if log.segments.damaged:
+        sync_damage_markers(log)
     for base_offset in marked - {segment.base_offset for segment in log.segments.damaged}:
         log.disk.remove(segment_stem(log.directory, base_offset) + MARKER_SUFFIX)
 

@@ -33,7 +33,7 @@ from typing import TypeVar
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.files.cold_reads import until_cached
-from millstream.broker.log.files.disk import Buffer, LogDisk
+from millstream.broker.log.files.disk import Buffer, Disk, LogDisk
 from millstream.broker.log.files.journal_entries import encode_append_header, encode_synced
 from millstream.broker.log.files.partition_directory import UNKNOWN_CREATION, CatchUpSource, LogIdentity, NewFiles
 from millstream.broker.log.files.recovery_point import OffsetFiles, RecoveryPoint, record_starts
@@ -46,7 +46,7 @@ from millstream.broker.log.segments import reading
 from millstream.broker.log.segments.indexes import AbortedTransaction
 from millstream.broker.log.segments.leader_epochs import FILE_NAME as LEADER_EPOCHS_FILE
 from millstream.broker.log.segments.leader_epochs import LeaderEpochs, StoredEpochs
-from millstream.broker.log.segments.log_segments import LogSegments
+from millstream.broker.log.segments.log_segments import LogSegments, TruncationPoint
 from millstream.broker.log.segments.reading import ReadResult, TimestampOffset
 from millstream.broker.log.segments.segment import Segment
 from millstream.broker.log.segments.segment_check import report_failed_read
@@ -319,6 +319,17 @@ class PartitionLog:
         self._segment_sync = None
         return self._truncate(offset) if offset < self.log_end_offset else None
 
+    def drop_later_segments(self, offset: int) -> None:
+        """Begin a truncation to `offset`, which is in a closed segment: end the log with that segment.
+
+        After a sync of the directory, `truncate_unsynced` does the rest without any sync."""
+        assert not self.has_pending, f"{self}: write_out before truncate_to"
+        index = self.segments.index_of(offset)
+        end = TruncationPoint(index, self.segment_end_offset(index), self.segments[index].size_bytes)
+        self._before_truncation(index, offset)
+        self.segments.drop_after(index)
+        self._cut(end)
+
     def remove_failed_write(self, end_offset: int) -> None:
         """Truncate the log to `end_offset`, also if a part of a batch was written after it. Raises StorageError."""
         path = self._truncate(end_offset)
@@ -330,16 +341,23 @@ class PartitionLog:
                 raise
 
     def _truncate(self, offset: int) -> str | None:
-        self._segment_sync = None
         if offset < self.segments[0].base_offset:
             self._restart_at(offset)
+            self.sync_restart(self.disk)
             record_starts(self.disk, [self.recovery])
             return None
         point = self.segments.truncation_point(offset)
+        self._before_truncation(point.segment_index, point.offset)
+        return self._cut(point)
+
+    def _before_truncation(self, segment_index: int, offset: int) -> None:
+        self._segment_sync = None
         # Check these files while their checksums still apply.
-        _ = self.leader_epochs, self.aborted_in(self.segments[point.segment_index])
-        self.recovery.lower(point.offset)
+        _ = self.leader_epochs, self.aborted_in(self.segments[segment_index])
+        self.recovery.lower(offset)
         self.mark_dirty()
+
+    def _cut(self, point: TruncationPoint) -> str:
         path = self.segments.truncate(point)
         self.appender.continue_at(point.offset)
         self.log_start_offset = min(self.log_start_offset, point.offset)
@@ -356,8 +374,18 @@ class PartitionLog:
 
     def restart_unrecorded(self, offset: int) -> None:
         """Do `truncate_fully_and_start_at` without `record_starts`, which must follow before the next append."""
+        self.restart_unsynced(offset)
+        self.sync_restart(self.disk)
+
+    def restart_unsynced(self, offset: int) -> None:
+        """Do `restart_unrecorded` without `sync_restart`, which must follow."""
         assert not self.has_pending, f"{self}: write_out before truncate_fully_and_start_at"
         self._restart_at(offset)
+
+    def sync_restart(self, disk: Disk) -> None:
+        """Make the removal of all records durable. Any thread may call this, with its own `disk` for this log."""
+        disk.sync_directory(self.directory)
+        self.recovery.restart_synced()
 
     def _restart_at(self, offset: int) -> None:
         self._segment_sync = None

@@ -1,17 +1,25 @@
-"""Truncations of a log in three steps, so that a worker thread can do the syncs.
+"""Truncations of a log in rounds of three steps, so that a worker thread can do the syncs.
 
 `prepare` and `sync` run on any thread with its own disk. `make` runs between them on the event loop. Nothing may be
-appended between `make` and the end of `sync`. The journal's TRUNCATE or RESTARTED entry must be durable before `make`.
+appended until the last `sync` has ended. The journal's TRUNCATE or RESTARTED entry must be durable before `make`.
 
-`prepare` and `sync` may write the checkpoint files. `prepare_together` and `sync_together` do it once for many logs.
+The steps are repeated until the truncation `is_done`. Each round leaves a valid, shorter log:
+
+| if | the round |
+|---|---|
+| the offset is in a closed segment | removes the later segments. That must be durable before this one is cut |
+| it is below the first segment, with `refuses_gaps` | empties the log first, before its start offset is lowered |
+| otherwise | is the last one |
 
 `refuses_gaps`: a start takes a log offline whose records begin after its start offset, as with `flush=os` and
-`flush=interval`. Only `make` then lowers that offset below the first segment, directly before it removes the segments.
+`flush=interval`.
+
+`prepare` and `sync` may write the checkpoint files. `prepare_together` and `sync_together` do it once for many logs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from struct import Struct
@@ -28,37 +36,88 @@ class Truncation:
     """`PartitionLog.truncate_to` in steps. `offset` is where the log will end, see `PartitionLog.truncation_offset`."""
 
     def __init__(self, log: PartitionLog, offset: int, *, refuses_gaps: bool = False) -> None:
-        self._log = log
+        self.log = log
+        self.is_done = False
+        self.has_restarted = False
         self._offset = offset
-        self._lowers_late = refuses_gaps and offset < log.segments[0].base_offset
-        self._path_to_sync: str | None = None
+        self._refuses_gaps = refuses_gaps
+        # What `make` has left to `sync`.
+        self._unsynced: Callable[[Disk], object] | None = None
         # If the producer state is slow to load, let `prepare` restore it on the worker thread.
         snapshots = log.producer_snapshots
-        is_slow = snapshots.is_slow_to_load and offset > log.segments[0].base_offset
+        is_slow = snapshots.is_slow_to_load and not self.restarts and offset > log.segments[0].base_offset
         self._restore_producers = snapshots.restorer(log.segments, offset) if is_slow else None
         self._producers: ProducerStates | None = None
 
     @property
+    def restarts(self) -> bool:
+        """Whether the log will get a new first segment. Its `new_files` must then be durable before `make`."""
+        return self._offset < self.log.segments[0].base_offset
+
+    @property
+    def _empties_first(self) -> bool:
+        return self._refuses_gaps and self._offset < self.log.segments[0].base_offset < self.log.log_end_offset
+
+    @property
     def lowering(self) -> Lowering | None:
-        return None if self._lowers_late else self._log.recovery.for_truncation(self._offset)
+        """What the next round must lower."""
+        point = self.log.recovery
+        if self._empties_first:
+            return point.for_truncation(self.log.segments[0].base_offset)
+        return point.for_restart(self._offset) if self.restarts else point.for_truncation(self._offset)
 
     def prepare(self, disk: Disk) -> None:
-        """Durably lower the recovery point and the log start offset.
-
-        If a checkpoint raises them before the truncation itself (`make`), that step lowers them again."""
+        """Durably lower the recovery point and the log start offset."""
         lower_together(disk, [self.lowering])
-        if self._restore_producers is not None:
+        restore, self._restore_producers = self._restore_producers, None
+        if restore is not None:
             with suppress(StorageError):  # after a failure, the log loads its producers when it needs them
-                self._producers = self._restore_producers(disk)
+                self._producers = restore(disk)
+
+    @property
+    def is_prepared(self) -> bool:
+        """False if a checkpoint has raised the offsets since `prepare`. `make` would then wait for the disk."""
+        lowering, files = self.lowering, self.log.recovery.files
+        return lowering is None or files is None or files.has_lowered(lowering)
 
     def make(self) -> None:
-        self._path_to_sync = self._log.truncate_unsynced(self._offset)
-        if self._producers is not None and self._log.log_end_offset == self._offset:
-            self._log.producer_snapshots.use(self._producers)
+        log = self.log
+        if self._empties_first:
+            self._shorten(log.segments[0].base_offset)
+        elif self.restarts:
+            self._restart()
+            self.is_done = True
+        else:
+            self.is_done = self._shorten(self._offset)
+            if self.is_done and self._producers is not None and log.log_end_offset == self._offset:
+                log.producer_snapshots.use(self._producers)
+
+    def _shorten(self, offset: int) -> bool:
+        """Returns whether the log has reached `offset`."""
+        log = self.log
+        if offset < log.active.base_offset:
+            log.drop_later_segments(offset)
+            self._unsynced = lambda disk: disk.sync_directory(log.directory)
+            return False
+        if (path := log.truncate_unsynced(offset)) is not None:
+            self._unsynced = lambda disk: disk.sync(path)
+        return True
+
+    def _restart(self) -> None:
+        self.log.restart_unsynced(self._offset)
+        self._unsynced, self.has_restarted = self.log.sync_restart, True
 
     def sync(self, disk: Disk) -> None:
-        if self._path_to_sync is not None:
-            disk.sync(self._path_to_sync)
+        """Make the round durable. `disk` must use the file system of the log, which knows its unsynced writes."""
+        self.sync_log(disk)
+        if self.has_restarted:
+            record_starts(disk, [self.log.recovery])
+
+    def sync_log(self, disk: Disk) -> None:
+        """The part of `sync` that does not write the checkpoint files."""
+        if self._unsynced is not None:
+            self._unsynced(disk)
+            self._unsynced = None
 
 
 _SIZE = Struct(">I")
@@ -87,45 +146,38 @@ class EarlierRecords:
         return cls(end_offset, epochs, ProducerStates.decode(data[epochs_end:], source))
 
 
-class FullTruncation:
+class FullTruncation(Truncation):
     """`PartitionLog.truncate_fully_and_start_at` in steps."""
 
     def __init__(
         self, log: PartitionLog, offset: int, earlier: EarlierRecords | None = None, *, refuses_gaps: bool = False
     ) -> None:
-        self.log = log
-        self._offset = offset
+        super().__init__(log, offset, refuses_gaps=refuses_gaps)
         self._earlier = earlier
-        self._lowers_late = refuses_gaps and offset < log.segments[0].base_offset
 
     @property
-    def lowering(self) -> Lowering | None:
-        if self._lowers_late:
-            return None
-        point = self.log.recovery
-        return point.for_restart(self._offset) if point.offset or self._offset < self.log.log_start_offset else None
+    def restarts(self) -> bool:
+        return True
 
-    def prepare(self, disk: Disk) -> None:
-        """Like `Truncation.prepare`."""
-        lower_together(disk, [self.lowering])
-
-    def make(self) -> None:
-        self.log.restart_unrecorded(self._offset)
+    def _restart(self) -> None:
+        super()._restart()
         if self._earlier is not None:
             self.log.continue_after(self._earlier.leader_epochs, self._earlier.producers)
 
-    def sync(self, disk: Disk) -> None:
-        """Durably record the new start offset."""
-        record_starts(disk, [self.log.recovery])
 
-
-def prepare_together(disk: Disk, truncations: Sequence[Truncation | FullTruncation]) -> None:
+def prepare_together(disk: Disk, truncations: Sequence[Truncation]) -> None:
     """Write what `prepare` of each truncation would write. After an error, these calls try again and report it."""
     with suppress(StorageError):
         lower_together(disk, [truncation.lowering for truncation in truncations])
 
 
-def sync_together(disk: Disk, truncations: Sequence[Truncation | FullTruncation]) -> None:
+def sync_together(disk: Disk, truncations: Sequence[Truncation]) -> None:
     """Like `prepare_together`, before the calls of `sync`."""
+    synced = []
+    for each in truncations:
+        if each.has_restarted:
+            with suppress(StorageError):  # the log's file system reports a failed sync again
+                each.sync_log(Disk(each.log.disk.filesystem, 1))
+                synced.append(each.log.recovery)
     with suppress(StorageError):
-        record_starts(disk, [each.log.recovery for each in truncations if isinstance(each, FullTruncation)])
+        record_starts(disk, synced)

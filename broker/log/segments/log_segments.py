@@ -205,15 +205,14 @@ class LogSegments(Sequence[Segment]):
     def set_damage(self, segment: Segment, damage: Sequence[Damage]) -> None:
         """Record the damaged ranges of a segment. From now on, reads omit these bytes, and no others.
 
-        A marker file keeps the segment marked as damaged after a restart. Raises StorageError if that file cannot be
-        created or removed."""
+        A marker file keeps the segment marked as damaged after a restart. The caller syncs its name. Raises
+        StorageError if that file cannot be created or removed."""
         segment.damage = tuple(damage)
         self.forget_reads()
         if damage:
             self.stored_slices.before_truncation(segment.log_path, damage[0].position)
             self.disk.create(segment.marker_path)
             self.disk.forget(segment.marker_path)
-            self.disk.sync_directory(self.directory)
         else:
             self.disk.forget(segment.log_path)  # close the file: an operator may have replaced it with an intact copy
             self.disk.remove(segment.marker_path)
@@ -271,8 +270,9 @@ class LogSegments(Sequence[Segment]):
         self.forget_reads()
         segment = self._segments[point.segment_index]
         self.stored_slices.before_truncation(segment.log_path, point.position)
-        self.release_files(self._segments[point.segment_index + 1 :])
-        self._drop(self._segments[point.segment_index + 1 :])
+        if segment is not self.active:
+            self.drop_after(point.segment_index)
+            self.disk.sync_directory(self.directory)
         self._changed_segments[segment.base_offset] = segment
         segment.truncate_to(point.offset, point.position)
         # Sync the directory at the next checkpoint: a truncation also removes producer snapshots, and a crash must not
@@ -280,8 +280,13 @@ class LogSegments(Sequence[Segment]):
         self._directory_changed = True
         return segment.log_path
 
+    def drop_after(self, index: int) -> None:
+        """Remove the segments after this one. Sync the directory before it is cut, or a crash could leave a gap."""
+        self.release_files(self._segments[index + 1 :])
+        self._drop(self._segments[index + 1 :])
+
     def restart_at(self, offset: int) -> None:
-        """Replace all segments by an empty one at `offset`. Durable on return."""
+        """Replace all segments by an empty one at `offset`. The caller syncs the directory."""
         self.release_files(self._segments)
         segment = Segment(self.disk, self.directory, offset, 0)
         old = [kept for kept in self._segments if kept.base_offset != offset]
@@ -294,7 +299,6 @@ class LogSegments(Sequence[Segment]):
         for path in self.without_used(self._taken_deleted_files + self._deleted_files):
             self.disk.remove(path)
         self._deleted_files.clear()
-        self.disk.sync_directory(self.directory)
         self._segments[:] = [segment]
         self._changed_segments = {offset: segment}
         self._directory_changed = True
@@ -307,8 +311,6 @@ class LogSegments(Sequence[Segment]):
             self._changed_segments.pop(segment.base_offset, None)
             for path in segment.paths:
                 self.disk.remove(path)
-        if dropped:
-            self.disk.sync_directory(self.directory)
 
     def delete_oldest(self, count: int) -> None:
         """Remove the first segments from the log. Their files stay until the next checkpoint is durable."""

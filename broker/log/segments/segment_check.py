@@ -384,12 +384,17 @@ async def check_segment(
                     raise
             if after_step is not None:
                 await after_step(check.position - position)
-    if is_current():
-        segment.confirm_age(check.newest, check.intact_bytes)
+    if not is_current():
+        return False
+    segment.confirm_age(check.newest, check.intact_bytes)
     # If `segment.damage` has changed meanwhile, another check has reported a newer result. Keep that one.
-    if is_current() and segment.damage == known:
+    if segment.damage == known:
         report_damage(log, segment, check.damage)
-    return is_current()
+        if segment.damage != known:
+            await in_worker(sync_damage_markers, log)
+            if segment.damage:
+                log.suspect(segment.damage[0].start_offset)  # this begins the repair
+    return True
 
 
 def is_damaged_at(log: CheckedLog, offset: int) -> bool:
@@ -419,7 +424,9 @@ def report_failed_read(log: CheckedLog, offset: int, error: StorageError) -> Kaf
 
 
 def report_damage(log: CheckedLog, segment: Segment, damage: Sequence[Damage]) -> None:
-    """Log and record the result of a check of `segment`. `damage` is empty if it is intact."""
+    """Log and record the result of a check of `segment`. `damage` is empty if it is intact.
+
+    `sync_damage_markers` must follow."""
     if tuple(damage) == segment.damage:
         return
     if damage:
@@ -436,5 +443,11 @@ def report_damage(log: CheckedLog, segment: Segment, damage: Sequence[Damage]) -
         log.segments.set_damage(segment, damage)
     except StorageError as error:
         logger.error("%s; after a restart, only the next check finds out whether %s is damaged", error, log)
-    if damage:
-        log.suspect(damage[0].start_offset)
+
+
+def sync_damage_markers(log: CheckedLog) -> None:
+    """Make the markers of `report_damage` survive a power failure. Any thread may call this."""
+    try:
+        Disk(log.disk.filesystem, 1).sync_directory(log.segments.directory)
+    except StorageError as error:
+        logger.error("%s; after a restart, only the next check finds out whether %s is damaged", error, log)

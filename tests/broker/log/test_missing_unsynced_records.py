@@ -5,6 +5,7 @@ and what an operator returns is read.
 from __future__ import annotations
 
 import itertools
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -216,19 +217,20 @@ def test_log_is_served_after_a_second_kill_when_the_first_came_before_its_new_st
 
 
 @pytest.mark.parametrize("steps", [Truncation, FullTruncation])
-@pytest.mark.parametrize("is_made", [False, True])
-def test_log_is_served_after_a_kill_during_a_truncation_below_its_first_segment(tmp_path: Path, steps, is_made) -> None:
+@pytest.mark.parametrize("count", range(1, 10))
+def test_log_is_served_after_a_kill_during_a_truncation_below_its_first_segment(tmp_path: Path, steps, count) -> None:
     logs = opened(tmp_path).logs
     log = logs.get_or_create(TOPIC, TOPIC_ID, 0, config=SMALL)
     append(log)
     log.delete_oldest_segments(2)
     logs.checkpoint(0)
     truncation = steps(log, 1, refuses_gaps=True)
-    truncation.prepare(log.disk)
-    if is_made:
-        truncation.make()
+    one_round = [partial(truncation.prepare, log.disk), truncation.make, partial(truncation.sync, log.disk)]
+    for step in (3 * one_round)[:count]:
+        step()
 
     restarted = opened(tmp_path).logs
 
     assert not restarted.offline
-    assert offsets(restarted.find(TOPIC_ID, 0)) == ((1, 1) if is_made else (log.log_start_offset, RECORDS))
+    assert offsets(restarted.find(TOPIC_ID, 0)) == offsets(log)
+    assert truncation.is_done is (offsets(log) == (1, 1)) is (count >= 8)

@@ -13,8 +13,8 @@ from support.log.batches import NOW_MS, batch
 from support.processes.partition_host import StandaloneHost
 
 from millstream.broker.durability import PageCache
-from millstream.broker.log import LogConfig, LogManager
-from millstream.broker.partition import Partition, TruncationQueue, TruncationSteps, truncate_now, truncate_to_leader
+from millstream.broker.log import LogConfig, LogManager, Truncation
+from millstream.broker.partition import Partition, TruncationQueue, truncate_now, truncate_to_leader
 from millstream.wal.filesystem import OsFile, OsFilesystem
 
 TOPIC_ID = bytes(range(16))
@@ -25,9 +25,9 @@ KEPT = 3
 class Host(StandaloneHost):
     """Passes truncations to `run`."""
 
-    run: Callable[[Partition, TruncationSteps], None]
+    run: Callable[[Partition, Truncation], None]
 
-    def run_truncation(self, partition: Partition, steps: TruncationSteps) -> None:
+    def run_truncation(self, partition: Partition, steps: Truncation) -> None:
         self.run(partition, steps)
 
 
@@ -130,7 +130,7 @@ def test_follower_is_not_stored_until_its_truncation_is_durable(tmp_path: Path) 
 
     async def scenario() -> None:
         with followers(OsFilesystem(), tmp_path) as (host, (partition, *_)):
-            queued: list[TruncationSteps] = []
+            queued: list[Truncation] = []
             host.run = lambda _, steps: queued.append(steps)
             truncate_to_leader(partition, 1, KEPT, leader_high_watermark=KEPT)
             await asyncio.sleep(0)

@@ -6,8 +6,9 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 
 from millstream.broker.durability import Committer, Durability
+from millstream.broker.log import PartitionLog, Truncation
 from millstream.broker.metadata import PartitionImage
-from millstream.broker.partition import Partition, TruncationSteps, truncate_now
+from millstream.broker.partition import Partition, truncate_now
 from millstream.broker.partition.first_batches import FirstBatches
 from millstream.broker.platform.clock import Clock, SystemClock
 from millstream.wal import StorageError
@@ -45,8 +46,11 @@ class StandaloneHost:
     def write_failed(self, partition: Partition, error: StorageError) -> None:
         """Ignored: there is no other replica."""
 
-    def run_truncation(self, partition: Partition, steps: TruncationSteps) -> None:
+    def run_truncation(self, partition: Partition, steps: Truncation) -> None:
         truncate_now(partition, steps)
+
+    def after_directory_sync(self, log: PartitionLog, callback: Callable[[], None]) -> None:
+        callback()
 
     def follower_is_ahead(self, partition: Partition) -> None:
         """Ignored: there is no controller."""

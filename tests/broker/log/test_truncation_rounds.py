@@ -1,0 +1,89 @@
+"""Truncations in rounds: the event loop syncs nothing, and a crash between or inside the steps does no harm."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+from simulation import SimulatedCrash, SimulatedFilesystem
+from support.log.batches import batch
+from support.log.logs import TOPIC_ID, LogOnDisk
+
+from millstream.broker.log import FullTruncation, LogConfig, Truncation, journal_entries
+from millstream.wal import Entry
+
+RECORDS = 9
+# The class of the steps, their offset, and where the log starts afterwards.
+CASES = {
+    "in the active segment": (Truncation, 8, 2),
+    "across segments": (Truncation, 3, 2),
+    "below the first segment": (Truncation, 1, 1),
+    "restart": (FullTruncation, 50, 50),
+}
+
+
+def begun(case: str, seed: int = 0) -> tuple[LogOnDisk, Truncation]:
+    """A synced log with the offsets 2 to 8, two in each segment. The journal has the entry of the truncation."""
+    on_disk = LogOnDisk(LogConfig(segment_bytes=2 * len(batch(b"v"))), disk=SimulatedFilesystem(seed))
+    for _ in range(RECORDS):
+        on_disk.append(batch(b"v"))
+    on_disk.log.delete_oldest_segments(1)
+    on_disk.logs.checkpoint(0)
+    steps, offset, _ = CASES[case]
+    kind, payload = journal_entries.TRUNCATE, journal_entries.encode_truncate(TOPIC_ID, 0, offset)
+    if steps is FullTruncation:
+        kind = journal_entries.RESTARTED
+        payload = journal_entries.encode_restarted(TOPIC_ID, 0, offset, on_disk.log.creation_id)
+    on_disk.entries = [Entry(1, kind, memoryview(payload))]
+    return on_disk, steps(on_disk.log, offset)
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_step_of_the_event_loop_syncs_nothing(case: str) -> None:
+    on_disk, truncation = begun(case)
+    synced: list[str] = []
+    on_disk.disk.on_sync = synced.append
+
+    while not truncation.is_done:
+        truncation.prepare(on_disk.log.disk)
+        assert truncation.is_prepared
+        synced.clear()
+        truncation.make()
+        assert not synced
+        truncation.sync(on_disk.log.disk)
+        assert synced
+
+    assert (on_disk.log.log_end_offset, on_disk.log.log_start_offset) == CASES[case][1:]
+
+
+def test_truncation_is_not_prepared_when_a_checkpoint_has_raised_the_recovery_point_again() -> None:
+    on_disk, truncation = begun("across segments")
+    truncation.prepare(on_disk.log.disk)
+
+    on_disk.log.mark_dirty()
+    on_disk.logs.checkpoint(0)
+
+    assert not truncation.is_prepared
+
+
+@pytest.mark.parametrize("checkpoint_ends", ["never", "before the sync", "after the sync"])
+@pytest.mark.parametrize("case", ["in the active segment", "across segments", "restart"])
+def test_start_completes_a_truncation_after_a_power_failure_at_any_operation(case: str, checkpoint_ends: str) -> None:
+    for count in itertools.count(1):
+        on_disk, truncation = begun(case, seed=count)
+        on_disk.disk.crash_at = on_disk.disk.operations + count
+        try:
+            while not truncation.is_done:
+                on_disk.log.mark_dirty()
+                checkpoint = on_disk.logs.begin_checkpoint(0)
+                truncation.prepare(on_disk.log.disk)
+                truncation.make()
+                if checkpoint_ends == "before the sync":
+                    checkpoint.run()
+                truncation.sync(on_disk.log.disk)
+                if checkpoint_ends == "after the sync":
+                    checkpoint.run()
+            return
+        except SimulatedCrash:
+            on_disk.kill(power_loss=True)
+        assert (on_disk.log.log_end_offset, on_disk.log.log_start_offset) == CASES[case][1:], count
