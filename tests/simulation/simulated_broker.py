@@ -22,6 +22,7 @@ from millstream.protocol import TopicPartition
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import iterate_batches, read_records
 from millstream.wal import CorruptionError, StorageError
+from simulation.loop_syncs import check_sync
 from simulation.process import Process, SimulatedMachine
 from simulation.process_loop import SimulatedWorker
 from simulation.run_result import RefusedStart
@@ -134,7 +135,7 @@ class SimulatedBroker:
     def start(self) -> None:
         machine = self.machine
         self.process = machine.start_process()
-        machine.disk.on_crash = self._stopped_by_disk
+        machine.disk.on_crash, machine.disk.on_sync = self._stopped_by_disk, self._check_sync
         self.has_joined, self.failure = False, ""
         self.process.spawn(self._live(self.process), name="node")
 
@@ -179,6 +180,11 @@ class SimulatedBroker:
             await node.leave()
         else:
             await node.stop()
+
+    def _check_sync(self, path: str) -> None:
+        """The start and the stop may block."""
+        if self.has_joined and self.process and self.node and not self.node.stop_requested.is_set():
+            check_sync(self.process, path)
 
     def ask_to_stop(self) -> None:
         """Send SIGTERM."""
