@@ -22,7 +22,8 @@ class SimulatedContent:
         self.modified_ms = modified_ms
         self.failed_write_backs = 0
         self._durable = bytearray(data)
-        self._unsynced: dict[int, list[bytes]] = {}
+        # The position and the content of whole sectors after each write, oldest first.
+        self._unsynced: list[tuple[int, bytes]] = []
         self._sizes: list[int] = []
 
     @property
@@ -37,8 +38,7 @@ class SimulatedContent:
             self._sizes.append(end)
             self.visible.extend(bytes(end - len(self.visible)))
         self.visible[position:end] = data
-        for sector in range(position // SECTOR_BYTES, -(-end // SECTOR_BYTES)):
-            self._unsynced.setdefault(sector, []).append(self._sector(self.visible, sector))
+        self._keep_version(position, end)
 
     def truncate(self, size: int) -> None:
         if size == len(self.visible):
@@ -47,20 +47,31 @@ class SimulatedContent:
         if size > len(self.visible):
             self.visible.extend(bytes(size - len(self.visible)))
             return
-        first = size // SECTOR_BYTES
-        last = -(-len(self.visible) // SECTOR_BYTES)
+        former_size = len(self.visible)
         del self.visible[size:]
-        for sector in range(first, last):
-            self._unsynced.setdefault(sector, []).append(self._sector(self.visible, sector))
+        self._keep_version(size, former_size)
 
     def sync(self) -> None:
         """Make the whole file durable."""
-        self._sync_sectors(list(self._unsynced))
+        self._sync_size()
+        for start, version in self._unsynced:
+            end = start + len(version)
+            self._durable[start:end] = self.visible[start:end]
+        self._unsynced.clear()
 
     def sync_range(self, position: int, length: int) -> None:
         """Make the size and the sectors of one range durable."""
-        wanted = range(position // SECTOR_BYTES, -(-(position + length) // SECTOR_BYTES))
-        self._sync_sectors([sector for sector in wanted if sector in self._unsynced])
+        self._sync_size()
+        wanted_start, wanted_end = _whole_sectors(position, position + length)
+        left = []
+        for at, version in self._unsynced:
+            start, end = max(at, wanted_start), min(at + len(version), wanted_end)
+            if start >= end:
+                left.append((at, version))
+                continue
+            self._durable[start:end] = self.visible[start:end]
+            left += [part for part in ((at, version[: start - at]), (end, version[end - at :])) if part[1]]
+        self._unsynced = left
 
     def fail_sync(self, rng: random.Random) -> None:
         """Simulate a failed fsync on Linux: some sectors are written, and the kernel marks the others as clean.
@@ -80,22 +91,37 @@ class SimulatedContent:
         copy = SimulatedContent(modified_ms=self.modified_ms)
         copy.visible = bytearray(self.visible)
         copy._durable = bytearray(self._durable)
-        copy._unsynced = {sector: list(versions) for sector, versions in self._unsynced.items()}
+        copy._unsynced = list(self._unsynced)
         copy._sizes = list(self._sizes)
         return copy
+
+    def _keep_version(self, start: int, end: int) -> None:
+        start, end = _whole_sectors(start, end)
+        self._unsynced.append((start, bytes(self.visible[start:end]).ljust(end - start, b"\0")))
+
+    def _sync_size(self) -> None:
+        _resize(self._durable, len(self.visible))
+        self._sizes.clear()
 
     def _after_power_loss(self, rng: random.Random) -> bytearray:
         disk = bytearray(self._durable)
         # One probability per crash, so that losing everything, nothing or a single sector are all common.
         probability = rng.choice((0.0, 0.05, 0.5, 0.95, 1.0))
-        for sector, versions in sorted(self._unsynced.items()):
+        for start, versions in sorted(self._versions_of_sectors().items()):
             if rng.random() < probability:
                 version = versions[-1] if rng.random() < 0.8 else rng.choice(versions)
-                self._place(disk, sector, version)
-        size = self._size_after_power_loss(rng, probability)
-        del disk[size:]
-        disk.extend(bytes(size - len(disk)))
+                _resize(disk, max(len(disk), start + SECTOR_BYTES))
+                disk[start : start + SECTOR_BYTES] = version
+        _resize(disk, self._size_after_power_loss(rng, probability))
         return disk
+
+    def _versions_of_sectors(self) -> dict[int, list[bytes]]:
+        """By the position of each unsynced sector."""
+        versions: dict[int, list[bytes]] = {}
+        for start, version in self._unsynced:
+            for at in range(0, len(version), SECTOR_BYTES):
+                versions.setdefault(start + at, []).append(version[at : at + SECTOR_BYTES])
+        return versions
 
     def _size_after_power_loss(self, rng: random.Random, probability: float) -> int:
         if not self._sizes:
@@ -107,22 +133,12 @@ class SimulatedContent:
             return rng.choice(sizes)
         return rng.randrange(min(sizes), max(sizes) + 1)
 
-    def _sync_sectors(self, sectors: list[int]) -> None:
-        for sector in sectors:
-            self._place(self._durable, sector, self._sector(self.visible, sector))
-            del self._unsynced[sector]
-        size = len(self.visible)
-        del self._durable[size:]
-        self._durable.extend(bytes(size - len(self._durable)))
-        self._sizes.clear()
 
-    @staticmethod
-    def _sector(data: bytearray, sector: int) -> bytes:
-        return bytes(data[sector * SECTOR_BYTES : (sector + 1) * SECTOR_BYTES]).ljust(SECTOR_BYTES, b"\0")
+def _whole_sectors(start: int, end: int) -> tuple[int, int]:
+    """The range, extended to the boundaries of sectors."""
+    return start - start % SECTOR_BYTES, end + -end % SECTOR_BYTES
 
-    @staticmethod
-    def _place(disk: bytearray, sector: int, data: bytes) -> None:
-        start = sector * SECTOR_BYTES
-        if len(disk) < start + SECTOR_BYTES:
-            disk.extend(bytes(start + SECTOR_BYTES - len(disk)))
-        disk[start : start + SECTOR_BYTES] = data
+
+def _resize(data: bytearray, size: int) -> None:
+    del data[size:]
+    data.extend(bytes(size - len(data)))
