@@ -80,10 +80,11 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MeasuredNode]:
         yield node
 
 
-@pytest.mark.parametrize("path", PATHS)
-def test_page_has_few_bytes(node: MeasuredNode, path: str) -> None:
-    with urllib.request.urlopen(node.admin_url + path) as response:
-        assert 0 < len(response.read()) < PAGE_BYTES_MAX
+def test_pages_have_few_bytes(node: MeasuredNode) -> None:
+    """Not a case for each page: several workers could share the cases, and each would create 10,000 topics."""
+    for path in PATHS:
+        with urllib.request.urlopen(node.admin_url + path) as response:
+            assert 0 < len(response.read()) < PAGE_BYTES_MAX, path
 
 
 @pytest.mark.timing

@@ -255,7 +255,7 @@ def test_event_loop_serves_others_while_the_largest_topic_is_created() -> None:
     with MetadataNode(loop=loop) as node:
         node.propose(FeatureLevelRecord(METADATA_VERSION, NEWEST_LEVEL))  # as in every new cluster
         for topic in topics:
-            loop.longest_iteration_s = 0.0
+            loop.begin_measuring()
             node.run(node.controller.create_topics([topic]))
             iterations_s.append(loop.longest_iteration_s)
 

@@ -25,16 +25,26 @@ from support.waiting import pause
 
 
 class MeasuredLoop(asyncio.SelectorEventLoop):
-    """`longest_iteration_s` is CPU time of a quiet machine. `measuring_s` is the CPU time of finding that out."""
+    """`longest_iteration_s` is CPU time of a quiet machine. `measuring_s` is the CPU time of finding that out.
+
+    Measuring can take as long as the work, so it begins only with `begin_measuring`."""
 
     def __init__(self) -> None:
         super().__init__()
         self.longest_iteration_s = 0.0
         self.measuring_s = 0.0
+        self._is_measuring = False
+
+    def begin_measuring(self) -> None:
+        """Forget all earlier iterations."""
+        self._is_measuring = True
+        self.longest_iteration_s = 0.0
 
     def _run_once(self) -> None:
         begun_s = time.thread_time()
         super()._run_once()  # type: ignore[misc]  # asyncio's stubs do not have it
+        if not self._is_measuring:
+            return
         ended_s = time.thread_time()
         took_s = quiet_s(ended_s - begun_s)
         self.measuring_s += time.thread_time() - ended_s
@@ -98,14 +108,14 @@ class MeasuredNode:
 
     def longest_iteration_of_scrape_s(self) -> float:
         """The CPU time of the longest iteration of the event loop while the node writes its page of metrics."""
-        self.loop.longest_iteration_s = 0.0
+        self.loop.begin_measuring()
         with urllib.request.urlopen(f"{self.admin_url}/metrics") as response:
             assert response.read().count(b"kafka_log_log_size{") >= len(self.topics)
         return self.loop.longest_iteration_s
 
     def longest_iteration_of_page_s(self, path: str) -> float:
         """The CPU time of the longest iteration of the event loop while the node writes a page of the console."""
-        self.loop.longest_iteration_s = 0.0
+        self.loop.begin_measuring()
         with urllib.request.urlopen(self.admin_url + path) as response:
             assert response.read()
         return self.loop.longest_iteration_s
@@ -113,7 +123,7 @@ class MeasuredNode:
     def longest_iteration_s(self, key: ApiKey, version: int, body: bytes) -> float:
         """The CPU time of the longest iteration of the event loop while the node serves this request."""
         with RawClient(self.bootstrap) as client:
-            self.loop.longest_iteration_s = 0.0
+            self.loop.begin_measuring()
             client.send_bytes(key, version, body)
             client.receive_frame()
             # The node frees the request after its answer. When it answers the next one, this is done.
@@ -126,7 +136,7 @@ class MeasuredNode:
         self.loop.call_soon_threadsafe(has_sent.wait)
         for client, (request, version) in zip(clients, requests, strict=True):
             client.send(request, version=version)
-        self.loop.longest_iteration_s = 0.0
+        self.loop.begin_measuring()
         has_sent.set()
         for client in clients:
             client.receive_frame()
