@@ -107,8 +107,12 @@ def test_backup_of_a_running_node_is_restored(node: BrokerProcess, tmp_path: Pat
     assert (tmp_path / "restored" / "orders-0").is_dir()
 
 
+# Without responses, every connection fills its buffers, and the benchmark waits until the node has stored all that.
+UNACKNOWLEDGED = ["--acks", "0", "--concurrency", "2"]
+
+
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("load", [[], ["--rate-limit", "500"], ["--acks", "0"], ["--mode", "round-trip"]])
+@pytest.mark.parametrize("load", [[], ["--rate-limit", "500"], UNACKNOWLEDGED, ["--mode", "round-trip"]])
 def test_benchmark_measures(node: BrokerProcess, tmp_path: Path, load: list[str]) -> None:
     arguments = ["-b", node.bootstrap, "--duration", "2s", "--warmup-duration", "0s", *load]
 

@@ -54,6 +54,12 @@ class ShareConsumers:
         process.kill()
         process.wait()
 
+    def stop(self, name: str) -> None:
+        """The member leaves the group. A killed one keeps its partitions until its session ends, after 45 s."""
+        self._members[name].terminate()
+        self._members[name].wait(DEADLINE_S)
+        del self._members[name]
+
     def wait_for(self, count: int) -> None:
         """Wait until the members have received `count` different records."""
         deadline = time.monotonic() + DEADLINE_S

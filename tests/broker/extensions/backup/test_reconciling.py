@@ -195,6 +195,7 @@ def test_share_group_gets_new_records_at_offsets_that_it_had_finished(service, t
             wait_until(lambda: all(members.received[value] for value in values))
             describe = ("groups", "describe", group, "--json", "-b", bootstrap)
             wait_until(lambda: json.loads(service.message(*describe))[0]["lag"] == 0)
+            members.stop("member")
 
     receive("before")
     earlier = service.backup(tmp_path / "earlier")
