@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from support.toolchains.clients import node_packages
-from support.toolchains.installs import ROOT, installed, need, run
+from support.toolchains.installs import ROOT, go_environment, installed, need, run
 
 pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
 
@@ -29,7 +29,7 @@ def test_example_in_go_passes() -> None:
     project = ROOT / "examples" / "testing" / "go"
     installed("go-example", [project / "go.sum"], fetch=lambda _: run("go", "mod", "download", directory=project))
     command = [sys.executable, "-m", "millstream", "cluster", "run", "--", "go", "test", "-count=1", "-v", "./..."]
-    outcome = subprocess.run(command, cwd=project, capture_output=True, text=True)
+    outcome = subprocess.run(command, cwd=project, env=go_environment(), capture_output=True, text=True)
     assert outcome.returncode == 0, outcome.stdout + outcome.stderr
     assert "--- PASS: TestAnOrderArrives" in outcome.stdout
 

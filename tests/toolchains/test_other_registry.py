@@ -15,7 +15,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from support.processes.broker_process import StartBroker
 from support.processes.confluent import create_topic, deliver, producer, read_partition
 from support.processes.ports import free_ports
-from support.toolchains.installs import installed, need
+from support.toolchains.installs import QUICK_JAVA, installed, maven, need
 from support.toolchains.plain_kafka import PlainKafka
 from support.waiting import wait_until
 
@@ -36,8 +36,7 @@ CONTEXT = SerializationContext("payments", MessageField.VALUE)
 
 def fetch(directory: Path) -> None:
     artifact = f"io.apicurio:apicurio-registry-app:{VERSION}:zip:all"
-    command = ["mvn", "-q", "dependency:copy", f"-Dartifact={artifact}", f"-DoutputDirectory={directory}"]
-    subprocess.run(command, check=True, capture_output=True, cwd=directory)
+    maven("dependency:copy", f"-Dartifact={artifact}", f"-DoutputDirectory={directory}", directory=directory)
     archive = directory / f"apicurio-registry-app-{VERSION}-all.zip"
     with zipfile.ZipFile(archive) as packed:
         packed.extractall(directory)
@@ -53,7 +52,8 @@ def registry(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     listener = ["-Dquarkus.http.host=127.0.0.1", f"-Dquarkus.http.port={port}"]
     jar = directory / f"apicurio-registry-app-{VERSION}-runner.jar"
     with (tmp_path_factory.mktemp("registry") / "log").open("wb") as log:
-        process = subprocess.Popen(["java", "-Xmx400m", *listener, "-jar", str(jar)], stdout=log, stderr=log)
+        command = ["java", "-Xmx400m", *QUICK_JAVA, *listener, "-jar", str(jar)]
+        process = subprocess.Popen(command, stdout=log, stderr=log)
     address = f"http://127.0.0.1:{port}{PATH}"
     try:
         wait_until(lambda: is_ready(address))

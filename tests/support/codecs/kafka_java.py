@@ -17,7 +17,7 @@ from millstream.protocol import encode
 from millstream.protocol.fields import ArrayOf, Blob, Fixed, StructOf, Wire
 from millstream.protocol.schema import Message, Struct
 from support.codecs.generated import fields_sent
-from support.toolchains.installs import only_one
+from support.toolchains.installs import QUICK_JAVA, maven, only_one
 
 CACHE = Path.home() / ".cache" / "millstream-peers"
 SOURCE = Path(__file__).with_name("KafkaOracle.java")
@@ -79,8 +79,7 @@ def jars(release: Release) -> Path:
         pom = CACHE / directory / "pom.xml"
         listed = "".join(DEPENDENCY.format(group=g, artifact=a, version=v) for g, a, v in dependencies)
         pom.write_text(POM.format(dependencies=listed))
-        command = ["mvn", "-q", "-f", str(pom), "dependency:copy-dependencies", f"-DoutputDirectory={libraries}"]
-        subprocess.run(command, check=True)
+        maven("-f", str(pom), "dependency:copy-dependencies", f"-DoutputDirectory={libraries}", directory=pom.parent)
     return libraries
 
 
@@ -101,8 +100,7 @@ def unpack(packed: list[tuple[int, int, str]]) -> list[str]:
 
 def run(release: Release, source: Path, questions: str, answer_count: int) -> list[str]:
     """Run a Java program with `questions` as its input. Returns the lines that it prints."""
-    # A small heap and no optimizing compiler, because the process runs for only two seconds.
-    command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+    command = ["java", "-Xmx256m", *QUICK_JAVA]
     finished = subprocess.run(
         [*command, "-cp", f"{jars(release)}/*", str(source)],
         input=questions,

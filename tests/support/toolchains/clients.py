@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 from pathlib import Path
 
 from support.toolchains.client_process import ClientProcess
-from support.toolchains.installs import SOURCES, installed, need, run
+from support.toolchains.installs import SOURCES, go_environment, installed, need, run
 from support.toolchains.kafka_tools import java_command
 
 
@@ -47,7 +46,7 @@ def node_packages() -> Path:
 def franz_go() -> list[str]:
     need("go")
     project = SOURCES / "franzgo"
-    environment = {**os.environ, "GOFLAGS": "-mod=readonly -buildvcs=false"}
+    environment = go_environment()
 
     def download(directory: Path) -> None:
         run("go", "mod", "download", directory=project, environment=environment)

@@ -16,7 +16,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import leaders, wait_until_all_in_sync
 from support.processes.confluent import DEADLINE_S, consumer, create_topic, deliver, poll_until, producer, take
-from support.toolchains.installs import SOURCES, installed, need, run
+from support.toolchains.installs import SOURCES, go_environment, installed, need, run
 from support.toolchains.programs import LINE_TIMEOUT_S, Program, StartProgram, java_program
 
 SMOKE_TEST_KEYS = 10
@@ -193,7 +193,8 @@ def franz_go_passes_its_own_test(bootstrap: str, test: str, start: StartProgram,
 
     def build(directory: Path) -> None:
         package = "github.com/twmb/franz-go/pkg/kgo"
-        run("go", "test", "-mod=readonly", "-c", "-o", str(directory / "kgo.test"), package, directory=project)
+        command = ("go", "test", "-vet=off", "-c", "-o", str(directory / "kgo.test"), package)
+        run(*command, directory=project, environment=go_environment())
 
     directory = installed("franz-go-tests", [project / "go.mod", project / "go.sum"], fetch=build)
     environment = {

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import hashlib
+import os
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
@@ -16,6 +17,14 @@ ROOT = Path(__file__).resolve().parents[3]
 TOOLS = ROOT / ".tools"
 SOURCES = ROOT / "tests" / "toolchains"
 INSTALL_TIMEOUT_S = 500
+# For Java processes that run for seconds: no optimizing compiler, no verification of classes, and little fresh memory.
+QUICK_JAVA = (
+    "-XX:TieredStopAtLevel=1",
+    "-XX:+UseSerialGC",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+    "-Xmn32m",
+)
 
 # Failed installations with their reasons. They are not tried again, because each attempt may take minutes.
 _failures: dict[str, str] = {}
@@ -104,6 +113,21 @@ def run(*command: str, directory: Path, environment: dict[str, str] | None = Non
     if finished.returncode != 0:
         print(finished.stdout, finished.stderr)
     finished.check_returncode()
+
+
+def maven(*arguments: str, directory: Path) -> None:
+    options = " ".join([*QUICK_JAVA, os.environ.get("MAVEN_OPTS", "")])
+    run("mvn", "-q", *arguments, directory=directory, environment={**os.environ, "MAVEN_OPTS": options})
+
+
+def javac(*arguments: str, directory: Path) -> None:
+    run("javac", *(f"-J{option}" for option in QUICK_JAVA), *arguments, directory=directory)
+
+
+def go_environment() -> dict[str, str]:
+    """Go compiles without optimizations. It shares compiled packages only between builds with the same flags."""
+    flags = "-mod=readonly -buildvcs=false -ldflags=-w '-gcflags=all=-N -l -dwarf=false'"
+    return {**os.environ, "GOFLAGS": flags, "CGO_ENABLED": "0", "GOGC": "400"}
 
 
 def _reason(error: subprocess.CalledProcessError | subprocess.TimeoutExpired) -> str:

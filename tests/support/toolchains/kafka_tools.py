@@ -10,7 +10,7 @@ from pathlib import Path
 
 from support.codecs import kafka_java
 from support.toolchains.client_process import ClientProcess
-from support.toolchains.installs import SOURCES, installed, need, run, skipping_what_fails
+from support.toolchains.installs import QUICK_JAVA, SOURCES, installed, javac, need, skipping_what_fails
 
 MAIN_CLASSES = {
     "kafka-topics": "org.apache.kafka.tools.TopicCommand",
@@ -41,13 +41,7 @@ MAIN_CLASSES = {
     "kafka-dump-log": "org.apache.kafka.tools.DumpLogSegments",
 }
 
-# Small heap and no optimising compiler, because the processes run for seconds only.
-JAVA_OPTIONS = [
-    "-Xmx512m",
-    "-XX:TieredStopAtLevel=1",
-    "-XX:+UseSerialGC",
-    f"-Dlog4j2.configurationFile={SOURCES / 'java' / 'log4j2.properties'}",
-]
+JAVA_OPTIONS = ["-Xmx512m", *QUICK_JAVA, f"-Dlog4j2.configurationFile={SOURCES / 'java' / 'log4j2.properties'}"]
 
 
 @dataclass(frozen=True)
@@ -104,7 +98,7 @@ def java_command(main_class: str) -> list[str]:
 
     def compile_classes(directory: Path) -> None:
         names = [str(source) for source in sources]
-        run("javac", "-Xlint:-deprecation", "-cp", f"{libraries}/*", "-d", str(directory), *names, directory=directory)
+        javac("-Xlint:-deprecation", "-cp", f"{libraries}/*", "-d", str(directory), *names, directory=directory)
 
     classes = installed("java-clients", sources, build=compile_classes)
     return ["java", *JAVA_OPTIONS, "-cp", f"{classes}:{libraries}/*", main_class]

@@ -8,12 +8,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Self
 
-from confluent_kafka.admin import AdminClient
-
 from support.codecs.kafka_java import Release
 from support.processes.ports import free_ports
 from support.toolchains.kafka_tools import JAVA_OPTIONS, kafka_libraries
-from support.toolchains.secure_kafka import START_TIMEOUT_S
+from support.toolchains.secure_kafka import SMALL_CLEANER, START_TIMEOUT_S, wait_until_kafka_listens
 
 LOGGING = """
 log4j.rootLogger=WARN, stdout
@@ -61,7 +59,7 @@ class KafkaWithZooKeeper:
         directory.mkdir(parents=True, exist_ok=True)
         (directory / "log4j.properties").write_text(LOGGING)
         (directory / "zookeeper.properties").write_text(ZOOKEEPER.format(data=directory / "zookeeper", port=zookeeper))
-        text = KAFKA.format(port=port, zookeeper=zookeeper, data=directory / "data")
+        text = KAFKA.format(port=port, zookeeper=zookeeper, data=directory / "data") + SMALL_CLEANER
         text += "".join(f"{name}={value}\n" for name, value in (settings or {}).items())
         (directory / "server.properties").write_text(text)
 
@@ -70,7 +68,7 @@ class KafkaWithZooKeeper:
             # Kafka waits for ZooKeeper.
             self._run("org.apache.zookeeper.server.quorum.QuorumPeerMain", "zookeeper")
             self._run("kafka.Kafka", "server")
-            AdminClient({"log_level": 0, "bootstrap.servers": self.bootstrap}).list_topics(timeout=START_TIMEOUT_S)
+            wait_until_kafka_listens(self.bootstrap)
         except BaseException:
             self.__exit__()
             raise

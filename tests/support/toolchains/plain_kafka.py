@@ -8,12 +8,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Self
 
-from confluent_kafka.admin import AdminClient
-
 from support.codecs import kafka_java
 from support.processes.ports import free_ports
 from support.toolchains.kafka_tools import JAVA_OPTIONS, kafka_libraries
-from support.toolchains.secure_kafka import CLUSTER_ID, START_TIMEOUT_S
+from support.toolchains.secure_kafka import CLUSTER_ID, SMALL_CLEANER, START_TIMEOUT_S, wait_until_kafka_listens
 
 SETTINGS = """
 process.roles=broker,controller
@@ -28,6 +26,7 @@ transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
 share.coordinator.state.topic.replication.factor=1
 share.coordinator.state.topic.min.isr=1
+group.initial.rebalance.delay.ms=0
 """
 
 
@@ -47,7 +46,7 @@ class PlainKafka:
         self._log_path = directory / "server.log"
         self._process: subprocess.Popen[bytes] | None = None
         directory.mkdir(parents=True, exist_ok=True)
-        text = SETTINGS.format(port=port, controller=controller, data=self.data_directory)
+        text = SETTINGS.format(port=port, controller=controller, data=self.data_directory) + SMALL_CLEANER
         self._file.write_text(text + "".join(f"{name}={value}\n" for name, value in (settings or {}).items()))
         subprocess.run(
             self._java("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(self._file)),
@@ -58,7 +57,7 @@ class PlainKafka:
     def start(self) -> Self:
         with self._log_path.open("ab") as log:
             self._process = subprocess.Popen(self._java("kafka.Kafka", str(self._file)), stdout=log, stderr=log)
-        AdminClient({"log_level": 0, "bootstrap.servers": self.bootstrap}).list_topics(timeout=START_TIMEOUT_S)
+        wait_until_kafka_listens(self.bootstrap)
         return self
 
     def stop(self, how: signal.Signals = signal.SIGTERM) -> None:

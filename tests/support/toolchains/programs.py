@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, STDOUT, Popen
 
-from support.toolchains.installs import SOURCES, installed, need, run
+from support.toolchains.installs import SOURCES, installed, javac, maven, need
 from support.toolchains.kafka_tools import JAVA_OPTIONS
 
 # Only a failing test reaches this.
@@ -90,12 +90,12 @@ def java_program(name: str) -> list[str]:
 
     def fetch(directory: Path) -> None:
         target = f"-DoutputDirectory={directory / 'libs'}"
-        run("mvn", "-q", "-f", str(project / "pom.xml"), "dependency:copy-dependencies", target, directory=directory)
+        maven("-f", str(project / "pom.xml"), "dependency:copy-dependencies", target, directory=directory)
 
     def build(directory: Path) -> None:
         if sources:
             names = [str(source) for source in sources]
-            run("javac", "-cp", "libs/*", "-d", str(directory), *names, directory=directory)
+            javac("-cp", "libs/*", "-d", str(directory), *names, directory=directory)
 
     directory = installed(name, [project / "pom.xml", *sources], fetch=fetch, build=build)
     return ["java", *JAVA_OPTIONS, "-cp", f"{directory}:{directory / 'libs'}/*"]

@@ -27,12 +27,20 @@ transaction.state.log.min.isr=1
 ssl.keystore.type=PEM
 ssl.truststore.type=PEM
 """
+# By default, every start of Kafka clears 128 MiB for its cleaner. This is enough for 300,000 keys in each pass.
+SMALL_CLEANER = "log.cleaner.dedupe.buffer.size=8388608\n"
 OF_EACH_LISTENER = f"""
 listener.name.NAME.scram-sha-256.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
 listener.name.NAME.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
 listener.name.NAME.oauthbearer.sasl.jaas.config={OAUTH}.OAuthBearerLoginModule required;
 listener.name.NAME.oauthbearer.sasl.server.callback.handler.class={OAUTH}.OAuthBearerValidatorCallbackHandler
 """
+
+
+def wait_until_kafka_listens(bootstrap: str) -> None:
+    # By default, the pause between two attempts grows to 10 s.
+    settings = {"log_level": 0, "bootstrap.servers": bootstrap, "reconnect.backoff.max.ms": 200}
+    AdminClient(settings).list_topics(timeout=START_TIMEOUT_S)
 
 
 class SecureKafka(SecureBroker):
@@ -42,7 +50,7 @@ class SecureKafka(SecureBroker):
         self.settings["listeners"] += f",CONTROLLER://{controller}"
         self.settings["listener.security.protocol.map"] += ",CONTROLLER:PLAINTEXT"
         text = "".join(f"{key}={value}\n" for key, value in self.settings.items())
-        text += OWN_SETTINGS.format(controller=controller, data=self.data_directory)
+        text += OWN_SETTINGS.format(controller=controller, data=self.data_directory) + SMALL_CLEANER
         text += "".join(OF_EACH_LISTENER.replace("NAME", name) for name in ("sasl_plaintext", "sasl_ssl"))
         self._file = directory / "server.properties"
         # Java reads Latin-1, with escapes for everything else.
@@ -62,8 +70,7 @@ class SecureKafka(SecureBroker):
             self.process = subprocess.Popen(
                 self._java("kafka.Kafka", str(self._file)), stdout=subprocess.PIPE, stderr=log, env=self.environment
             )
-        quiet = {"log_level": 0, "bootstrap.servers": self.addresses["PLAINTEXT"]}
-        AdminClient(quiet).list_topics(timeout=START_TIMEOUT_S)  # waits until Kafka is listening
+        wait_until_kafka_listens(self.addresses["PLAINTEXT"])
         return self
 
     def _java(self, main_class: str, *arguments: str) -> list[str]:
