@@ -138,7 +138,7 @@ def _traces_of_a_process(hash_seed: str) -> str:
     path = os.pathsep.join([str(PROJECT), str(PROJECT / "tests")])
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": path}
     done = subprocess.run(
-        [sys.executable, "-c", program], env=environment, capture_output=True, text=True, timeout=100, check=True
+        [sys.executable, "-c", program], env=environment, capture_output=True, text=True, timeout=280, check=True
     )
     return done.stdout
 

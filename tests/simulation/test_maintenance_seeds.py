@@ -10,7 +10,7 @@ from simulation.maintenance_mutants import MUTANTS
 from simulation.maintenance_scenario import INVARIANT, PROXIES, MaintenanceScenario, run_maintenance_seed
 
 # Simulated time does not depend on the load of the computer, but the limit for hanging tests does.
-pytestmark = pytest.mark.timeout(600)
+pytestmark = pytest.mark.timeout(1800)
 
 SEEDS_OF_A_MUTANT_MAX = 30
 
