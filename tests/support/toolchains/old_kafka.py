@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Self
 
-from support.codecs.kafka_java import Release
+from support.codecs.kafka_java import KAFKA_4_4, Release
 from support.processes.ports import free_ports
 from support.toolchains.kafka_tools import JAVA_OPTIONS, kafka_libraries
 from support.toolchains.secure_kafka import SMALL_CLEANER, START_TIMEOUT_S, wait_until_kafka_listens
@@ -43,6 +43,8 @@ ZOOKEEPER_LIBRARY = ("org.apache.zookeeper", "zookeeper", "3.5.9")
 
 def release(version: str, scala: str = "2.13") -> Release:
     """For `kafka_libraries`."""
+    if version == "4.4.0":
+        return KAFKA_4_4  # both have the same directory, so the jars must not depend on which test comes first
     dependencies = [("org.apache.kafka", f"kafka_{scala}", version), ("org.slf4j", "slf4j-log4j12", "1.7.36")]
     if version < "3":
         dependencies.append(ZOOKEEPER_LIBRARY)
