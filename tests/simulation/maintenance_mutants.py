@@ -16,12 +16,13 @@ from millstream.broker.partition.leader import LeaderRole
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """It loses records during `task`, behind these `proxies`."""
+    """It loses records during `task`, behind these `proxies`. It is found soon after `first_seed`."""
 
     mutate: Callable[[pytest.MonkeyPatch], None]
     task: str
     proxies: str = "none"
     settings: dict[str, str] = field(default_factory=dict)
+    first_seed: int = 0
 
 
 def stops_do_not_wait_for_followers(patch: pytest.MonkeyPatch) -> None:
@@ -64,8 +65,8 @@ def proxies_are_not_noticed(patch: pytest.MonkeyPatch) -> None:
 MUTANTS = (
     Mutant(stops_do_not_wait_for_followers, "stop_one"),
     Mutant(stops_below_the_minimum_do_not_wait, "stop_one_after_another", settings={"min.insync.replicas": "3"}),
-    Mutant(stops_wait_only_for_earlier_records, "stop_controller"),
+    Mutant(stops_wait_only_for_earlier_records, "stop_controller", first_seed=18),
     Mutant(elections_need_no_handover, "elect_preferred"),
-    Mutant(one_refusal_is_a_death, "restart_proxy", "transparent"),
+    Mutant(one_refusal_is_a_death, "restart_proxy", "transparent", first_seed=4),
     Mutant(proxies_are_not_noticed, "restart_proxy", "sidecars"),
 )

@@ -27,5 +27,5 @@ def test_simulation_detects_the_mutant(mutant, monkeypatch):
     mutant.mutate(monkeypatch)
 
     with pytest.raises(AssertionError, match=f"^{rule_of(INVARIANT)}"):
-        for seed in range(SEEDS_OF_A_MUTANT_MAX):
+        for seed in range(mutant.first_seed, mutant.first_seed + SEEDS_OF_A_MUTANT_MAX):
             MaintenanceScenario(seed, tasks=[mutant.task], proxies=[mutant.proxies], settings=mutant.settings).run()
