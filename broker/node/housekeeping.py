@@ -305,6 +305,8 @@ class Housekeeping:
             return False
         if log.segments.is_swapping:
             return False  # a repair is replacing segments
+        if partition.is_truncating:
+            return False  # the journal's entry depends on the first segment, see `Truncation.journal_entry`
         deleted = apply_retention(
             log,
             self._clock.expiry_ms(),

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 
-from millstream.broker.log import EarlierRecords, FullTruncation, PartitionLog, Truncation, journal_entries
+from millstream.broker.log import EarlierRecords, FullTruncation, PartitionLog, Truncation
 from millstream.broker.partition.partition import Partition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import EpochEndOffset, PartitionData
@@ -53,9 +53,7 @@ def truncate_to_leader(
         offset,
         f"; this deletes committed records up to {partition.high_watermark}" if is_loss else "",
     )
-    payload = journal_entries.encode_truncate(log.topic_id, log.partition, offset)
-    steps = Truncation(log, offset, refuses_gaps=partition.may_lose_records)
-    partition.truncate(journal_entries.TRUNCATE, payload, steps)
+    partition.truncate(Truncation(log, offset, refuses_gaps=partition.may_lose_records))
     return offset
 
 
@@ -114,13 +112,7 @@ def restart_at(partition: Partition, offset: int, earlier: EarlierRecords | None
         logger.warning("%s: deleting all records; the leader's log starts at offset %d, above them", partition, offset)
     if log.config.compact and partition.following is not None:
         log.catch_up_source.begin_catch_up(partition.following.leader_id)
-    steps = FullTruncation(log, offset, earlier, refuses_gaps=partition.may_lose_records)
-    if earlier is None:
-        payload = journal_entries.encode_restarted(log.topic_id, log.partition, offset, log.creation_id)
-        partition.truncate(journal_entries.RESTARTED, payload, steps)
-    else:
-        payload = journal_entries.encode_continued(log.topic_id, log.partition, offset, earlier.encode())
-        partition.truncate(journal_entries.CONTINUED, payload, steps)
+    partition.truncate(FullTruncation(log, offset, earlier, refuses_gaps=partition.may_lose_records))
 
 
 def truncation_offset(log: PartitionLog, leader_epoch: int, leader_end_offset: int) -> int:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from millstream.broker.extensions.mirrors.source_reader import Fetched, Position, SourceReader
-from millstream.broker.log import AppendOrigin, Truncation, awaited, journal_entries
+from millstream.broker.log import AppendOrigin, Truncation, awaited
 from millstream.broker.metadata import MirrorEvent, MirrorEventKind, MirrorPartition
 from millstream.broker.metadata.mirrors import EVENTS_MAX
 from millstream.broker.partition import BulkRecords, Partition, PartitionTable, restart_at
@@ -236,9 +236,7 @@ class MirroredPartition:
         partition, log = self.partition, self.partition.log
         partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         logger.warning("%s: deleting the records from offset %d on, which the source of the mirror lacks", self, offset)
-        payload = journal_entries.encode_truncate(log.topic_id, log.partition, offset)
-        steps = Truncation(log, offset, refuses_gaps=partition.may_lose_records)
-        partition.truncate(journal_entries.TRUNCATE, payload, steps)
+        partition.truncate(Truncation(log, offset, refuses_gaps=partition.may_lose_records))
 
     # --- the end of a copy ----------------------------------------------------------------------------------------
 

@@ -1,7 +1,7 @@
 """Truncations of a log in rounds of three steps, so that a worker thread can do the syncs.
 
 `prepare` and `sync` run on any thread with its own disk. `make` runs between them on the event loop. Nothing may be
-appended until the last `sync` has ended. The journal's TRUNCATE or RESTARTED entry must be durable before `make`.
+appended until the last `sync` has ended. The `journal_entry` must be durable before the first `prepare`.
 
 The steps are repeated until the truncation `is_done`. Each round leaves a valid, shorter log:
 
@@ -24,6 +24,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from struct import Struct
 
+from millstream.broker.log.files import journal_entries
 from millstream.broker.log.files.disk import Disk
 from millstream.broker.log.files.recovery_point import Lowering, lower_together, record_starts
 from millstream.broker.log.producers.producer_state import ProducerStates
@@ -54,6 +55,14 @@ class Truncation:
         """Whether the log will get a new first segment. Its `new_files` must then be durable before `make`."""
         return self._offset < self.log.segments[0].base_offset
 
+    def journal_entry(self) -> tuple[int, bytes]:
+        """Returns the kind and the payload. A replay of TRUNCATE would not complete a restart, see replay.py."""
+        log, offset = self.log, self._offset
+        if not self.restarts:
+            return journal_entries.TRUNCATE, journal_entries.encode_truncate(log.topic_id, log.partition, offset)
+        payload = journal_entries.encode_restarted(log.topic_id, log.partition, offset, log.creation_id)
+        return journal_entries.RESTARTED, payload
+
     @property
     def _empties_first(self) -> bool:
         return self._refuses_gaps and self._offset < self.log.segments[0].base_offset < self.log.log_end_offset
@@ -68,11 +77,21 @@ class Truncation:
 
     def prepare(self, disk: Disk) -> None:
         """Durably lower the recovery point and the log start offset."""
+        self.sync_deletions()
         lower_together(disk, [self.lowering])
         restore, self._restore_producers = self._restore_producers, None
         if restore is not None:
             with suppress(StorageError):  # after a failure, the log loads its producers when it needs them
                 self._producers = restore(disk)
+
+    def sync_deletions(self) -> None:
+        """The part of `prepare` that does not write the checkpoint files.
+
+        Retention deletes segments that were never synced, and does not sync their removal. Once the log start offset is
+        below the first segment, a start would take what a power failure has left of them for the log."""
+        log, lowering = self.log, self.lowering
+        if lowering is not None and lowering.log_start < log.segments[0].base_offset and not self.is_prepared:
+            Disk(log.disk.filesystem, 1).sync_directory(log.directory)
 
     @property
     def is_prepared(self) -> bool:
@@ -159,6 +178,13 @@ class FullTruncation(Truncation):
     def restarts(self) -> bool:
         return True
 
+    def journal_entry(self) -> tuple[int, bytes]:
+        if self._earlier is None:
+            return super().journal_entry()
+        log = self.log
+        payload = journal_entries.encode_continued(log.topic_id, log.partition, self._offset, self._earlier.encode())
+        return journal_entries.CONTINUED, payload
+
     def _restart(self) -> None:
         super()._restart()
         if self._earlier is not None:
@@ -167,8 +193,13 @@ class FullTruncation(Truncation):
 
 def prepare_together(disk: Disk, truncations: Sequence[Truncation]) -> None:
     """Write what `prepare` of each truncation would write. After an error, these calls try again and report it."""
+    lowerings = []
+    for each in truncations:
+        with suppress(StorageError):
+            each.sync_deletions()
+            lowerings.append(each.lowering)
     with suppress(StorageError):
-        lower_together(disk, [truncation.lowering for truncation in truncations])
+        lower_together(disk, lowerings)
 
 
 def sync_together(disk: Disk, truncations: Sequence[Truncation]) -> None:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import itertools
+from contextlib import suppress
 
 import pytest
 from simulation import SimulatedCrash, SimulatedFilesystem
 from support.log.batches import batch
-from support.log.logs import TOPIC_ID, LogOnDisk
+from support.log.logs import LogOnDisk
 
-from millstream.broker.log import FullTruncation, LogConfig, Truncation, journal_entries
+from millstream.broker.log import FullTruncation, LogConfig, Truncation
 from millstream.wal import Entry
 
 RECORDS = 9
@@ -30,12 +31,10 @@ def begun(case: str, seed: int = 0) -> tuple[LogOnDisk, Truncation]:
     on_disk.log.delete_oldest_segments(1)
     on_disk.logs.checkpoint(0)
     steps, offset, _ = CASES[case]
-    kind, payload = journal_entries.TRUNCATE, journal_entries.encode_truncate(TOPIC_ID, 0, offset)
-    if steps is FullTruncation:
-        kind = journal_entries.RESTARTED
-        payload = journal_entries.encode_restarted(TOPIC_ID, 0, offset, on_disk.log.creation_id)
+    truncation = steps(on_disk.log, offset)
+    kind, payload = truncation.journal_entry()
     on_disk.entries = [Entry(1, kind, memoryview(payload))]
-    return on_disk, steps(on_disk.log, offset)
+    return on_disk, truncation
 
 
 @pytest.mark.parametrize("case", CASES)
@@ -67,7 +66,7 @@ def test_truncation_is_not_prepared_when_a_checkpoint_has_raised_the_recovery_po
 
 
 @pytest.mark.parametrize("checkpoint_ends", ["never", "before the sync", "after the sync"])
-@pytest.mark.parametrize("case", ["in the active segment", "across segments", "restart"])
+@pytest.mark.parametrize("case", CASES)
 def test_start_completes_a_truncation_after_a_power_failure_at_any_operation(case: str, checkpoint_ends: str) -> None:
     for count in itertools.count(1):
         on_disk, truncation = begun(case, seed=count)
@@ -87,3 +86,31 @@ def test_start_completes_a_truncation_after_a_power_failure_at_any_operation(cas
         except SimulatedCrash:
             on_disk.kill(power_loss=True)
         assert (on_disk.log.log_end_offset, on_disk.log.log_start_offset) == CASES[case][1:], count
+
+
+@pytest.mark.parametrize("journal", ["has all entries", "has the truncation", "is empty"])
+def test_log_is_opened_after_a_power_failure_in_a_truncation_into_records_of_retention(journal: str) -> None:
+    """The deleted segments were never synced. A checkpoint may have trimmed the journal, and `flush=os` has none."""
+    for count, seed in itertools.product(range(1, 40), range(4)):
+        config = LogConfig(segment_bytes=2 * len(batch(b"v")))
+        on_disk = LogOnDisk(config, disk=SimulatedFilesystem(100 * count + seed))
+        for _ in range(5):
+            on_disk.append(batch(b"v"))
+        on_disk.log.delete_oldest_segments(1)
+        on_disk.logs.checkpoint(0)
+        truncation = Truncation(on_disk.log, 1)
+        kind, payload = truncation.journal_entry()
+        on_disk.entries.append(Entry(6, kind, memoryview(payload)))
+        del on_disk.entries[: {"has all entries": 0, "has the truncation": 5, "is empty": 6}[journal]]
+
+        on_disk.disk.crash_at = on_disk.disk.operations + count
+        with suppress(SimulatedCrash):
+            truncation.prepare(on_disk.log.disk)
+            truncation.make()
+            truncation.sync(on_disk.log.disk)
+        on_disk.kill(power_loss=True)
+
+        assert not on_disk.logs.offline
+        if on_disk.entries:
+            assert (on_disk.log.log_start_offset, on_disk.log.log_end_offset) == (1, 1)
+    assert truncation.is_done, "the last crash came after all operations"

@@ -21,7 +21,7 @@ from support.processes.raw_client import RawClient
 from support.waiting import wait_until
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.log import AppendOrigin
+from millstream.broker.log import AppendOrigin, LogConfig, Truncation
 from millstream.broker.log.cleaning.log_cleaner import OUTGROWN_BYTES_MIN
 from millstream.broker.node.late_transactions import LateTransactionWatch
 from millstream.protocol.records import ControlType, end_transaction_marker
@@ -200,3 +200,25 @@ def test_commits_overlap_only_while_the_disk_has_room_for_their_padding(capacity
 
         journal.enqueue(1, [b"entry"])
         assert journal.begin_commit(running_max=2).expects_overlap == overlaps
+
+
+@pytest.mark.parametrize(("is_truncating", "start_offset"), [(False, 1), (True, 0)])
+def test_retention_waits_for_a_truncation(is_truncating: bool, start_offset: int) -> None:
+    """It would turn the truncation into a restart, which a replay of its TRUNCATE entry does not complete."""
+    with data_node() as node, closing(Journal.open(node.disk, "journal")) as journal:
+        partition = node.create("orders")
+        partition.log.update_config(LogConfig(segment_bytes=100, retention_bytes=1, retention_ms=-1))
+        for _ in range(2):
+            partition.log.appender.append_as_leader(batch(b"v"), leader_epoch=0, now_ms=NOW_MS)
+        partition.log.write_out()
+
+        async def retain() -> None:
+            partition.follow(7, partition.leader_epoch + 1)
+            partition.apply_leader_offsets(high_watermark=2, log_start_offset=0)
+            if is_truncating:
+                partition.truncate(Truncation(partition.log, 0))
+            await node.housekeeping(journal)._retain(partition)
+
+        node.metadata.run(retain())
+
+        assert partition.log.log_start_offset == start_offset
