@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext
 from functools import partial
 from typing import Any
 
@@ -12,16 +12,18 @@ import pytest
 from support.network.served import until
 from support.processes.data_node import DataNode, data_node
 
+from millstream.broker.log import LogManager
 from millstream.broker.metadata import METADATA_VERSION
 from millstream.broker.metadata.features import NEWEST_LEVEL
 from millstream.broker.metadata.records import FeatureLevelRecord
-from millstream.broker.partition import Partition
+from millstream.broker.partition import BulkRecords, Partition
 from millstream.broker.platform.volume_budget import Work
 from millstream.broker.replication import FetchBounds, Fetcher, FetcherLimits, FetchSessionHandler, FollowerServices
 from millstream.broker.replication.lanes import BulkAppends, Lanes
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
 from millstream.protocol.records import Record, build_batch
+from millstream.wal import Journal
 
 LEADER = 7
 LIMITS = FetcherLimits(FetchBounds(100, 1 << 20, 1 << 20), timeout_ms=10_000, backoff_s_max=0.05)
@@ -141,3 +143,27 @@ def test_answer_about_a_former_position_does_not_delete_records_that_are_being_s
         node.metadata.run(until(lambda: len(leader.fetch_offsets) > 2))
         assert leader.fetch_offsets == [0, 0, 1]
         node.metadata.run(fetcher.stop())
+
+
+@pytest.mark.parametrize("is_from_leader", [True, False])
+def test_log_start_is_not_durable_before_the_records_that_lead_to_it(is_from_leader: bool) -> None:
+    """The leader's log starts inside the fetched batch. The power fails before the worker has synced that batch."""
+    with node_with_copy() as (node, replica):
+        records = build_batch([Record(offset, 1, None, bytes(150_000)) for offset in range(2)], base_offset=0)
+
+        async def append() -> None:
+            replica.follow(LEADER, replica.leader_epoch + 1)
+            BulkRecords(replica, node.partitions, Work.CATCH_UP).append(records)
+            replica.apply_leader_offsets(high_watermark=2, log_start_offset=int(is_from_leader))
+            replica.delete_below(1)
+
+        node.metadata.run(append())
+        node.commit()
+
+        for _ in range(5):  # each keeps other parts of what was not synced
+            disk = node.disk.power_loss()
+            logs = LogManager(disk, "data/logs")
+            with closing(Journal.open(disk, "data/journal")) as journal:
+                logs.load_all()
+                logs.replay_journal(journal)
+            assert [(log.log_start_offset, log.log_end_offset) for log in logs.logs.values()] == [(1, 2)]
