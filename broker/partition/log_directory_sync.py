@@ -4,7 +4,7 @@ The journal relies on the log's files still existing after a crash. So the first
 directory entries (`NewFiles.make_durable`), which takes three syncs. For a topic with a thousand partitions,
 this would block the event loop for seconds. The worker therefore syncs new logs as soon as they are created. A produced
 batch that arrives before the worker has finished waits for it, and a follower fetches its batch again. A restart at
-another offset waits, too. Any other write does the syncs itself.
+another offset waits, too, and so does a mirror before it fetches. Any other write does the syncs itself.
 """
 
 from __future__ import annotations

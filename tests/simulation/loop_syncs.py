@@ -11,7 +11,7 @@ from simulation.process import Process
 # The functions that may sync there, and why. docs/reference/storage.md lists them, too.
 EXCEPTIONS = {
     "PartitionLog.remove_failed_write": "the next append may follow in the same iteration",
-    "LogAppender.write_pending": "the first write of a coordinator or mirror cannot wait for `LogDirectorySync`",
+    "LogAppender.write_pending": "the first write of a coordinator or a marker cannot wait for `LogDirectorySync`",
     "TransactionIndex.replace": "the read that finds the index damaged needs the new one",
     "Housekeeping._open_offline": "it is the recovery of a start, which uses the event loop's open files",
     "LogManager._set_aside_offline": "the sizes of offline logs must not apply to a new log of the same name",

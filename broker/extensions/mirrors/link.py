@@ -247,6 +247,7 @@ class Link:
         was_away = mirrored.was_away(self.settings.fetch_wait_max_ms / 1000 + RESTORE_S_MIN)
         must_compare = was_away or self._states.state_of(mirrored) is MirrorState.LOG_TRUNCATION or not is_identified
         last_checksum = await mirrored.last_checksum() if must_compare else None
+        await mirrored.directory_synced()
         if not self._may_read(mirrored):
             return
         is_epoch_wrong = not metadata.has_reliable_epochs and leader.leader_epoch == mirrored.refused_epoch

@@ -133,6 +133,12 @@ class MirroredPartition:
 
     # --- records --------------------------------------------------------------------------------------------------
 
+    async def directory_synced(self) -> None:
+        """Wait for `LogDirectorySync`. Otherwise the first append to a new log would sync on the event loop."""
+        synced = asyncio.Event()
+        self._partitions.after_directory_sync(self.partition.log, synced.set)
+        await synced.wait()
+
     def append(self, records: memoryview) -> None:
         """Append whole batches of the source. They are not durable until the caller has called `journal`.
 

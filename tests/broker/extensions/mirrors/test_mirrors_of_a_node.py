@@ -30,6 +30,7 @@ from millstream.broker.controller.mirrors import (
     SourceTopic,
     decide_mirror_change,
 )
+from millstream.broker.event_loop.background import WorkerQueue
 from millstream.broker.extensions.mirrors.attention import PARTITIONS_PER_STEP
 from millstream.broker.extensions.mirrors.link import Link
 from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
@@ -42,6 +43,7 @@ from millstream.broker.handlers import serve_here
 from millstream.broker.metadata import METADATA_VERSION, MirrorState
 from millstream.broker.metadata.features import NEWEST_LEVEL
 from millstream.broker.metadata.records import FeatureLevelRecord
+from millstream.broker.partition import LogDirectorySync
 from millstream.protocol import KafkaError
 from millstream.protocol.records import Record, build_batch
 from millstream.wal import StorageError
@@ -126,6 +128,20 @@ def test_commits_of_other_clients_do_not_sync_copied_records(node: DataNode) -> 
     assert partition.high_watermark == 1
     synced = {path for operation, path in node.disk.trace[synced_before:] if operation == "datasync"}
     assert synced and not [path for path in synced if "copied-0" in path]
+
+
+def test_first_append_syncs_nothing_when_the_copy_has_waited_for_its_directory(node: DataNode) -> None:
+    partition, loop = node.create("copied"), node.metadata.loop
+    node.partitions.sync_with(LogDirectorySync(node.disk, loop=loop), WorkerQueue("checkpoint-files", loop=loop))
+    copy = MirroredPartition(partition, partition.leader_epoch, node.partitions)
+    assert partition.log.new_files.paths
+    synced: list[str] = []
+
+    run(node, copy.directory_synced())
+    node.disk.on_sync = synced.append
+    copy.append(memoryview(build_batch([Record(0, 1, None, b"value")], base_offset=0)))
+
+    assert not synced
 
 
 def test_status_ends_where_the_copy_is_durable(node: DataNode) -> None:
