@@ -4,14 +4,15 @@ A commit costs as much processor time as many small requests, so a busy event lo
 
 | at the end of an event-loop iteration | the commit begins |
 |---|---|
-| few entries are not durable yet | at once |
+| few entries are not durable yet, or many requests wait for it | at once |
 | otherwise | when the loop has no more requests, and after a few iterations at the latest |
 
 A running commit delays it further, unless `overlap` lets several run.
 
 Records that are copied into the journal are written twice. Syncing their segment writes them once, but costs further
 requests to the disk. That pays for fewer bytes if the disk is saturated, which makes commits much slower than they can
-be. Slow commits have more records each, so more of these are written once, until the disk keeps up.
+be. Slow commits have more records each, so more of these are written once, until the disk keeps up. A busy processor
+also makes commits slow, so this does not apply while the steps of other work show that the disk is fast.
 """
 
 from __future__ import annotations
@@ -19,10 +20,12 @@ from __future__ import annotations
 import math
 
 from millstream.broker.durability.sync_overlap import SyncOverlap
-from millstream.broker.event_loop.loop_iteration import GATHERED_ITERATIONS
+from millstream.broker.event_loop.loop_iteration import may_gather
 
 # With this many entries waiting, a commit is delayed to collect more.
 DELAYED_ENTRIES_MIN = 8
+# A commit begins when this many requests wait for it, so that the event loop has others to handle during its sync.
+MANY_REQUESTS_MIN = 40
 # The time of a larger commit shows the bandwidth of the disk, which overlapping syncs do not raise.
 MEASURED_BYTES_MAX = 256 * 1024
 
@@ -44,28 +47,36 @@ class CommitPolicy:
         self.overlap = SyncOverlap()
         # If smaller commits are slow, bandwidth is not the cause, and further syncs would make them slower.
         self.commit_bytes_min = self.segment_only_bytes_min = SEGMENT_ONLY_BYTES_MIN
-        self._delayed_iterations = 0
+        self._delayed_iterations = self._delayed_requests = 0
         self._quickest_s = math.inf
         self._saturated_commits = 0
 
-    def begins_at_once(self, entry_count: int) -> bool:
-        """Call it after each iteration with appends. If False, ask `waits_longer` in each of the next iterations."""
-        return entry_count < DELAYED_ENTRIES_MIN
+    def begins_at_once(self, entry_count: int, request_count: int) -> bool:
+        """Call it after each iteration with appends. If False, ask `waits_longer` in each of the next iterations.
 
-    def waits_longer(self, has_requests: bool) -> bool:
-        if has_requests and self._delayed_iterations < GATHERED_ITERATIONS:
+        `entry_count` entries are not durable yet. `request_count` new requests wait for nothing but the disk."""
+        self._delayed_requests += request_count
+        if entry_count >= DELAYED_ENTRIES_MIN and self._delayed_requests < MANY_REQUESTS_MIN:
+            return False
+        self._delayed_requests = 0
+        return True
+
+    def waits_longer(self, has_requests: bool, waited_s: float) -> bool:
+        if has_requests and may_gather(self._delayed_iterations, waited_s):
             self._delayed_iterations += 1
             return True
-        self._delayed_iterations = 0
+        self._delayed_iterations = self._delayed_requests = 0
         return False
 
-    def commit_ended(self, took_s: float, frame_bytes: int, is_plain: bool, began_alone: bool) -> None:
+    def commit_ended(
+        self, took_s: float, frame_bytes: int, is_plain: bool, began_alone: bool, is_disk_fast: bool
+    ) -> None:
         """A commit `is_plain` if it has only written one frame. One that only syncs segments has no `frame_bytes`."""
         if is_plain and (frame_bytes < MEASURED_BYTES_MAX or not began_alone):
             self.overlap.sync_ended(took_s, began_alone)
         if frame_bytes and took_s < self._quickest_s:
             self._quickest_s = took_s
-        if took_s > SATURATED_FACTOR * self._quickest_s + SATURATED_EXTRA_S:
+        if took_s > SATURATED_FACTOR * self._quickest_s + SATURATED_EXTRA_S and not is_disk_fast:
             self._saturated_commits = SATURATED_COMMITS
             self.segment_only_bytes_min = SATURATED_SEGMENT_ONLY_BYTES_MIN
         elif self._saturated_commits:

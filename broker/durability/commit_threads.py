@@ -230,7 +230,9 @@ class CommitThreads:
 
     def _end(self, writer: _Writer, commit: Commit, took_s: float) -> None:
         try:
-            self._policy.commit_ended(took_s, commit.size_bytes, commit.is_plain, writer.began_alone)
+            self._policy.commit_ended(
+                took_s, commit.size_bytes, commit.is_plain, writer.began_alone, self._volume.is_fast
+            )
             if self._on_timed is not None:
                 self._on_timed(took_s)
             sequence = self._journal.end_commit(commit)

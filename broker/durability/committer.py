@@ -190,19 +190,19 @@ class Committer:
     def sync_within(self, delay_ms: int, prepare_sync: PrepareSync) -> None:
         """Does nothing, because every entry is synced before it is acknowledged."""
 
-    def wake(self) -> None:
+    def wake(self, request_count: int = 0) -> None:
         """Commit soon, see `CommitPolicy`."""
         self._threads.appended_bytes += self._new_bytes
         self._new_bytes = 0
-        if self._policy.begins_at_once(len(self._waiting) + len(self._collected)):
+        if self._policy.begins_at_once(len(self._waiting) + len(self._collected), request_count):
             self._threads.wake()
         elif not self._is_delaying:
             self._is_delaying = True
-            self._loop.call_soon(self._wake_or_delay)
+            self._loop.call_soon(self._wake_or_delay, self._loop.time())
 
-    def _wake_or_delay(self) -> None:
-        if self._policy.waits_longer(self._end_of_iteration.has_work):
-            self._loop.call_soon(self._wake_or_delay)
+    def _wake_or_delay(self, began_s: float) -> None:
+        if self._policy.waits_longer(self._end_of_iteration.has_work, self._loop.time() - began_s):
+            self._loop.call_soon(self._wake_or_delay, began_s)
         else:
             self._is_delaying = False
             self._threads.wake()

@@ -60,9 +60,9 @@ class Durability(Protocol):
         """Run `on_durable` when every entry appended so far may be acknowledged. At once if the journal has failed."""
         ...
 
-    def wake(self) -> None:
+    def wake(self, request_count: int = 0) -> None:
         """Start a commit as soon as possible. Called when all appends of an event-loop iteration are in the journal
-        and the segments.
+        and the segments. `request_count` requests of that iteration wait for nothing but the disk.
 
         Callbacks that do not wait for the disk run before this returns.
         """
@@ -164,7 +164,7 @@ class IntervalCommitter:
         while waiting and waiting[0][0] <= count:
             resume(waiting.popleft()[1])
 
-    def wake(self) -> None:
+    def wake(self, request_count: int = 0) -> None:
         must_sync = self._must_sync or self._required_count > self._synced_count
         if must_sync or (self._interval_messages is not None and self._records >= self._interval_messages):
             self._commit()
@@ -248,7 +248,7 @@ class PageCache:
     def after_all(self, on_durable: OnDurable) -> None:
         self._acknowledged.append(on_durable)
 
-    def wake(self) -> None:
+    def wake(self, request_count: int = 0) -> None:
         acknowledged, self._acknowledged = self._acknowledged, []
         if self._is_holding:
             self._held += acknowledged

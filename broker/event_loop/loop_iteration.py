@@ -17,9 +17,11 @@ A = TypeVar("A")
 # Step 1 writes the appended records, and step 2 sends the responses that became ready. Callbacks added in step 2 run in
 # the next iteration. Otherwise one connection with many pipelined requests could keep the loop from all others.
 STEPS_PER_ITERATION = 2
-# While requests keep arriving, a commit or a response to a follower may wait for this many iterations. Each costs as
-# much processor time as dozens of small requests.
+# While requests keep arriving, a commit or a response to a follower may wait for a few iterations, or for more if they
+# are short. Each costs as much processor time as dozens of small requests.
 GATHERED_ITERATIONS = 3
+GATHERED_ITERATIONS_MAX = 12
+GATHERED_S_MAX = 0.004
 
 
 class EndOfIteration:
@@ -70,3 +72,8 @@ class EndOfIteration:
             self._has_begun = self.is_ending = False
             if waiting:  # left over because they were added in the last step, or because a callback raised
                 self._loop.call_soon(self._end)
+
+
+def may_gather(iteration_count: int, waited_s: float) -> bool:
+    """Whether work that has waited this long for further records may wait for one more iteration."""
+    return iteration_count < (GATHERED_ITERATIONS_MAX if waited_s <= GATHERED_S_MAX else GATHERED_ITERATIONS)

@@ -122,7 +122,7 @@ class GroupCommit:
             iteration = self._count = self._count + 1
             self._by_iteration[iteration] = waiters
             self._durability.after_all(lambda: self._became_durable(iteration))
-        self._durability.wake()
+        self._durability.wake(len(waiters))
 
     def end_all(self) -> None:
         """Resume every request whose appends are written, because the journal has failed."""

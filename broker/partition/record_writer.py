@@ -15,7 +15,7 @@ from millstream.broker.durability import Committer, Durability, Reference
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.log import PartitionLog, journal_entries
 from millstream.broker.partition.committed_bytes import CommittedBytes
-from millstream.broker.platform.volume_budget import SMALL_STEP_BYTES_MIN, write_back_bytes_min
+from millstream.broker.platform.volume_budget import SMALL_STEP_BYTES_MIN
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
@@ -106,9 +106,9 @@ class RecordWriter:
         return len(entry) > 0
 
     def _write_back_if_due(self) -> None:
-        log = self._log
-        committed_bytes = log.disk.volume.committed_bytes
-        bytes_min = write_back_bytes_min(committed_bytes - self._unwritten_since)
+        log, volume = self._log, self._log.disk.volume
+        committed_bytes = volume.committed_bytes
+        bytes_min = volume.write_back_bytes_min(committed_bytes - self._unwritten_since)
         if self._unwritten_bytes >= bytes_min:
             self._unwritten_bytes, self._unwritten_since = 0, committed_bytes
             self._host.durability.write_back(log, partial(log.prepare_write_back, bytes_min))

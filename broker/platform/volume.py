@@ -43,6 +43,7 @@ class Volume:
         # The steps that wait, in the order of their arrival.
         self._waiting: dict[Work, deque[object]] = {work: deque() for work in Work}
         self.commit_began = self._budget.commit_began
+        self.write_back_bytes_min = self._budget.write_back_bytes_min
 
     def commit_ended(self, size_bytes: int, took_s: float) -> None:
         self._budget.commit_ended(self._now_s())
@@ -52,6 +53,10 @@ class Volume:
     @property
     def committed_bytes(self) -> int:
         return self._commits.size_bytes
+
+    @property
+    def is_fast(self) -> bool:
+        return self._budget.is_fast
 
     def sync_threads_from_now(self) -> Callable[[], int]:
         """For a checkpoint that begins now. Any thread may call the result, see `VolumeBudget.sync_threads`."""

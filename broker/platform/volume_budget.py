@@ -20,13 +20,14 @@ from enum import Enum
 STEP_BYTES_MIN = 256 * 1024
 SHARED_STEP_BYTES_MAX = 2 * 1024 * 1024
 STEP_BYTES_MAX = 8 * 1024 * 1024
-QUICK_STEP_S = 0.001
-SLOW_STEP_S = 0.003
+# A step is quick at this rate. It is slow if it takes this much longer, which a busy processor seldom causes.
+QUICK_BYTES_PER_S = 400_000_000
+SLOW_STEP_EXTRA_S = 0.003
 SHARED_S = 1.0
 # Logs that grow slowly are written back in smaller steps. With many of them, the system would otherwise find hundreds
 # of megabytes after its own delay, and write them all at once.
 SMALL_STEP_BYTES_MIN = 32 * 1024
-SLOW_LOG_COMMITTED_BYTES = 32 * 1024 * 1024
+SLOW_LOG_STEPS = 128
 # File systems combine concurrent syncs, but further threads take requests to the disk and the GIL from commits.
 SYNC_THREADS_MAX = 8
 COMMITTED_BYTES_PER_SYNC_THREAD = 64 * 1024 * 1024
@@ -68,6 +69,17 @@ class VolumeBudget:
     def step_bytes(self, now_s: float) -> int:
         return self._shared_step_bytes if now_s < self._shared_until_s else STEP_BYTES_MAX
 
+    @property
+    def is_fast(self) -> bool:
+        return self._shared_step_bytes > STEP_BYTES_MIN
+
+    def write_back_bytes_min(self, committed_bytes: int) -> int:
+        """The bytes that a log needs for a step, if commits of all logs have written this much since its last one.
+
+        Larger steps take less processor time."""
+        step_bytes = self._shared_step_bytes
+        return step_bytes if committed_bytes < SLOW_LOG_STEPS * step_bytes else SMALL_STEP_BYTES_MIN
+
     def sync_threads(self, committed_bytes: int, now_s: float) -> int:
         """How many threads a checkpoint may use, if commits have written this much since it began."""
         if now_s >= self._shared_until_s:
@@ -84,13 +96,8 @@ class VolumeBudget:
 
     def step_ended(self, work: Work, size_bytes: int, took_s: float) -> None:
         self._running_bytes[work] -= size_bytes
-        step_bytes = self._shared_step_bytes
-        if took_s < QUICK_STEP_S and size_bytes >= step_bytes:
+        step_bytes, extra_s = self._shared_step_bytes, took_s - size_bytes / QUICK_BYTES_PER_S
+        if extra_s < 0 and size_bytes >= step_bytes:
             self._shared_step_bytes = min(2 * step_bytes, SHARED_STEP_BYTES_MAX)
-        elif took_s > SLOW_STEP_S and size_bytes <= step_bytes:
+        elif extra_s > SLOW_STEP_EXTRA_S and STEP_BYTES_MIN <= size_bytes <= step_bytes:
             self._shared_step_bytes = max(step_bytes // 2, STEP_BYTES_MIN)
-
-
-def write_back_bytes_min(committed_bytes: int) -> int:
-    """The bytes that a log needs for a step, if commits of all logs have written this much since its last one."""
-    return STEP_BYTES_MIN if committed_bytes < SLOW_LOG_COMMITTED_BYTES else SMALL_STEP_BYTES_MIN

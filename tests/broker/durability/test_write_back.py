@@ -22,7 +22,7 @@ from millstream.broker.log.files.background_disk import BackgroundDisk
 from millstream.broker.partition.record_writer import RecordWriter
 from millstream.broker.platform.platform import WorkerThread
 from millstream.broker.platform.volume_budget import (
-    SLOW_LOG_COMMITTED_BYTES,
+    SLOW_LOG_STEPS,
     SMALL_STEP_BYTES_MIN,
     STEP_BYTES_MIN,
     Work,
@@ -94,7 +94,7 @@ def test_log_that_grows_slowly_is_written_back_after_others_have_committed_much(
         committer = Committer(journal, loop=loop, end_of_iteration=EndOfIteration(loop), on_failure=pytest.fail)
         writer = RecordWriter(log, SimpleNamespace(durability=committer, references=lambda: None), lambda: None)
         committer.start()
-        for committed_bytes in (0, SLOW_LOG_COMMITTED_BYTES - 1, 1):
+        for committed_bytes in (0, SLOW_LOG_STEPS * STEP_BYTES_MIN - 1, 1):
             node.volume.commit_ended(committed_bytes, 0.001)
             log.appender.append_as_leader(batch(bytes(SMALL_STEP_BYTES_MIN)), leader_epoch=1, now_ms=NOW_MS)
             writer.write_out()

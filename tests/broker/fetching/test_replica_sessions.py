@@ -12,7 +12,7 @@ from support.log.batches import NOW_MS, batch
 from support.processes.partition_host import NODE_ID, StandaloneHost
 
 from millstream.broker.durability import PageCache
-from millstream.broker.event_loop.loop_iteration import GATHERED_ITERATIONS
+from millstream.broker.event_loop.loop_iteration import GATHERED_ITERATIONS_MAX
 from millstream.broker.fetching import Follower, ReplicaSessions
 from millstream.broker.fetching.replica_waits import WAITING_MAX
 from millstream.broker.log import LogManager
@@ -142,7 +142,7 @@ def test_fetch_returns_after_a_few_iterations_when_appends_do_not_stop() -> None
         while not response.done():
             leader.append()
             await asyncio.sleep(0)  # one event-loop iteration
-        assert 1 <= len(offsets(response.result())) <= GATHERED_ITERATIONS + 2
+        assert 1 <= len(offsets(response.result())) <= GATHERED_ITERATIONS_MAX + 2
 
     run_with_leader(scenario)
 

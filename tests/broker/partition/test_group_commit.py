@@ -30,7 +30,7 @@ class Disk:
     def after_all(self, on_durable: Callable[[], None]) -> None:
         self.pending.append(on_durable)
 
-    def wake(self) -> None:
+    def wake(self, request_count: int = 0) -> None:
         self.wakes += 1
 
 

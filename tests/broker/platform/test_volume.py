@@ -60,6 +60,23 @@ def test_quick_small_reads_do_not_make_a_disk_look_fast():
     assert budget.step_bytes(0) == STEP_BYTES_MIN
 
 
+def test_fast_disk_gets_large_steps_of_write_back_although_the_processor_delays_most_steps():
+    budget, rng, sizes = shared_budget(), random.Random(0), []
+    for _ in range(200):
+        take_steps(budget, 1, bytes_per_s=1.5e9, latency_s=rng.choice((0.0001, 0.001, 0.003)))
+        budget.step_began(Work.CHECKPOINT, 100)
+        budget.step_ended(Work.CHECKPOINT, 100, 0.01)  # the sync of an index
+        sizes.append(budget.write_back_bytes_min(0))
+    assert budget.is_fast
+    assert set(sizes[50:]) == {SHARED_STEP_BYTES_MAX}
+
+
+def test_network_volume_does_not_look_fast_during_a_burst():
+    budget = shared_budget()
+    take_steps(budget, 100, bytes_per_s=3e9, latency_s=0.0007)
+    assert (budget.is_fast, budget.write_back_bytes_min(0)) == (False, STEP_BYTES_MIN)
+
+
 def test_many_small_reads_run_at_once():
     budget = shared_budget()
     for _ in range(8):
