@@ -19,6 +19,8 @@ from millstream.protocol.errors import KafkaError
 # The size limit of a fetch response for mirrored partitions. It limits how long other clients wait, because the event
 # loop appends a whole response without a pause.
 BULK_RESPONSE_BYTES_MAX = 4 * 1024 * 1024
+# These syncs wait for the volume's budget, so they must leave worker threads for truncations and new directories.
+BULK_SYNCS_MAX = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +91,7 @@ class BulkAppends:
         self._partitions = partitions
         self._loop = loop
         self._syncing: set[asyncio.Task[None]] = set()
+        self._workers = asyncio.Semaphore(BULK_SYNCS_MAX)
 
     def append(self, work: Work, partition: Partition, records: bytes | memoryview) -> None:
         """Like `Partition.append_as_follower`. Raises KafkaError and StorageError."""
@@ -100,7 +103,7 @@ class BulkAppends:
             bulk.journal()
             raise
         if bulk.needs_sync:
-            syncing = self._loop.create_task(_journal_synced(bulk))
+            syncing = self._loop.create_task(self._journal_synced(bulk))
             self._syncing.add(syncing)
             syncing.add_done_callback(self._syncing.discard)
         else:
@@ -110,9 +113,9 @@ class BulkAppends:
         """Wait for the running syncs. Call it when the fetchers have stopped."""
         await asyncio.gather(*self._syncing, return_exceptions=True)
 
-
-async def _journal_synced(bulk: BulkRecords) -> None:
-    try:
-        await bulk.sync()
-    finally:
-        bulk.journal()
+    async def _journal_synced(self, bulk: BulkRecords) -> None:
+        try:
+            async with self._workers:
+                await bulk.sync()
+        finally:
+            bulk.journal()
