@@ -112,7 +112,7 @@ def test_table_shows_the_cluster_and_typed_commands_are_executed(terminal: Termi
 @pytest.mark.exhaustive
 def test_partitions_without_all_replicas_are_shown_first_when_there_are_too_many(terminal: Terminal) -> None:
     terminal.wait_for(r"no topics yet")
-    terminal.create("wide", partitions=60, replicas=1)
+    terminal.create("wide", partitions=24, replicas=1)  # eight of them will have no leader, and come first
     terminal.create("whole", partitions=1, replicas=3)
     terminal.wait_for(r"and \d+ more partitions, \d+ of them with all replicas in sync")
     terminal.type("kill 3\r")

@@ -12,6 +12,7 @@ from simulation.process import Process
 EXCEPTIONS = {
     "PartitionLog.remove_failed_write": "the next append may follow in the same iteration",
     "LogAppender.write_pending": "the first write of a coordinator or a marker cannot wait for `LogDirectorySync`",
+    "LogAppender.write_part": "the same, if that write is large",
     "TransactionIndex.replace": "the read that finds the index damaged needs the new one",
     "Housekeeping._open_offline": "it is the recovery of a start, which uses the event loop's open files",
     "LogManager._set_aside_offline": "the sizes of offline logs must not apply to a new log of the same name",

@@ -300,7 +300,7 @@ class SimulatedFilesystem:
             content.write(data[: self.rng.randrange(len(data) + 1)], position)
             raise
         self.on_write(path, len(data))
-        self.written_bytes += len(data)
+        self.written_bytes += len(data.rstrip(b"\0"))  # padding depends on the place of a frame in its block
         growth = max(position + len(data) - len(content.visible), 0)
         available = growth if self.capacity_bytes is None else min(growth, self.free_bytes(path))
         if available < growth:
