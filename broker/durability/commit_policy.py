@@ -31,7 +31,7 @@ MEASURED_BYTES_MAX = 256 * 1024
 
 # If a log has this many bytes in a commit, its segment is synced, and the journal only refers to the records.
 SEGMENT_ONLY_BYTES_MIN = 256 * 1000
-# The same on a saturated disk. A cloud volume allows one request for about 40 KB, which a copy of half as much costs.
+# The same on a saturated disk. On a cloud volume, a request costs as much as 40 KB, and a copy writes its bytes twice.
 SATURATED_SEGMENT_ONLY_BYTES_MIN = 24 * 1000
 # The disk is saturated if a commit takes this many times as long as the quickest one, and this much more.
 SATURATED_FACTOR = 3
@@ -41,15 +41,20 @@ SATURATED_COMMITS = 4
 
 
 class CommitPolicy:
-    """`segment_only_bytes_min` applies to the next commit. One below `commit_bytes_min` copies all its records."""
+    """A commit below `commit_bytes_min` copies all its records."""
 
     def __init__(self) -> None:
         self.overlap = SyncOverlap()
         # If smaller commits are slow, bandwidth is not the cause, and further syncs would make them slower.
-        self.commit_bytes_min = self.segment_only_bytes_min = SEGMENT_ONLY_BYTES_MIN
+        self.commit_bytes_min = SEGMENT_ONLY_BYTES_MIN
         self._delayed_iterations = self._delayed_requests = 0
         self._quickest_s = math.inf
         self._saturated_commits = 0
+
+    @property
+    def segment_only_bytes_min(self) -> int:
+        """With this many bytes in the next commit, a log syncs its segment."""
+        return SATURATED_SEGMENT_ONLY_BYTES_MIN if self._saturated_commits else SEGMENT_ONLY_BYTES_MIN
 
     def begins_at_once(self, entry_count: int, request_count: int) -> bool:
         """Call it after each iteration with appends. If False, ask `waits_longer` in each of the next iterations.
@@ -78,8 +83,5 @@ class CommitPolicy:
             self._quickest_s = took_s
         if took_s > SATURATED_FACTOR * self._quickest_s + SATURATED_EXTRA_S and not is_disk_fast:
             self._saturated_commits = SATURATED_COMMITS
-            self.segment_only_bytes_min = SATURATED_SEGMENT_ONLY_BYTES_MIN
         elif self._saturated_commits:
             self._saturated_commits -= 1
-            if not self._saturated_commits:
-                self.segment_only_bytes_min = SEGMENT_ONLY_BYTES_MIN

@@ -352,7 +352,7 @@ class CheckpointFiles:
             self._lower(disk, {CLEANER_OFFSETS: points, RECOVERY_POINTS: points, LOG_START_OFFSETS: starts})
 
     def has_lowered(self, lowering: Lowering) -> bool:
-        """Whether `lower` would neither write the files nor wait for a thread that does."""
+        """Whether `lower` would return at once: the offsets are low enough, and no thread is writing the files."""
         key = (lowering.point.log.topic, lowering.point.log.partition)
         return (
             not self.lock.locked()
