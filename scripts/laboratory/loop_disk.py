@@ -10,6 +10,7 @@ import shutil
 import struct
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
@@ -25,6 +26,8 @@ TRIM = 0xC0185879
 SYNC_FILE_RANGE_WRITE = 2
 # The field of a device's statistics that counts the written sectors, and their size.
 _WRITTEN_SECTORS, _SECTOR_BYTES = 6, 512
+_RELEASE_S_MAX = 60.0
+_POLL_INTERVAL_S = 0.002
 
 
 def missing_for(filesystem: str, limits: VolumeLimits | None = None) -> str:
@@ -63,7 +66,15 @@ class LoopDisk:
     def reboot(self) -> None:
         """Drop the page cache. No file may be open."""
         self._queue_settings.close()
+        device = self._device()
         _run("umount", self.path)
+        # A mount namespace that was created meanwhile has a copy of the mount. While that exists, mounting again would
+        # yield the same file system, with its page cache, and still stopped after a power cut.
+        deadline = time.monotonic() + _RELEASE_S_MAX
+        while _image_of(device) == self.image.resolve():
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"{self.path} is still mounted in another mount namespace")
+            time.sleep(_POLL_INTERVAL_S)
         self.mount()
 
     def cpu_s(self) -> float:
@@ -134,6 +145,14 @@ def loop_disk(
         disk = mounts.enter_context(closing(LoopDisk(path, image, server_pid)))
         disk.mount()
         yield disk
+
+
+def _image_of(device: Path) -> Path | None:
+    """The file behind a loop device, or None if the device is free. `device` is its directory in /sys."""
+    try:
+        return Path((device / "loop" / "backing_file").read_text().removesuffix("\n"))
+    except OSError:
+        return None
 
 
 def _fill(path: Path) -> None:

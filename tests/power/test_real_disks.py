@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import os
 import shutil
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
+from support.waiting import wait_until
 
 from laboratory.loop_disk import loop_disk, missing_for
 from millstream.broker.log import Disk
@@ -54,6 +57,21 @@ def test_power_cut_takes_exactly_what_was_not_synced(tmp_path, filesystem):
             disk.cut_power()
         disk.reboot()
         assert (disk.path / "file").read_bytes() == b"synced"
+
+
+def test_disk_works_after_a_reboot_when_another_mount_namespace_had_a_copy_of_it(tmp_path):
+    """The tests of the systemd unit create such namespaces at any time."""
+    require("ext4")
+    with loop_disk(tmp_path / "disk", "ext4") as disk, ThreadPoolExecutor(1) as thread:
+        command = ["unshare", "--mount", "sh", "-c", "echo && exec cat"]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
+            other.stdout.readline()
+            disk.cut_power()
+            reboot = thread.submit(disk.reboot)
+            wait_until(lambda: reboot.done() or not disk.path.is_mount(), "the disk is unmounted")
+        reboot.result()
+
+        assert (disk.path / "file").write_bytes(b"written") == 7
 
 
 @pytest.mark.parametrize("filesystem", ["ext4", "xfs"])
