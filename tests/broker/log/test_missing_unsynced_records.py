@@ -5,10 +5,12 @@ and what an operator returns is read.
 from __future__ import annotations
 
 import itertools
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 import pytest
+from simulation import SimulatedCrash, SimulatedFilesystem
 from support.log import batch
 from support.log.batches import NOW_MS
 
@@ -17,7 +19,7 @@ from millstream.broker.log import FullTruncation, LogConfig, PartitionLog, Trunc
 from millstream.broker.log.files.journal_entries import REMOVED, RESTARTED, encode_removed, encode_restarted
 from millstream.broker.node.storage import Storage, open_storage
 from millstream.protocol.records import iterate_batches
-from millstream.wal import OsFilesystem
+from millstream.wal import Filesystem, OsFilesystem
 
 TOPIC, TOPIC_ID = "orders", bytes(range(16))
 KEY = (TOPIC, 0)
@@ -25,12 +27,12 @@ SMALL = LogConfig(segment_bytes=400, index_interval_bytes=50)
 RECORDS = 12
 
 
-def opened(data: Path, boot_id: str = "first", flush: str = "os") -> Storage:
+def opened(data: Path, boot_id: str = "first", flush: str = "os", disk: Filesystem | None = None) -> Storage:
     """Start a node. The former one was killed, because nothing stopped it."""
     config = BrokerConfig.from_properties({"log.dirs": str(data), "flush": flush})
     new_creation_id = itertools.count(1).__next__
     return open_storage(
-        config, OsFilesystem(), files_max=8, now_ms=NOW_MS, new_creation_id=new_creation_id, boot_id=boot_id
+        config, disk or OsFilesystem(), files_max=8, now_ms=NOW_MS, new_creation_id=new_creation_id, boot_id=boot_id
     )
 
 
@@ -234,3 +236,28 @@ def test_log_is_served_after_a_kill_during_a_truncation_below_its_first_segment(
     assert not restarted.offline
     assert offsets(restarted.find(TOPIC_ID, 0)) == offsets(log)
     assert truncation.is_done is (offsets(log) == (1, 1)) is (count >= 8)
+
+
+@pytest.mark.parametrize("steps", [Truncation, FullTruncation])
+@pytest.mark.parametrize("offset", [1, 7])
+def test_log_is_served_after_a_kill_at_any_operation_of_a_truncation(steps, offset) -> None:
+    """Its first segment begins between these offsets."""
+    data = Path("data")
+    for count in itertools.count(1):
+        disk = SimulatedFilesystem(count)
+        logs = opened(data, disk=disk).logs
+        log = logs.get_or_create(TOPIC, TOPIC_ID, 0, config=SMALL)
+        append(log)
+        log.delete_oldest_segments(2)
+        logs.checkpoint(0)
+        truncation = steps(log, offset, refuses_gaps=True)
+        disk.crash_at = disk.operations + count
+        with suppress(SimulatedCrash):
+            while not truncation.is_done:
+                truncation.prepare(log.disk)
+                truncation.make()
+                truncation.sync(log.disk)
+            break
+
+        assert not opened(data, disk=disk.kill()).logs.offline, count
+    assert offsets(log)[1] == offset

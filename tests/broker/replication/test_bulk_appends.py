@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
 from functools import partial
@@ -12,6 +13,7 @@ import pytest
 from support.network.served import until
 from support.processes.data_node import DataNode, data_node
 
+from millstream.broker.event_loop.background import in_worker
 from millstream.broker.log import LogManager
 from millstream.broker.metadata import METADATA_VERSION
 from millstream.broker.metadata.features import NEWEST_LEVEL
@@ -120,6 +122,27 @@ def test_replica_syncs_its_records_apart_from_commits_only_while_it_catches_up(i
         node.commit()
         assert (("datasync", replica.log.active.log_path) in node.disk.trace[synced_before:]) == is_in_sync
         assert replica.durable_end_offset == 1
+
+
+def test_worker_threads_stay_free_while_many_replicas_wait_for_their_syncs() -> None:
+    with node_with_copy() as (node, _):
+        replicas = [node.create(f"replica-{number}") for number in range(33)]  # asyncio has at most 32 threads
+        disk_answers, loop_thread = threading.Event(), threading.current_thread()
+        node.disk.wait = lambda *_: threading.current_thread() is loop_thread or disk_answers.wait()
+        bulk_appends = BulkAppends(node.partitions, node.metadata.loop)
+
+        def caught_up() -> int:
+            return sum(replica.log.journalled_end_offset for replica in replicas)
+
+        try:
+            for replica in replicas:
+                replica.follow(LEADER, replica.leader_epoch + 1)
+                bulk_appends.append(Work.CATCH_UP, replica, RECORDS)
+            node.run_loop()
+            assert node.metadata.run(in_worker(caught_up)) == 0
+        finally:
+            disk_answers.set()
+        node.metadata.run(until(lambda: caught_up() == len(replicas)))
 
 
 def test_answer_about_a_former_position_does_not_delete_records_that_are_being_synced() -> None:
