@@ -157,20 +157,23 @@ class Producer:
                 refused |= error.reasons
         return refused
 
-    def require_no_refusal(self) -> None:
+    def confirm(self) -> bool:
         """Wait until the brokers have handled the records with acks=0. Raises ClientError if some may be missing.
 
-        A broker refuses such records by closing the connection. The answer to a later request rules that out."""
+        A broker refuses such records by closing the connection. The answer to a later request rules that out.
+        Returns False if a broker has done neither within the timeout."""
+        is_confirmed = True
         while self._unconfirmed:
             try:
                 self._unconfirmed.pop().send(MetadataRequest(topics=[]), MetadataResponse)
             except TimedOut:
-                continue  # that is no refusal: a quota can delay the broker for longer than the timeout
+                is_confirmed = False  # that is no refusal: a quota can delay the broker for longer than the timeout
             except Unreachable as error:
                 raise ClientError(
                     f"records may be missing, because {error}. With --acks 0, that is how a broker refuses records. "
                     "With --acks 1, it gives the reason"
                 ) from None
+        return is_confirmed
 
     def unacknowledged(self) -> list[int]:
         """The records that may be unwritten after `flush` has failed, each as the `number` passed to `add`."""

@@ -181,11 +181,13 @@ def produce(
         with progress_bar("Producing", total=size) as advance:
             chunks = read_lines(file, checks, lambda: _line_bytes_max(client, topic, compression))
             lines.write(chunks, advance)
-        producer.require_no_refusal()
+        is_confirmed = producer.confirm()
+    if not is_confirmed:
+        warn("a broker has not answered in time, so the last records may not be written yet. --timeout waits longer")
     seconds, count = time.monotonic() - started_s, producer.written_count
     show_result(
         {"topic": topic, "records": count, "bytes": producer.value_bytes, "seconds": seconds},
-        f"Produced {counted(count, 'record')} to {topic}.",
+        f"{'Produced' if is_confirmed else 'Sent'} {counted(count, 'record')} to {topic}.",
         as_json=as_json,
     )
 

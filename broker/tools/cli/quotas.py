@@ -8,10 +8,11 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.quotas import ENTITY_TYPES, Entity, alter_quotas, describe_quotas
+from millstream.broker.client.quotas import ENTITY_TYPES, Entity, alter_quotas, comparable, describe_quotas
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json, parse_settings, with_options
-from millstream.broker.tools.cli.output import counted, show_result, show_rows
+from millstream.broker.tools.cli.output import counted, say, show_result, show_rows
+from millstream.protocol import KafkaError
 
 app = typer.Typer(
     cls=KafkaGroup, no_args_is_help=True, help="List, set and delete quotas of users, clients and IP addresses."
@@ -113,8 +114,21 @@ def delete_quotas(
       millstream quotas delete producer_byte_rate consumer_byte_rate --user alice
     """
     changes = dict.fromkeys(_items(quotas))
+    absent = _absent(client, entity, list(changes))
     _alter(client, entity, changes)
-    show_result({"deleted": len(changes)}, f"Deleted {counted(len(changes), 'quota')}.", as_json=as_json)
+    for key in absent:
+        say(f"{key} was not set here. `millstream quotas list` shows all quotas, also the defaults.")
+    count = len(changes) - len(absent)
+    show_result({"deleted": count}, f"Deleted {counted(count, 'quota')}.", as_json=as_json)
+
+
+def _absent(client: Client, entity: Entity, keys: Sequence[str]) -> list[str]:
+    """The quotas that exactly this entity is known to lack. A broker deletes them without an error."""
+    try:
+        found = {comparable(each): values for each, values in describe_quotas(client, entity).items()}
+    except KafkaError:  # an ACL can forbid only this request. An invalid entity fails the deletion too
+        return []
+    return [key for key in keys if key not in found.get(comparable(entity), {})]
 
 
 def _alter(client: Client, entity: Entity, changes: Mapping[str, float | None]) -> None:

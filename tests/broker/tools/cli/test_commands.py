@@ -186,6 +186,21 @@ def test_produce_fails_when_records_with_acks_0_are_refused(millstream: Run, lin
     assert "records may be missing" in millstream("produce", "needs-keys", "-f", lines("x"), "--acks", "0", code=1)
 
 
+@pytest.mark.parametrize(
+    ("rate", "said"),
+    [(10**9, "Produced 1 record"), pytest.param(100, "may not be written yet", marks=pytest.mark.exhaustive)],
+)
+def test_produce_with_acks_0_warns_only_when_the_broker_does_not_answer(start_broker, lines, capfd, rate, said):
+    address = ["-b", start_broker().bootstrap]
+    assert run(["topics", "create", "orders", *address]) == 0
+    assert run(["quotas", "set", f"producer_byte_rate={rate}", "--client-defaults", *address]) == 0
+    capfd.readouterr()
+
+    assert run(["produce", "orders", "-f", lines("x" * 50_000), "--acks", "0", "--timeout", "4", *address]) == 0
+
+    assert said in capfd.readouterr().err.splitlines()[0]
+
+
 def test_import_continues_at_the_line_whose_schema_could_not_be_read(
     broker: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -59,6 +59,16 @@ def test_numbers_of_changes_have_singular_and_plural(broker: BrokerProcess, capf
         assert capfd.readouterr().err == f"Set {said}.\nDeleted {said}.\n"
 
 
+def test_delete_counts_only_the_quotas_that_the_entity_had(quotas: Run) -> None:
+    quotas("set producer_byte_rate=1 --user dora")
+    quotas("set consumer_byte_rate=1 --user dora --client app")
+    quotas("set connection_creation_rate=9 --ip 2001:db8::9")
+
+    assert json.loads(quotas("delete producer_byte_rate consumer_byte_rate --user dora --json")) == {"deleted": 1}
+    assert json.loads(quotas("delete consumer_byte_rate --user dora --client app --json")) == {"deleted": 1}
+    assert json.loads(quotas("delete connection_creation_rate --ip 2001:db8:0::9 --json")) == {"deleted": 1}
+
+
 def test_options_of_kafka_configs_work(quotas: Run) -> None:
     quotas(
         "--alter --add-config producer_byte_rate=1,consumer_byte_rate=2 --entity-type users --entity-name bob "
