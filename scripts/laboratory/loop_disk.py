@@ -53,8 +53,10 @@ class LoopDisk:
 
     def mount(self) -> None:
         _run("mount", "-o", "loop", self.image, self.path)
+        number = self.path.stat().st_dev  # XFS refuses this after a power cut
+        self._device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
         if self._server_pid is not None:
-            self._queue_settings.enter_context(volume_queue(self._device()))
+            self._queue_settings.enter_context(volume_queue(self._device))
 
     def close(self) -> None:
         """Unmount it, if it is mounted. The kernel frees the loop device when the last file is closed."""
@@ -66,12 +68,11 @@ class LoopDisk:
     def reboot(self) -> None:
         """Drop the page cache. No file may be open."""
         self._queue_settings.close()
-        device = self._device()
         _run("umount", self.path)
         # A mount namespace that was created meanwhile has a copy of the mount. While that exists, mounting again would
         # yield the same file system, with its page cache, and still stopped after a power cut.
         deadline = time.monotonic() + _RELEASE_S_MAX
-        while _image_of(device) == self.image.resolve():
+        while _image_of(self._device) == self.image.resolve():
             if time.monotonic() > deadline:
                 raise TimeoutError(f"{self.path} is still mounted in another mount namespace")
             time.sleep(_POLL_INTERVAL_S)
@@ -83,7 +84,7 @@ class LoopDisk:
 
     def written_bytes(self) -> int:
         """A counter of the bytes that have reached the device. Only compare values of the same mount."""
-        return int((self._device() / "stat").read_text().split()[_WRITTEN_SECTORS]) * _SECTOR_BYTES
+        return int((self._device / "stat").read_text().split()[_WRITTEN_SECTORS]) * _SECTOR_BYTES
 
     def cut_power(self) -> None:
         self._control(SHUT_DOWN, struct.pack("I", WITHOUT_FLUSH))
@@ -115,10 +116,6 @@ class LoopDisk:
             yield
         finally:
             (self._pool / "filler").unlink()
-
-    def _device(self) -> Path:
-        number = self.path.stat().st_dev
-        return Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
 
     def _control(self, request: int, argument: bytes) -> None:
         descriptor = os.open(self.path, os.O_RDONLY)
