@@ -21,8 +21,10 @@ from support.faults.refusals import refused_start
 from support.faults.small_disk import SmallDisk, mounted
 from support.faults.wire import Wire
 from support.log.batches import batch, records_of
+from support.mirrors import stored_batches
 from support.processes.broker_process import BrokerProcess
-from support.processes.confluent import consumer, create_topic, take
+from support.processes.confluent import consumer, create_topic, deliver, read_partition, take
+from support.processes.confluent import producer as librdkafka_producer
 from support.waiting import wait_until
 
 from millstream.broker.log.recovery.opening import FREE_BYTES_MIN
@@ -36,6 +38,7 @@ from millstream.protocol.messages.topics import (
     DeleteTopicsRequest,
     DeleteTopicState,
 )
+from millstream.protocol.records import iterate_batches
 
 StartBroker = Callable[..., BrokerProcess]
 VALUE_BYTES = 10_000
@@ -442,3 +445,25 @@ def test_broker_refuses_to_start_when_the_disk_is_read_only(small_disk: SmallDis
 
     assert status == 1
     assert f"cannot write to the data directory {small_disk.path}/data (Read-only file system)" in errors
+
+
+@pytest.mark.exhaustive
+def test_librdkafka_keeps_its_epoch_and_stores_each_record_once_when_writes_fail(
+    start_broker: StartBroker, small_disk: SmallDisk
+) -> None:
+    broker = start_broker({"log.dirs": str(small_disk.path / "data"), "journal.profile": "low"})
+    client = librdkafka_producer(broker.bootstrap, enable_idempotence=True, linger_ms=0, batch_num_messages=1)
+    values = [b"%d " % number + bytes(3 * VALUE_BYTES) for number in range(60)]
+    for topic in (topics := [f"t{number}" for number in range(3)]):  # how the requests arrive is a matter of chance
+        create_topic(broker.bootstrap, topic)
+        deliver(client, topic, [{"value": values[0]}])
+        small_disk.fill()
+        for value in values[1:]:
+            client.produce(topic, value)
+        wait_until(lambda topic=topic: f"{topic}-0 refuses writes" in broker.log_text(), "a write has failed")
+        small_disk.free()
+        assert client.flush(DEADLINE_S) == 0
+
+    for topic in topics:
+        assert [record.value() for record in read_partition(broker.bootstrap, topic)] == values
+        assert {header.producer_epoch for _, header in iterate_batches(stored_batches(broker.bootstrap, topic))} == {0}

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Awaitable, Callable
 
 import pytest
+from support.clocks import ManualMachine
 from support.log import batch
 from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
@@ -18,6 +19,7 @@ from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.log import AppendOrigin, LogConfig
 from millstream.broker.metadata import PartitionImage
 from millstream.broker.partition import Partition
+from millstream.broker.partition.partition import FAILED_WRITE_GAPS_MS
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import Journal, StorageError
 
@@ -38,7 +40,8 @@ class Bench:
             end_of_iteration=EndOfIteration(self.loop),
             on_failure=self._storage_failed,
         )
-        self.partition = Partition(self.log, StandaloneHost(self.committer, self._schedule))
+        self.host = StandaloneHost(self.committer, self._schedule)
+        self.partition = Partition(self.log, self.host)
         self.partition.lead(single_replica_partition())
         self.committer.start()
 
@@ -84,6 +87,29 @@ def test_append_succeeds_when_the_disk_has_space_for_a_new_segment_again() -> No
         assert await bench.produce(bytes(1200)) == 1
 
     run(scenario, SMALL_SEGMENTS)
+
+
+def test_gap_in_a_sequence_is_a_storage_error_only_soon_after_a_failed_write() -> None:
+    async def scenario(bench: Bench) -> None:
+        def send(sequence: int, *, at_ms: int = 0) -> ErrorCode:
+            bench.host.clock = ManualMachine(NOW_MS, lambda: at_ms)
+            try:
+                records = batch(b"x", producer_id=7, producer_epoch=0, base_sequence=sequence)
+                bench.partition.append(records, now_ms=NOW_MS)
+            except KafkaError as error:
+                return error.code
+            bench.partition.write_out()
+            return ErrorCode.NONE
+
+        assert [send(0), send(2)] == [ErrorCode.NONE, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]
+        bench.disk.fail("write", errno.ENOSPC, path_part=".log")
+        send(1)
+
+        assert send(2) is ErrorCode.KAFKA_STORAGE_ERROR
+        assert send(2, at_ms=FAILED_WRITE_GAPS_MS) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        assert [send(1), send(2), bench.log.log_end_offset] == [ErrorCode.NONE, ErrorCode.NONE, 3]
+
+    run(scenario)
 
 
 def test_follower_continues_when_the_disk_has_space_for_a_new_segment_again() -> None:
