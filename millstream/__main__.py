@@ -5,11 +5,14 @@ This file must run on old Python versions and without any dependency, so that it
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 
 PYTHON_MIN = (3, 11)
 INTERRUPTED = 130  # the exit status after Ctrl-C, as in broker/tools/cli/app.py
+# Most objects of a command come from its imports, and stay. Python would search them for garbage a hundred times.
+COLLECTION_THRESHOLD = 50_000
 
 
 def main() -> int:
@@ -17,6 +20,7 @@ def main() -> int:
     found = sys.version_info[:2]
     if found < PYTHON_MIN:
         return _fail("Python %d.%d or newer is required; this is Python %d.%d" % (*PYTHON_MIN, *found))  # noqa: UP031
+    gc.set_threshold(COLLECTION_THRESHOLD)
     try:
         if sys.argv[1:2] == ["health"]:  # health checks run often, so try a fast path with few imports
             from millstream.broker.tools.cli.health import check_quickly
@@ -34,6 +38,8 @@ def main() -> int:
             # Python for Windows lacks modules such as fcntl, and a clone has text files in place of symbolic links.
             return _fail("Millstream does not run on Windows itself: use WSL or Docker")
         return _fail(f"the Python package {error.name} is not installed: run `pip install .` or use ./scripts/serve")
+    finally:
+        gc.freeze()  # otherwise Python searches all objects once more when it exits
 
 
 def _open_closed_streams() -> None:
