@@ -12,16 +12,17 @@ import sys
 import uuid
 from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import pytest
 import typer.main
 from hypothesis import HealthCheck, settings
 from support.network.own_network import is_in_own_network, run_in_own_network
 from support.processes.broker_process import BrokerProcess, StartBroker, destroy_unused_clients
-from support.processes.broker_starter import BrokerStarter
+from support.processes.broker_starter import BrokerStarter, RunningProcess, broker_starter
 
 from millstream.broker.platform.cores import usable_cores
+from millstream.broker.tools.testing import host_process
 
 # The tests start hundreds of Python processes. Compile each module only once, whatever the environment says.
 sys.dont_write_bytecode = False
@@ -54,6 +55,8 @@ SLOW_FOLDERS = {
     "toolchains",
     "workloads",
 }
+# Here `millstream.Cluster` starts a new Python, as it does for users. For other tests, `BrokerStarter` forks its host.
+WITH_NEW_HOSTS = ("tests/broker/tools/testing/",)
 FIXTURES_WITH_PROCESSES = {"broker", "start_broker"}
 # Marks that say what a test needs. `scripts/test` cannot count on any of that, so these tests are also exhaustive.
 NEEDS = {"toolchain", "timing", "own_network"}
@@ -133,12 +136,18 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
 
 # The running test, if it is not marked as slow.
 _fast_test: str | None = None
+_start_host = host_process.start_host
+
+
+def _fork_host(log: IO[bytes]) -> RunningProcess:
+    return broker_starter().start_host(log)
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, object, object]:
     global _fast_test
     _fast_test = None if item.get_closest_marker("slow") else item.nodeid
+    host_process.start_host = _start_host if item.nodeid.startswith(WITH_NEW_HOSTS) else _fork_host
     try:
         return (yield)
     finally:
@@ -160,6 +169,7 @@ def _only_in_slow_tests(start_process: Callable[..., Any]) -> Callable[..., Any]
 
 subprocess.Popen.__init__ = _only_in_slow_tests(subprocess.Popen.__init__)
 BrokerStarter.start = _only_in_slow_tests(BrokerStarter.start)
+BrokerStarter.start_host = _only_in_slow_tests(BrokerStarter.start_host)
 
 
 @pytest.fixture(scope="module")

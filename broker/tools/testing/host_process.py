@@ -8,7 +8,7 @@ import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 # Runs the host with the code that the test uses, wherever it was imported from. `-P` keeps the modules of the test's
 # directory out of the way.
@@ -35,17 +35,9 @@ class HostProcess:
     ) -> None:
         if sys.platform == "win32":
             raise ClusterError("Millstream does not run on Windows itself: use WSL or Docker")
-        program = _PROGRAM.format(str(Path(__file__).parents[4]))  # the directory of the package millstream
         self._log_path = directory / "host.log"
         with self._log_path.open("ab") as log:
-            self._process = subprocess.Popen(
-                [sys.executable, "-P", "-c", program],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=log,
-                # Ctrl-C reaches only the test, which then ends the host.
-                start_new_session=True,
-            )
+            self._process = start_host(log)
         self.send(
             directory=str(directory),
             nodes=nodes,
@@ -90,3 +82,15 @@ class HostProcess:
     def _ended(self) -> ClusterError:
         log = self._log_path.read_text(errors="replace")[-2000:] if self._log_path.exists() else ""
         return ClusterError(f"the process that runs the nodes has ended. The end of its log:\n{log or '(it is empty)'}")
+
+
+def start_host(log: IO[bytes]) -> subprocess.Popen[bytes]:
+    program = _PROGRAM.format(str(Path(__file__).parents[4]))  # the directory of the package millstream
+    return subprocess.Popen(
+        [sys.executable, "-P", "-c", program],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=log,
+        # Ctrl-C reaches only the test, which then ends the host.
+        start_new_session=True,
+    )

@@ -1,7 +1,7 @@
 """Starts brokers quickly: a process that has already imported the broker forks for each of them.
 
 The imports take most of the CPU time of a start, and the tests start hundreds of brokers. The forked process runs the
-same `main` as `python -m millstream`.
+same `main` as `python -m millstream`, or as the host of a `millstream.Cluster`.
 """
 
 from __future__ import annotations
@@ -22,11 +22,25 @@ from importlib import import_module
 from typing import IO, Any, Protocol
 
 MESSAGE_BYTES_MAX = 100_000
-# With the handlers, these import nearly everything that a node needs.
+# With the handlers, these import what most nodes of the tests need.
 PRELOADED = (
+    "millstream.broker.tools.cli.app",
     "millstream.broker.tools.cli.serve",
     "millstream.broker.tools.cli.node_log",
     "millstream.broker.node.process",
+    "millstream.broker.platform.write_loop",
+    "millstream.broker.controller.mirrors",
+    "millstream.broker.extensions.admin.admin_port",
+    "millstream.broker.extensions.faults.control",
+    "millstream.broker.extensions.mirrors.commands",
+    "millstream.broker.extensions.mirrors.mirrors",
+    "millstream.broker.extensions.mirrors.outgoing",
+    "millstream.broker.extensions.schemas.http_port",
+    "millstream.broker.extensions.schemas.routes",
+    "millstream.broker.extensions.setup.node_setup",
+    "millstream.broker.network.http_connection",
+    "encodings.idna",
+    "regex",
     "uvloop",
 )
 
@@ -58,11 +72,23 @@ class BrokerStarter:
 
     def start(self, arguments: list[str], errors: int) -> RunningProcess:
         """Run `python -m millstream ARGUMENTS`. Standard error goes to the file descriptor `errors`."""
+        with open(os.devnull, "rb") as nothing:
+            return self._fork(arguments, nothing.fileno(), errors)
+
+    def start_host(self, log: IO[bytes]) -> RunningProcess:
+        """Like `start_host` of host_process.py."""
+        commands, write_commands = os.pipe()
+        process = self._fork(None, commands, log.fileno())
+        os.close(commands)
+        process.stdin = os.fdopen(write_commands, "wb")
+        return process
+
+    def _fork(self, arguments: list[str] | None, commands: int, errors: int) -> _ForkedProcess:
         output, write_output = os.pipe()
         ended, write_ended = os.pipe()
         limits = resource.getrlimit(resource.RLIMIT_NOFILE)
         request = {"arguments": arguments, "directory": os.getcwd(), "limits": limits, "environment": dict(os.environ)}
-        pid = self.ask(request, [write_output, errors, write_ended])
+        pid = self.ask(request, [commands, write_output, errors, write_ended])
         os.close(write_output)
         os.close(write_ended)
         return _ForkedProcess(self, pid, output, ended)
@@ -88,6 +114,7 @@ class BrokerStarter:
 class _ForkedProcess:
     def __init__(self, starter: BrokerStarter, pid: int, output: int, ended: int) -> None:
         self.pid = pid
+        self.stdin: IO[bytes] | None = None
         self.stdout: IO[bytes] | None = os.fdopen(output, "rb")
         self._starter = starter
         # The process keeps the other end of this pipe open as long as it lives.
@@ -136,7 +163,7 @@ def _serve(control: socket.socket) -> dict[str, Any] | None:
     running: set[int] = set()
     with contextlib.suppress(ConnectionError):
         while True:
-            message, descriptors, _, _ = socket.recv_fds(control, MESSAGE_BYTES_MAX, 3)
+            message, descriptors, _, _ = socket.recv_fds(control, MESSAGE_BYTES_MAX, 4)
             if not message:
                 break
             request: dict[str, Any] = json.loads(message)
@@ -148,11 +175,9 @@ def _serve(control: socket.socket) -> dict[str, Any] | None:
                 continue
             pid = os.fork()
             if pid == 0:
-                output, errors, _ = descriptors
-                os.dup2(output, 1)
-                os.dup2(errors, 2)
-                os.close(output)
-                os.close(errors)
+                for stream, descriptor in enumerate(descriptors[:3]):
+                    os.dup2(descriptor, stream)
+                    os.close(descriptor)
                 return request
             running.add(pid)
             for descriptor in descriptors:
@@ -169,6 +194,7 @@ def _main() -> int:
         import_module(name)
     from millstream.__main__ import main
     from millstream.broker import handlers
+    from millstream.broker.tools.testing import host
 
     for key in handlers.VERSIONS:
         handlers.module_of(key)
@@ -181,6 +207,10 @@ def _main() -> int:
     os.environ.update(request["environment"])
     os.chdir(request["directory"])
     resource.setrlimit(resource.RLIMIT_NOFILE, tuple(request["limits"]))
+    if request["arguments"] is None:
+        os.setsid()
+        host.main()
+        return 0
     sys.argv = ["millstream", *request["arguments"]]
     return main()
 
