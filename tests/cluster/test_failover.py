@@ -28,6 +28,7 @@ def test_no_acknowledged_record_is_lost_when_nodes_are_killed_one_after_the_othe
             node.start()
             load.progress()
             wait_until_all_in_sync(cluster, load.topic)
+            load.progress()
 
 
 @pytest.mark.exhaustive

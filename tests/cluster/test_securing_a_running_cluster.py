@@ -75,6 +75,7 @@ class Procedure:
     def roll(self, listeners, settings):
         self.configure(listeners, settings)
         for node_id, node in self.cluster.nodes.items():
+            self.loads[-1].pace.hurry(200)
             assert node.stop() == 0
             self.require_writes()
             node.start()
@@ -88,6 +89,7 @@ class Procedure:
     def require_writes(self):
         account = self.loads[-1].account
         count = len(account.acknowledged)
+        self.loads[-1].pace.hurry(200)
         assert account.wait_for(
             lambda: len({each[0] for each in account.acknowledged[count:]}) == PARTITIONS, TIMEOUT_S
         ), self.cluster.log_text()[-4000:]

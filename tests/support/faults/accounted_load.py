@@ -19,6 +19,8 @@ from confluent_kafka import KafkaException, Producer
 from kafka import KafkaProducer
 from kafka.errors import KafkaError as KafkaPythonError
 
+from support.faults.pace import Pace
+
 # The maximum number of unacknowledged records of a producer.
 OUTSTANDING_MAX = 64
 DELIVERY_TIMEOUT_S = 100
@@ -74,6 +76,7 @@ class Load:
     def __init__(self, account: Account, topic: str, partitions: int, padding: bytes) -> None:
         self.account = account
         self.topic = topic
+        self.pace = Pace()
         self._partitions = partitions
         self._padding = padding
         self._next_index = 0
@@ -130,6 +133,7 @@ class ConfluentLoad(Load):
     def run(self) -> None:
         while not self.is_stopping:
             if self.account.may_send:
+                self.pace.wait()
                 partition, number, value = self.next_record()
                 self._producer.produce(
                     self.topic, value, partition=partition, on_delivery=self._delivered(partition, number)
@@ -171,6 +175,7 @@ class KafkaPythonLoad(Load):
         while not self.is_stopping:
             if not account.wait_for(lambda: account.may_send or self.is_stopping, 0.1):
                 continue
+            self.pace.wait()
             partition, number, value = self.next_record()
             sent = self._producer.send(self.topic, value, partition=partition)
             sent.add_callback(lambda metadata, p=partition, n=number: account.was_acknowledged(p, n, metadata.offset))
@@ -201,14 +206,22 @@ class AiokafkaLoad(Load):
         try:
             while not self.is_stopping:
                 while self.account.may_send and not self.is_stopping:
+                    await self._wait_for_pace()
                     partition, number, value = self.next_record()
                     delivery = await producer.send(self.topic, value, partition=partition)
                     pending.add(asyncio.create_task(self._account_for(delivery, partition, number)))
-                _, pending = await asyncio.wait(pending, timeout=0.1, return_when=asyncio.FIRST_COMPLETED)
+                if pending:
+                    _, pending = await asyncio.wait(pending, timeout=0.1, return_when=asyncio.FIRST_COMPLETED)
             await asyncio.gather(*pending)
         finally:
             with contextlib.suppress(AiokafkaError):
                 await producer.stop()
+
+    async def _wait_for_pace(self) -> None:
+        if self.pace.is_hurried:
+            self.pace.wait()
+        else:
+            await asyncio.to_thread(self.pace.wait)  # the producer sends meanwhile
 
     async def _account_for(self, delivery: asyncio.Future[Any], partition: int, number: int) -> None:
         try:

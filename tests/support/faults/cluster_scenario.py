@@ -25,6 +25,8 @@ REPLICAS = 3
 PROGRESS_TIMEOUT_S = 60.0
 # The request timeout of clients. After it, they try other nodes instead of a paused or isolated one.
 REQUEST_TIMEOUT_MS = 3000
+# What the clients send at full speed after `progress`, so that a fault which follows it meets many requests.
+HURRIED_RECORDS, HURRIED_COMMITS = 300, 30
 
 
 class ShortTimeoutConfluentLoad(ConfluentLoad):
@@ -69,11 +71,19 @@ class ClusterLoad:
         before = [len(account.acknowledged) for account in accounts]
         commits_before = self.commits.acknowledged
         deadline = time.monotonic() + PROGRESS_TIMEOUT_S
+        self._hurry(records, commits=1)
         for account, count in zip(accounts, before, strict=True):
             self._await(account, count + records, deadline)
         while self.commits.acknowledged <= commits_before:
             assert time.monotonic() < deadline, f"no offset was committed within {PROGRESS_TIMEOUT_S} s"
             self._await(self.accounts[0], len(self.accounts[0].acknowledged) + 1, deadline)
+        self._hurry(HURRIED_RECORDS, HURRIED_COMMITS)
+        self._await(accounts[0], len(accounts[0].acknowledged) + 1, deadline)
+
+    def _hurry(self, records: int, commits: int) -> None:
+        for load in self.loads:
+            load.pace.hurry(records)
+        self.commits.pace.hurry(commits)
 
     @staticmethod
     def _await(account: Account, count: int, deadline: float) -> None:

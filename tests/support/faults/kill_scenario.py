@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 import time
 import uuid
@@ -65,12 +66,10 @@ def kill_in_a_loop(
     accounts = [load.account for load in loads]
     try:
         for _ in range(kills):
-            _await_commit(commits)
-            _await_progress(accounts, rng)
+            _await_all(clients, accounts, commits, rng)
             end(broker)
             broker.start()
-        _await_commit(commits)
-        _await_progress(accounts, rng)
+        _await_all(clients, accounts, commits, rng)
     finally:
         for running in clients:
             running.finish()
@@ -86,18 +85,20 @@ def _load(broker: BrokerProcess, spec: tuple[str, type[Load], str, bool], topic:
     return load
 
 
-def _await_commit(commits: OffsetCommits) -> None:
-    """Wait until the running broker has acknowledged a commit. The consumer may find it later than the producers."""
-    attempted = commits.attempted
+def _await_all(
+    clients: list[Load | OffsetCommits], accounts: list[Account], commits: OffsetCommits, rng: random.Random
+) -> None:
+    """Wait until each client got an acknowledgement. Then all go on at full speed, until a random producer got a
+    random number of further ones."""
+    for client in clients:
+        client.pace.hurry(1)  # some find a restarted broker much later than others
+    attempted, before = commits.attempted, [len(account.acknowledged) for account in accounts]
     wait_until(lambda: commits.acknowledged > attempted, "an offset is committed")
-
-
-def _await_progress(accounts: list[Account], rng: random.Random) -> None:
-    """Wait until each producer got an acknowledgement, and one of them a random number of further ones."""
-    before = [len(account.acknowledged) for account in accounts]
     deadline = time.monotonic() + PROGRESS_TIMEOUT_S
     for account, count in zip(accounts, before, strict=True):
         _await(account, count + 1, deadline)
+    for client in clients:
+        client.pace.hurry(math.inf)
     chosen = rng.choice(accounts)
     _await(chosen, len(chosen.acknowledged) + rng.randrange(ACKNOWLEDGEMENTS_BEFORE_KILL_MAX), deadline)
 

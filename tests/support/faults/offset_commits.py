@@ -7,6 +7,8 @@ import time
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
+from support.faults.pace import Pace
+
 READ_TIMEOUT_S = 60.0
 
 
@@ -17,6 +19,7 @@ class OffsetCommits:
         self.acknowledged = 0
         self.attempted = 0
         self.faults: list[str] = []
+        self.pace = Pace()
         self._topic = topic
         self._stopping = threading.Event()
         self._consumer = Consumer(
@@ -43,6 +46,7 @@ class OffsetCommits:
 
     def _run(self) -> None:
         while not self._stopping.is_set():
+            self.pace.wait()
             self.attempted += 1
             try:
                 self._consumer.commit(offsets=[TopicPartition(self._topic, 0, self.attempted)], asynchronous=False)
