@@ -71,7 +71,7 @@ def client(request: pytest.FixtureRequest, client_processes: dict[str, ClientPro
 @pytest.fixture(scope="module")
 def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PlainKafka]:
     """Apache Kafka, whose cleaner compacts topics all the time."""
-    settings = {"log.cleaner.backoff.ms": "100", "offsets.topic.num.partitions": "3"}
+    settings = {"log.cleaner.backoff.ms": "100"}
     with PlainKafka(tmp_path_factory.mktemp("kafka"), settings, release=release("4.4.0", "2.13")) as node:
         yield node
 

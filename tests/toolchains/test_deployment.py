@@ -5,12 +5,11 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
-from support.toolchains.installs import ROOT, installed, need, run
+from support.toolchains.installs import ROOT, need, python_with, run
 
 from millstream.broker.config import BrokerConfig, load_config
 
@@ -34,16 +33,12 @@ def resources(manifests: str) -> list[dict[str, Any]]:
 
 
 def check_schemas(manifests: str, file: Path) -> None:
-    def install(directory: Path) -> None:
-        run(sys.executable, "-m", "venv", "environment", directory=directory)
-        run("environment/bin/pip", "install", "-q", "kubernetes-validate==1.37.0", directory=directory)
-
-    python = installed("kubernetes-schemas", [Path(__file__)], fetch=install) / "environment/bin/python"
+    python = python_with("kubernetes-schemas", [Path(__file__)], "kubernetes-validate==1.37.0")
     # The Prometheus operator defines its own resources.
     known = [each for each in resources(manifests) if not each["apiVersion"].startswith("monitoring.coreos.com")]
     assert {"StatefulSet", "Service", "PodDisruptionBudget", "ConfigMap"} <= {each["kind"] for each in known}
     file.write_text("\n---\n".join(json.dumps(each) for each in known))
-    run(str(python), "-m", "kubernetes_validate", "--strict", "-k", "1.32", str(file), directory=file.parent)
+    run(python, "-m", "kubernetes_validate", "--strict", "-k", "1.32", str(file), directory=file.parent)
 
 
 def config_of_first_node(manifests: str) -> BrokerConfig:

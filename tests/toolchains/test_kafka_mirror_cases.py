@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from support.mirrors import Mirrored, connected, stored_batches
 from support.mirrors.disks import exchange_disk, save_disk
@@ -58,12 +59,13 @@ def test_producers_and_consumers_go_on_after_a_failover(mirrored: Mirrored) -> N
 def test_compaction_leaves_the_same_holes(mirrored: Mirrored) -> None:
     configs = {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0.01"}
     create_topic(mirrored.source, "compacted", configs=configs)
+    client = producer(mirrored.source)
     for number in range(30):  # each in a batch of its own
         record = {"key": b"%d" % (number % 3), "value": b"%d" % number}
-        deliver(producer(mirrored.source), "compacted", [record if number else {**record, "key": b"stays"}])
+        deliver(client, "compacted", [record if number else {**record, "key": b"stays"}])
 
     def is_compacted() -> bool:
-        deliver(producer(mirrored.source), "compacted", [{"key": b"next", "value": b"begins a segment"}])
+        deliver(client, "compacted", [{"key": b"next", "value": b"begins a segment"}])
         return len(values(mirrored.source, "compacted")) < 20
 
     wait_until(is_compacted)
@@ -171,54 +173,53 @@ def test_copy_fails_after_an_unclean_election(tmp_path: Path) -> None:
         assert stored_batches(target.bootstrap, "orders") == stored_batches(bootstrap, "orders")
 
 
-@pytest.mark.parametrize("had_topic", [True, False])
-def test_copy_goes_on_by_itself_when_kafka_has_its_disk_again(had_topic: bool, tmp_path: Path) -> None:
-    """Meanwhile, it runs with an older disk, which lacks some of the records or the whole topic."""
-    wanted = release("4.4.0", "2.13")
-    with PlainKafka(tmp_path / "kafka", release=wanted) as kafka, millstream.Cluster() as target:
-        mirrored, disk = Mirrored(kafka.bootstrap, target.bootstrap), kafka.data_directory
-        if had_topic:
-            produce(kafka.bootstrap, "orders")
-        save_disk(kafka, disk, tmp_path / "older")
-        produce(kafka.bootstrap, "orders")
-        mirrored.copy("orders")
-        exchange_disk(kafka, disk, tmp_path / "older", former=tmp_path / "newest")
-        mirrored.wait_for_partitions("orders", "FAILED")
-        exchange_disk(kafka, disk, tmp_path / "newest")
-        mirrored.wait_for_partitions("orders")
-        produce(kafka.bootstrap, "orders")
-        mirrored.wait_until_copied("orders")
-        assert stored_batches(target.bootstrap, "orders") == stored_batches(kafka.bootstrap, "orders")
-
-
-def test_compacted_copy_goes_on_when_kafka_has_rewritten_its_last_batch(tmp_path: Path) -> None:
+def test_copies_go_on_by_themselves_when_kafka_has_its_disk_again(tmp_path: Path) -> None:
+    """Meanwhile, it runs with an older disk. That lacks some records of one topic, and the other topics."""
     settings, wanted = {"log.cleaner.backoff.ms": "100"}, release("4.4.0", "2.13")
+    plain, compacted = ["older", "newer"], "compacted"
     with PlainKafka(tmp_path / "kafka", settings, release=wanted) as kafka, millstream.Cluster() as target:
         mirrored, disk = Mirrored(kafka.bootstrap, target.bootstrap), kafka.data_directory
-        save_disk(kafka, disk, tmp_path / "older")  # without the topic
+        produce(kafka.bootstrap, "older")
+        save_disk(kafka, disk, tmp_path / "older")
+        for topic in plain:
+            produce(kafka.bootstrap, topic)
         configs = {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0.01"}
-        create_topic(kafka.bootstrap, "orders", configs=configs)
+        create_topic(kafka.bootstrap, compacted, configs=configs)
         client = producer(kafka.bootstrap, linger_ms=100)
-        deliver(client, "orders", [{"key": b"%d" % key, "value": b"old"} for key in range(10)])
-        mirrored.copy("orders")
-        mirrored.wait(lambda found: found.refreshed_ms is not None, "the settings")
-        mirrored.pause("orders")
-        copied = stored_batches(target.bootstrap, "orders")
+        deliver(client, compacted, [{"key": b"%d" % key, "value": b"old"} for key in range(10)])
+        mirrored.create()
+        for topic in [*plain, compacted]:
+            mirrored.wait_until_copied(topic)
+        let_kafka_rewrite_the_last_copied_batch(mirrored, client, compacted)
 
-        def is_rewritten() -> bool:
-            deliver(client, "orders", [{"key": b"%d" % key, "value": b"new"} for key in range(5)])
-            return not stored_batches(kafka.bootstrap, "orders").startswith(copied)
-
-        wait_until(is_rewritten)
         exchange_disk(kafka, disk, tmp_path / "older", former=tmp_path / "newest")
-        mirrored.change("resume")
-        mirrored.wait_for_partitions("orders", "FAILED")
-
+        mirrored.change("resume", compacted)
+        for topic in [*plain, compacted]:
+            mirrored.wait_for_partitions(topic, "FAILED")
         exchange_disk(kafka, disk, tmp_path / "newest")
-        mirrored.wait_for_partitions("orders")
-        mirrored.wait_until_copied("orders")
-        newest = [
-            {record.key(): record.value() for record in read_partition(each, "orders")}
-            for each in (kafka.bootstrap, target.bootstrap)
-        ]
-        assert newest[0] == newest[1]
+
+        for topic in plain:
+            mirrored.wait_for_partitions(topic)
+            produce(kafka.bootstrap, topic)
+            mirrored.wait_until_copied(topic)
+            assert stored_batches(target.bootstrap, topic) == stored_batches(kafka.bootstrap, topic), topic
+        mirrored.wait_until_copied(compacted)
+        assert newest_values(target.bootstrap, compacted) == newest_values(kafka.bootstrap, compacted)
+
+
+def let_kafka_rewrite_the_last_copied_batch(mirrored: Mirrored, client: Producer, topic: str) -> None:
+    """The copy is paused afterwards."""
+    mirrored.wait(lambda found: found.refreshed_ms is not None, "the settings")
+    mirrored.change("pause", topic)
+    mirrored.wait_for_partitions(topic, "PAUSED")
+    copied = stored_batches(mirrored.target, topic)
+
+    def is_rewritten() -> bool:
+        deliver(client, topic, [{"key": b"%d" % key, "value": b"new"} for key in range(5)])
+        return not stored_batches(mirrored.source, topic).startswith(copied)
+
+    wait_until(is_rewritten)
+
+
+def newest_values(bootstrap: str, topic: str) -> dict[bytes | None, bytes | None]:
+    return {record.key(): record.value() for record in read_partition(bootstrap, topic)}

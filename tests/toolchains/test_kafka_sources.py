@@ -58,9 +58,10 @@ def source(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Source]:
         yield kafka
 
 
-@pytest.fixture
-def oldest(tmp_path: Path) -> Iterator[Source]:
-    with started(next(iter(RELEASES)), tmp_path) as kafka:
+@pytest.fixture(scope="module")
+def oldest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Source]:
+    """Each test has its own topics."""
+    with started(next(iter(RELEASES)), tmp_path_factory.mktemp("oldest")) as kafka:
         yield kafka
 
 
@@ -148,19 +149,19 @@ def test_copy_equals_a_topic_of_a_former_release(source: Source, target: millstr
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("codec", ["none", "gzip"])
 def test_records_in_former_formats_keep_their_offsets(codec: str, oldest: Source, target: millstream.Cluster) -> None:
-    formats = {"magic-0": "0.9.0", "magic-1": "0.10.2"}
+    formats = {f"{codec}-0": "0.9.0", f"{codec}-1": "0.10.2"}
     for topic, version in formats.items():
         create_topic(oldest.bootstrap, topic, configs={"message.format.version": version, "retention.ms": "-1"})
         records = [{"key": b"%d" % n, "value": b"v%d" % n, "timestamp": 1_700_000_000_000 + n} for n in range(500)]
         deliver(producer(oldest.bootstrap, compression_type=codec, linger_ms=20), topic, records)
     mirrored = Mirrored(oldest.bootstrap, target.bootstrap)
-    mirrored.create("magic-.")
+    mirrored.create(f"{codec}-.")
     for topic in formats:
         mirrored.wait_until_copied(topic)
         copied, originals = (read_partition(each, topic) for each in (target.bootstrap, oldest.bootstrap))
         assert len(copied) == 500
         assert [described(record) for record in copied] == [described(record) for record in originals]
-    remarks = {"0.9.0 of magic-0", "0.10.2 of magic-1"}
+    remarks = {f"{version} of {topic}" for topic, version in formats.items()}
     mirrored.wait(lambda found: {each.name for each in found.skipped} == remarks, "a remark about each format")
     target.stop()
     target.start()
@@ -209,13 +210,13 @@ def described(record: Message) -> tuple[Any, ...]:
 @pytest.mark.timeout(300)
 def test_topics_go_back_to_a_former_release(oldest: Source, target: millstream.Cluster) -> None:
     here, there = target.bootstrap, oldest.bootstrap
-    create_topic(here, "orders", configs={"retention.ms": "111111111"})
-    deliver(producer(here), "orders", [{"value": b"%d" % number} for number in range(100)])
+    create_topic(here, "returned", configs={"retention.ms": "111111111"})
+    deliver(producer(here), "returned", [{"value": b"%d" % number} for number in range(100)])
     with connected(here) as client:
-        commit_offsets(client, "billing", {("orders", 0): 50})
-    assert not run(["mirrors", "create", "back", "--to", there, "--topics", "orders", "-b", here])
+        commit_offsets(client, "billing", {("returned", 0): 50})
+    assert not run(["mirrors", "create", "back", "--to", there, "--topics", "returned", "-b", here])
     wait_until(lambda: not run(["mirrors", "sync", "back", "-b", here]))
-    assert [record.value() for record in read_partition(there, "orders")] == [b"%d" % number for number in range(100)]
-    assert settings_of(there, "orders")["retention.ms"] == "111111111"
+    assert [record.value() for record in read_partition(there, "returned")] == [b"%d" % number for number in range(100)]
+    assert settings_of(there, "returned")["retention.ms"] == "111111111"
     with connected(there) as client:
-        assert committed_offsets(client, "billing") == {("orders", 0): 50}
+        assert committed_offsets(client, "billing") == {("returned", 0): 50}

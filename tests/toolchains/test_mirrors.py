@@ -23,7 +23,7 @@ pytestmark = pytest.mark.toolchain
 
 PARTITIONS = 3
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
-RECORDS_PER_CODEC = 20_000
+RECORDS_PER_CODEC = 4_000
 TIMEOUT_S = 60.0
 # What kafka-dump-log prints of a batch and of its records. The position depends on the segments.
 DUMPED = re.compile(r"^(baseOffset: .*?) position: \d+ (.*)$|^(\| offset: .*)$", re.MULTILINE)

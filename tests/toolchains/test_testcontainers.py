@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from support.toolchains.docker_image import docker, millstream_image
-from support.toolchains.installs import SOURCES, installed, need, run
+from support.toolchains.installs import SOURCES, installed, need, python_with, run
 
 pytestmark = pytest.mark.toolchain
 
@@ -28,12 +27,8 @@ def image() -> str:
 
 
 def python() -> list[str]:
-    def install(directory: Path) -> None:
-        run(sys.executable, "-m", "venv", "environment", directory=directory)
-        run("environment/bin/pip", "install", "-q", "testcontainers==4.15.0", "packaging", directory=directory)
-
     script = PROGRAMS / "python.py"
-    return [str(installed("testcontainers-python", [script], fetch=install) / "environment/bin/python"), str(script)]
+    return [python_with("testcontainers-python", [script], "testcontainers==4.15.0", "packaging"), str(script)]
 
 
 def node() -> list[str]:

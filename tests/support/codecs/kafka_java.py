@@ -17,9 +17,8 @@ from millstream.protocol import encode
 from millstream.protocol.fields import ArrayOf, Blob, Fixed, StructOf, Wire
 from millstream.protocol.schema import Message, Struct
 from support.codecs.generated import fields_sent
-from support.toolchains.installs import QUICK_JAVA, maven, only_one
+from support.toolchains.installs import CACHE, QUICK_JAVA, maven, only_one
 
-CACHE = Path.home() / ".cache" / "millstream-peers"
 SOURCE = Path(__file__).with_name("KafkaOracle.java")
 CODEC_SOURCE = Path(__file__).with_name("CodecOracle.java")
 POM = """<project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0</modelVersion>

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import sys
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
@@ -16,7 +15,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import leaders, wait_until_all_in_sync
 from support.processes.confluent import DEADLINE_S, consumer, create_topic, deliver, poll_until, producer, take
-from support.toolchains.installs import SOURCES, go_environment, installed, need, run
+from support.toolchains.installs import SOURCES, go_environment, installed, need, python_with, run
 from support.toolchains.programs import LINE_TIMEOUT_S, Program, StartProgram, java_program
 
 SMOKE_TEST_KEYS = 10
@@ -212,13 +211,7 @@ def franz_go_passes_its_own_test(bootstrap: str, test: str, start: StartProgram,
 
 def _python_with_quixstreams() -> str:
     requirements = SOURCES / "quixstreams" / "requirements.txt"
-
-    def install(directory: Path) -> None:
-        run(sys.executable, "-m", "venv", "environment", directory=directory)
-        pip = ("-m", "pip", "install", "--quiet", "--disable-pip-version-check")
-        run("environment/bin/python", *pip, "-r", str(requirements), directory=directory)
-
-    return str(installed("quixstreams", [requirements], fetch=install) / "environment" / "bin" / "python")
+    return python_with("quixstreams", [requirements], "-r", str(requirements))
 
 
 def _write(directory: Path, settings: dict[str, Any]) -> str:

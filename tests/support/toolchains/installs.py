@@ -8,6 +8,7 @@ import hashlib
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -15,6 +16,8 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
 TOOLS = ROOT / ".tools"
+# For what all checkouts share, like the caches of Maven and Go.
+CACHE = Path.home() / ".cache" / "millstream-peers"
 SOURCES = ROOT / "tests" / "toolchains"
 INSTALL_TIMEOUT_S = 500
 # For Java processes that run for seconds: no optimizing compiler, no verification of classes, and little fresh memory.
@@ -113,6 +116,17 @@ def run(*command: str, directory: Path, environment: dict[str, str] | None = Non
     if finished.returncode != 0:
         print(finished.stdout, finished.stderr)
     finished.check_returncode()
+
+
+def python_with(name: str, sources: list[Path], *requirements: str) -> str:
+    """The Python of an environment that has only these packages. `requirements` are arguments of `pip install`."""
+
+    def fetch(directory: Path) -> None:
+        run(sys.executable, "-m", "venv", "--without-pip", "environment", directory=directory)
+        pip = (sys.executable, "-m", "pip", "--python", "environment/bin/python", "--disable-pip-version-check")
+        run(*pip, "install", "--quiet", "--no-compile", *requirements, directory=directory)
+
+    return str(installed(name, sources, fetch=fetch) / "environment" / "bin" / "python")
 
 
 def maven(*arguments: str, directory: Path) -> None:
