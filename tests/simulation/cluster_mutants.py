@@ -398,13 +398,13 @@ MUTANTS = (
         ("simultaneous_start", "slow_disk"),
         rules=(epochs.an_unfenced_broker_has_applied_its_registration,),
     ),
-    Mutant(records_are_acknowledged_before_they_are_durable, ("blackout", "slow_disk"), 60),
+    Mutant(records_are_acknowledged_before_they_are_durable, ("blackout", "slow_disk"), 62),
     Mutant(high_watermark_without_followers, CHANGES_OF_LEADERS),
     Mutant(high_watermark_of_the_fastest_follower, CHANGES_OF_LEADERS),
     Mutant(
         followers_of_a_new_leader_acknowledge_unsynced_records,
         ("slow_disk", "slow_disk", "isolate", "stop", "pause"),
-        23,
+        25,
     ),
     Mutant(followers_acknowledge_unsynced_records, ("power_loss", "slow_disk", "kill")),
     Mutant(diverging_logs_are_not_truncated, ("isolate", "kill", "slow_network"), 30),
@@ -412,7 +412,7 @@ MUTANTS = (
     Mutant(every_replica_may_join_the_isr, (*CRASHES, *CHANGES_OF_LEADERS), 28),
     Mutant(unclean_election_is_always_allowed, ("kill", "power_loss", "isolate", "slow_disk"), 279),
     Mutant(duplicate_batches_are_appended, (*CRASHES, *CHANGES_OF_LEADERS), 2),
-    Mutant(coordinators_respond_before_the_commit, ("isolate",), 13),
+    Mutant(coordinators_respond_before_the_commit, ("isolate",), 15),
     Mutant(metadata_is_acknowledged_before_it_is_durable, CRASHES, 4),
     Mutant(
         partitions_are_assigned_before_they_are_given_up,
@@ -436,13 +436,14 @@ MUTANTS = (
             Mutant(
                 new_producers_get_the_epoch_of_the_previous_one,
                 CHANGES_OF_LEADERS,
+                3,
                 rules=(transactions.a_transactional_producer_id_and_epoch_are_given_once,),
             ),
             Mutant(new_coordinators_do_not_send_missing_markers, ("kill",), 11),
             Mutant(
                 consumers_read_committed_up_to_the_high_watermark,
                 ("kill",),
-                1,
+                3,
                 rules=(transactions.consumers_see_exactly_the_committed_records,),
             ),
             Mutant(aborted_transactions_are_not_indexed, ("kill",), 1),
@@ -478,7 +479,7 @@ MUTANTS = (
             Mutant(
                 new_coordinators_forget_producers,
                 ("kill",),
-                1,
+                2,
                 rules=(transactions.producers_fail_only_when_they_are_replaced,),
             ),
             Mutant(

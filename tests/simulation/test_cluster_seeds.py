@@ -34,8 +34,11 @@ pytestmark = pytest.mark.timeout(600)
 
 PROJECT = Path(__file__).resolve().parents[2]
 # Further seeds belong to `scripts/soak cluster`.
-SEEDS = 40
+SEEDS = 10
 SEEDS_PER_TEST = 5
+# Those that have found faults, apart from the first ten. Most of these faults also have a scenario of their own.
+SEEDS_THAT_FAILED = (23, 29, 43, 45, 52, 65, 68, 149, 158, 3162, 3208, 7043, 20080, 20325, 20582, 70559)
+SEEDS_OF_TRANSACTIONS_THAT_FAILED = (52, 98, 101, 155, 230, 236, 272, 332, 678, 744)
 SEEDS_OF_OTHER_CLIENTS = range(0, 10, 5)
 # Short runs with few faults: many of them find as many bugs as a few long ones.
 FAULTS_MAX = 3
@@ -52,6 +55,18 @@ def test_cluster_keeps_all_invariants_under_faults(first_seed: int) -> None:
 def test_transactions_keep_all_invariants_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         run_cluster_seed(seed, start_clients=start_transactional_clients, faults_max=FAULTS_MAX)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("seed", SEEDS_THAT_FAILED)
+def test_cluster_keeps_all_invariants_with_a_seed_that_has_failed(seed: int) -> None:
+    run_cluster_seed(seed, faults_max=FAULTS_MAX)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("seed", SEEDS_OF_TRANSACTIONS_THAT_FAILED)
+def test_transactions_keep_all_invariants_with_a_seed_that_has_failed(seed: int) -> None:
+    run_cluster_seed(seed, start_clients=start_transactional_clients, faults_max=FAULTS_MAX)
 
 
 @pytest.mark.exhaustive
@@ -96,7 +111,7 @@ def test_separate_controllers_and_simultaneous_starts_keep_all_invariants(first_
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("seed", range(4000, 4020))
+@pytest.mark.parametrize("seed", range(4000, 4008))
 def test_small_replication_windows_keep_all_invariants_under_faults(seed: int) -> None:
     """The clients of the simulation write too little to fill the default windows."""
     start, settings = (

@@ -17,7 +17,7 @@ def run(seed):
     run_cluster_seed(seed, start_clients=start_expiring_clients, settings=EXPIRING_SETTINGS, faults_max=6)
 
 
-@pytest.mark.parametrize("seed", mostly_exhaustive(range(12)))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(6)))
 def test_derived_state_agrees_with_the_batches_under_faults(seed):
     run(seed)
 

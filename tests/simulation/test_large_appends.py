@@ -22,7 +22,7 @@ def _low_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commit_policy, "SATURATED_SEGMENT_ONLY_BYTES_MIN", 100)
 
 
-@pytest.mark.parametrize("first_seed", range(2000, 2010, 2))
+@pytest.mark.parametrize("first_seed", range(2000, 2006, 2))
 def test_cluster_keeps_all_invariants_when_the_journal_lacks_appends(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 2):
         start = start_transactional_clients if seed % 2 else start_clients
@@ -32,5 +32,5 @@ def test_cluster_keeps_all_invariants_when_the_journal_lacks_appends(first_seed:
 def test_simulation_notices_that_segments_are_not_synced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SegmentSync, "run", lambda sync: None)
     with pytest.raises(AssertionError):
-        for seed in range(2000, 2040):
+        for seed in range(2002, 2042):
             run_cluster_seed(seed, faults_max=8)

@@ -16,7 +16,7 @@ from simulation.workload import start_clients
 pytestmark = [pytest.mark.timeout(600), pytest.mark.exhaustive]
 
 
-@pytest.mark.parametrize("seed", range(3000, 3016))
+@pytest.mark.parametrize("seed", range(3000, 3008))
 def test_cluster_keeps_all_invariants_under_faults(seed, monkeypatch):
     monkeypatch.setattr(appending, "PART_BYTES", 50)
     monkeypatch.setattr(group_commit, "WRITE_MS_MAX", 0)

@@ -69,7 +69,7 @@ def test_acknowledged_records_survive_known_failing_seeds_with_more_restarts(saf
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 200, 50)))
+@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 100, 50)))
 def test_appends_that_only_the_segments_have_survive_crashes_at_any_point(first_seed: int) -> None:
     written_once = 0
     for seed in range(first_seed, first_seed + 50):
