@@ -1,7 +1,7 @@
 """No request blocks the event loop for long, whatever it contains.
 
-Every API gets requests with 25,000 elements, on a node with 2,000 topics. The tests with the mark `timing` measure the
-CPU time of the longest event-loop iteration, and take the best of a few attempts.
+Every API gets requests with up to 25,000 elements, on a node with 2,000 topics. The tests with the mark `timing`
+measure the CPU time of the longest event-loop iteration, and take the best of a few attempts.
 """
 
 from __future__ import annotations
@@ -47,6 +47,8 @@ pytestmark = pytest.mark.exhaustive
 
 TOPICS = 2_000
 ELEMENTS = 25_000
+# More than any limit for one request.
+FEWER_ELEMENTS = 10_500
 ITERATION_S_MAX = 0.04
 # Nobody waits for a scrape, so it has shorter slices.
 SCRAPE_ITERATION_S_MAX = 0.005
@@ -77,7 +79,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MeasuredNode]:
 @each_api
 def test_request_with_many_elements_gets_a_readable_response(node: MeasuredNode, api: Api) -> None:
     with RawClient(node.bootstrap) as client:
-        for shape in shapes(ELEMENTS, list(node.topics), list(node.topics.values())):
+        for shape in shapes(FEWER_ELEMENTS, list(node.topics), list(node.topics.values())):
             body = encode(expensive_request(api.request, api.max_version, shape), api.max_version)
 
             correlation_id = client.send_bytes(api.key, api.max_version, body)

@@ -151,9 +151,9 @@ def test_sides_take_turns_in_changing_order_and_a_failed_scenario_does_not_end_t
 def test_scenario_measures_millstream(name):
     if BY_NAME[name].needs_compiler and shutil.which("cc") is None:
         pytest.skip("needs a C compiler")
-    lines = []
+    lines, scenario = [], dataclasses.replace(BY_NAME[name], writes_much=False)  # no need to touch 4 GiB of memory
 
-    [(scenario, rounds)] = Suite(sides=["durable"], rounds=1, duration_s=2, say=lines.append).run([BY_NAME[name]])
+    [(_, rounds)] = Suite(sides=["durable"], rounds=1, duration_s=2, say=lines.append).run([scenario])
 
     assert rounds is not None, lines
     assert results.median(rounds, "durable", scenario.metric) > 0

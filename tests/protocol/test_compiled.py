@@ -151,16 +151,30 @@ def test_sources_run_when_the_build_is_outdated_or_incomplete(tmp_path, change):
     assert (Path(path).suffix, said) == ((".so", "True") if change == "nothing" else (".py", "False"))
 
 
-PACKAGES = ["protocol", "broker/log", "broker/network", "broker/handlers/produce"]
+# The tests of `compiled.MODULES`, and of their direct users.
+TESTS = [
+    "protocol/records",
+    "protocol/test_compiled.py",
+    "protocol/test_produce_bytes.py",
+    "broker/log/test_append.py",
+    "broker/log/test_append_plain.py",
+    "broker/log/test_log_against_a_model.py",
+    "broker/log/test_validation_limits.py",
+    "broker/log/test_writing_in_parts.py",
+    "broker/network",
+    "broker/handlers/produce",
+    "broker/partition/test_group_commit.py",
+    "broker/partition/test_offset_waiters.py",
+]
 
 
 @pytest.mark.exhaustive
 @needs_build
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-def test_tests_of_compiled_packages_pass_with_the_sources(tmp_path):
+def test_tests_of_compiled_modules_pass_with_the_sources(tmp_path):
     command = [sys.executable, "-m", "pytest", "-q", "-m", "not slow", f"--basetemp={tmp_path}"]
-    command += [f"tests/{path}" for path in PACKAGES]
+    command += [f"tests/{path}" for path in TESTS]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
 
     run = subprocess.run(
