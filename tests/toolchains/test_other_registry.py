@@ -47,7 +47,7 @@ def fetch(directory: Path) -> None:
 def registry(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Its address."""
     need("java", "mvn")
-    directory = installed("apicurio-registry", [Path(__file__)], fetch=fetch)
+    directory = installed("apicurio-registry", [], fetch=fetch)
     [port] = free_ports(1)
     listener = ["-Dquarkus.http.host=127.0.0.1", f"-Dquarkus.http.port={port}"]
     jar = directory / f"apicurio-registry-app-{VERSION}-runner.jar"

@@ -28,7 +28,7 @@ def image() -> str:
 
 def python() -> list[str]:
     script = PROGRAMS / "python.py"
-    return [python_with("testcontainers-python", [script], "testcontainers==4.15.0", "packaging"), str(script)]
+    return [python_with("testcontainers-python", [Path(__file__)], "testcontainers==4.15.0", "packaging"), str(script)]
 
 
 def node() -> list[str]:

@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 from support.toolchains.client_process import ClientProcess
-from support.toolchains.installs import CACHE, SOURCES, go_environment, installed, need, run
+from support.toolchains.installs import SOURCES, go_environment, installed, need, run
 from support.toolchains.kafka_tools import java_command
 
 
@@ -68,9 +68,8 @@ def rskafka() -> list[str]:
         run("cargo", "fetch", "--quiet", directory=directory / "project")
 
     def build(directory: Path) -> None:
-        # Unlike Go, cargo has no cache of its own for compiled dependencies.
-        options = ("--quiet", "--offline", "--debug", "--force", "--target-dir", str(CACHE / "cargo"))
-        run("cargo", "install", *options, "--path", "project", "--root", ".", directory=directory)
+        target = str(directory / "target")
+        run("cargo", "build", "--quiet", "--offline", "--target-dir", target, directory=directory / "project")
 
-    sources = [project / "Cargo.toml", project / "src" / "main.rs"]
-    return [str(installed("rskafka-client", sources, fetch=fetch, build=build) / "bin" / "rskafka-client")]
+    directory = installed("rskafka", [project / "Cargo.toml", project / "src" / "main.rs"], fetch=fetch, build=build)
+    return [str(directory / "target" / "debug" / "rskafka-client")]

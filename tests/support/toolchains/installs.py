@@ -1,4 +1,4 @@
-"""Installs toolchain clients into .tools/, and rebuilds them when their source changes."""
+"""Installs toolchain clients into the user's cache, once for each version of their sources."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-TOOLS = ROOT / ".tools"
 # For what all checkouts share, like the caches of Maven and Go.
 CACHE = Path.home() / ".cache" / "millstream-peers"
+TOOLS = CACHE / "tools"
 SOURCES = ROOT / "tests" / "toolchains"
 INSTALL_TIMEOUT_S = 500
 # For Java processes that run for seconds: no optimizing compiler, no verification of classes, and little fresh memory.
@@ -43,7 +43,7 @@ def need(*programs: str) -> None:
 @contextlib.contextmanager
 def only_one(name: str) -> Iterator[None]:
     """Only one test worker installs; the others wait for it."""
-    TOOLS.mkdir(exist_ok=True)
+    TOOLS.mkdir(parents=True, exist_ok=True)
     with (TOOLS / f"{name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield
@@ -53,22 +53,23 @@ Step = Callable[[Path], None]
 
 
 def installed(name: str, sources: list[Path], *, fetch: Step | None = None, build: Step | None = None) -> Path:
-    """Returns the directory .tools/`name`, after running `fetch` and `build` if `sources` have changed.
+    """Returns a directory in which `fetch` and `build` have run. Other `sources`, steps or Pythons get another one.
 
     `fetch` needs a package registry: if it fails, the test is skipped. If `build` fails, the test fails.
     """
-    directory = TOOLS / name
-    digest = hashlib.sha256(b"".join(source.read_bytes() for source in sources)).hexdigest()
-    stamp = directory / "installed-from"
+    files = [*sources, *(Path(step.__code__.co_filename) for step in (fetch, build) if step is not None)]
+    digest = hashlib.sha256(b"".join([os.fsencode(sys.base_prefix), *(file.read_bytes() for file in files)]))
+    directory = TOOLS / f"{name}-{digest.hexdigest()[:12]}"
+    stamp = directory / "installed"
     with only_one(name):
-        if not stamp.exists() or stamp.read_text() != digest:
+        if not stamp.exists():
             directory.mkdir(exist_ok=True)
             if fetch is not None:
                 with skipping_what_fails(name):
                     fetch(directory)
             if build is not None:
                 build(directory)
-            stamp.write_text(digest)
+            stamp.touch()
     return directory
 
 

@@ -28,7 +28,7 @@ def packages() -> Path:
         command = ("micromamba", "create", "-y", "-q", "-p", str(directory / "packages"), "-c", "conda-forge")
         run(*command, *PACKAGES, directory=directory)
 
-    return installed(f"kubernetes-{VERSION}", [Path(__file__)], fetch=fetch) / "packages"
+    return installed(f"kubernetes-{VERSION}", [], fetch=fetch) / "packages"
 
 
 class KubernetesControlPlane:

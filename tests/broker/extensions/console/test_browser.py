@@ -12,7 +12,7 @@ import millstream
 pytestmark = pytest.mark.exhaustive
 
 needs_playwright = pytest.mark.skipif(
-    not (TOOLS / "node-clients").exists(), reason="tests/toolchains/test_console.py installs Playwright"
+    not any(TOOLS.glob("node-clients-*")), reason="tests/toolchains/test_console.py installs Playwright"
 )
 
 
