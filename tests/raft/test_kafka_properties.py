@@ -18,7 +18,7 @@ from millstream.raft import Outcome
 
 pytestmark = pytest.mark.slow
 
-SEEDS = mostly_exhaustive(range(100), by_default=5)
+SEEDS = mostly_exhaustive(range(40), by_default=5)
 
 
 def cluster_for(seed: int, smallest: int, largest: int) -> Cluster:

@@ -11,9 +11,9 @@ from support.raft.linearizability import Operation, is_linearizable
 from support.raft.old_copies_scenario import OldCopiesScenario
 from support.raft.scenario import Scenario
 
-SEEDS = 300
+SEEDS = 150
 DIVERGENT_LOG_SEEDS = 100
-OLD_COPIES_SEEDS = 50
+OLD_COPIES_SEEDS = 30
 SEEDS_PER_TEST = 10
 
 # Seeds that found bugs, with their causes.

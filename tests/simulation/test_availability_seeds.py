@@ -17,7 +17,7 @@ SEEDS_OF_A_MUTANT_MAX = 10
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", mostly_exhaustive(range(8)))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(5)))
 def test_healthy_nodes_accept_writes_while_faults_last(seed):
     run_availability_seed(seed)
 

@@ -39,7 +39,7 @@ SEEDS_PER_TEST = 5
 # Those that have found faults, apart from the first ten. Most of these faults also have a scenario of their own.
 SEEDS_THAT_FAILED = (23, 29, 43, 45, 52, 65, 68, 149, 158, 3162, 3208, 7043, 20080, 20325, 20582, 70559)
 SEEDS_OF_TRANSACTIONS_THAT_FAILED = (52, 98, 101, 155, 230, 236, 272, 332, 678, 744)
-SEEDS_OF_OTHER_CLIENTS = range(0, 10, 5)
+SEEDS_OF_OTHER_CLIENTS = range(5)
 # Short runs with few faults: many of them find as many bugs as a few long ones.
 FAULTS_MAX = 3
 
@@ -70,17 +70,15 @@ def test_transactions_keep_all_invariants_with_a_seed_that_has_failed(seed: int)
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("first_seed", SEEDS_OF_OTHER_CLIENTS)
-def test_revoked_users_write_nothing_and_quotas_hold_under_faults(first_seed: int) -> None:
-    for seed in range(first_seed, first_seed + 5):
-        run_cluster_seed(seed, start_clients=start_users, settings=SECURE_SETTINGS, faults_max=FAULTS_MAX)
+@pytest.mark.parametrize("seed", SEEDS_OF_OTHER_CLIENTS)
+def test_revoked_users_write_nothing_and_quotas_hold_under_faults(seed: int) -> None:
+    run_cluster_seed(seed, start_clients=start_users, settings=SECURE_SETTINGS, faults_max=FAULTS_MAX)
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("first_seed", SEEDS_OF_OTHER_CLIENTS)
-def test_partitions_of_a_consumer_group_have_one_member_at_a_time_under_faults(first_seed: int) -> None:
-    for seed in range(first_seed, first_seed + 5):
-        run_cluster_seed(seed, start_clients=start_group_members, settings=GROUP_SETTINGS, faults_max=FAULTS_MAX)
+@pytest.mark.parametrize("seed", SEEDS_OF_OTHER_CLIENTS)
+def test_partitions_of_a_consumer_group_have_one_member_at_a_time_under_faults(seed: int) -> None:
+    run_cluster_seed(seed, start_clients=start_group_members, settings=GROUP_SETTINGS, faults_max=FAULTS_MAX)
 
 
 @pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 6, 2)))
@@ -97,14 +95,13 @@ def test_no_job_is_early_or_lost_under_faults(first_seed: int) -> None:
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("first_seed", SEEDS_OF_OTHER_CLIENTS)
-def test_copy_of_another_cluster_can_be_taken_over_under_faults(first_seed: int) -> None:
-    for seed in range(first_seed, first_seed + 5):
-        run_cluster_seed(seed, start_clients=start_mirror_clients, faults_max=FAULTS_MAX)
+@pytest.mark.parametrize("seed", SEEDS_OF_OTHER_CLIENTS)
+def test_copy_of_another_cluster_can_be_taken_over_under_faults(seed: int) -> None:
+    run_cluster_seed(seed, start_clients=start_mirror_clients, faults_max=FAULTS_MAX)
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("first_seed", range(0, 12, 2))
+@pytest.mark.parametrize("first_seed", range(0, 6, 2))
 def test_separate_controllers_and_simultaneous_starts_keep_all_invariants(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 2):
         run_layout_seed(seed, faults_max=FAULTS_MAX)

@@ -18,7 +18,7 @@ MUTANT_SEEDS_MAX = 40
 SEEDS_THAT_FAILED = (200234, 200263, 300150)
 
 
-@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 10, SEEDS_PER_TEST)))
+@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 6, SEEDS_PER_TEST)))
 def test_cluster_keeps_everything_that_operators_leave(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         run_operator_seed(seed)

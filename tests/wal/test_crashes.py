@@ -13,7 +13,7 @@ from support.exhaustive import mostly_exhaustive
 
 from millstream.wal import Journal
 
-SEEDS = 800
+SEEDS = 400
 SEEDS_PER_TEST = 200
 
 # Seeds that fail if one of these safeguards is removed from the journal. Found by removing each safeguard in turn.

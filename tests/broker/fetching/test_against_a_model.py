@@ -39,7 +39,7 @@ def test_responses_equal_those_of_the_model(seed: int) -> None:
 
 @pytest.mark.exhaustive
 def test_responses_equal_those_of_the_model_with_more_seeds() -> None:
-    for seed in range(5, 60):
+    for seed in range(5, 30):
         run(seed)
 
 

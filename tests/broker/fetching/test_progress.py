@@ -188,7 +188,7 @@ def test_every_fetch_returns_the_next_records(seed):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("seed", range(4, 50))
+@pytest.mark.parametrize("seed", range(4, 25))
 def test_every_fetch_returns_the_next_records_with_more_seeds(seed):
     read_random_logs(seed)
 

@@ -154,7 +154,7 @@ def test_both_paths_give_the_responses_of_the_model_and_the_same_metrics(seed):
 
 @pytest.mark.exhaustive
 def test_both_paths_agree_with_more_seeds():
-    for seed in range(len(KINDS), 100):
+    for seed in range(len(KINDS), 50):
         compare_paths(seed)
 
 

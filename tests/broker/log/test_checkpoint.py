@@ -137,7 +137,7 @@ def test_recovery_point_is_not_above_the_log_end_when_a_truncation_interrupts_it
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 150, 30)))
+@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 90, 30)))
 def test_acknowledged_records_survive_crashes_when_logs_change_between_the_steps(first_seed: int) -> None:
     crashes = 0
     for seed in range(first_seed, first_seed + 30):

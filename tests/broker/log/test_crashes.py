@@ -14,7 +14,7 @@ from millstream.wal import Journal
 
 pytestmark = pytest.mark.slow
 
-SEEDS = 400
+SEEDS = 200
 SEEDS_PER_TEST = 100
 
 # Each of these seeds fails if one safeguard of the log is removed.

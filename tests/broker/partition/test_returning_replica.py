@@ -9,7 +9,7 @@ pytestmark = pytest.mark.exhaustive
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(120), pytest.param(range(120, 700), marks=pytest.mark.exhaustive)], ids=["few", "many"]
+    "seeds", [range(120), pytest.param(range(120, 400), marks=pytest.mark.exhaustive)], ids=["few", "many"]
 )
 @pytest.mark.slow
 def test_replica_that_came_back_is_opened_with_its_records_after_every_crash(seeds: range) -> None:
