@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import gc
+import math
 import os
 import random
 import signal
@@ -71,11 +72,11 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
-    """Slow tests wait for other processes for a third to half of their time, so three of them share two cores.
+    """Tests wait for other processes: the quick ones for a third of their time, the exhaustive ones for half of it.
 
     Tests that judge CPU time, and a run of only the fast tests, get the default: one worker for each core."""
-    is_shared = config.option.markexpr in ("not exhaustive", "exhaustive and not timing")
-    return (3 * usable_cores() + 1) // 2 if is_shared else None
+    workers_per_core = {"not exhaustive": 1.5, "exhaustive and not timing": 2}.get(config.option.markexpr)
+    return None if workers_per_core is None else math.ceil(workers_per_core * usable_cores())
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:

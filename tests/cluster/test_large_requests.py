@@ -136,8 +136,8 @@ def test_large_records_survive_kills_of_their_leaders(tmp_path: Path) -> None:
                 leader = cluster.nodes[leaders(cluster, TOPIC)[0][0]]
                 leader.kill()
                 writer.progress()
-                leader.start()
                 with writer.paused():  # otherwise all followers are equally fast
+                    leader.start()
                     wait_until_all_in_sync(cluster, TOPIC)
         for node in cluster.nodes.values():
             node.kill()

@@ -8,7 +8,7 @@ import shutil
 import pytest
 from style.source_files import ROOT
 
-from laboratory import results
+from laboratory import loads, results
 from laboratory.performance_page import (
     headline,
     missing,
@@ -148,7 +148,9 @@ def test_sides_take_turns_in_changing_order_and_a_failed_scenario_does_not_end_t
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("name", ["lz4", "compaction", "consumers", "secure-all", "slow-syncs"])
-def test_scenario_measures_millstream(name):
+def test_scenario_measures_millstream(name, monkeypatch):
+    monkeypatch.setattr(loads, "COMPACTED_EVENTS", 100_000)
+    monkeypatch.setattr(loads, "COMPACTED_KEYS", 50_000)
     if BY_NAME[name].needs_compiler and shutil.which("cc") is None:
         pytest.skip("needs a C compiler")
     lines, scenario = [], dataclasses.replace(BY_NAME[name], writes_much=False)  # no need to touch 4 GiB of memory

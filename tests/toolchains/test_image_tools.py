@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from support.faults.cluster_scenario import create_topic
 from support.mirrors import connected
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import leaders
@@ -31,6 +32,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcess
     # A throttled follower receives one fetch before its throttle applies.
     settings = {"replica.fetch.max.bytes": "20000"}
     with ClusterProcess(tmp_path_factory.mktemp("cluster"), settings=settings) as running:
+        create_topic(running.bootstrap, "t", 2, partitions=1)
         yield running
 
 
@@ -90,14 +92,13 @@ def write_json(path: Path, content: object) -> str:
     ],
 )
 def test_exit_status_is_that_of_kafkas_tool(command: str, status: int, ours: Tool, kafkas: Tool) -> None:
-    ours("kafka-topics", "--create", "--if-not-exists", "--topic", "t", "--partitions", "1")
     tool, *arguments = command.split(" ")
     expected, found = kafkas(tool, *arguments), ours(tool, *arguments)
     assert (expected.status, found.status) == (status, status), expected.errors + found.output + found.errors
 
 
 def test_outputs_that_scripts_read_are_those_of_kafkas_tools(ours: Tool, kafkas: Tool) -> None:
-    ours("kafka-topics", "--create", "--topic", "listed")
+    ours("kafka-topics", "--create", "--if-not-exists", "--topic", "listed")
     assert ours("kafka-topics", "--list").lines == kafkas("kafka-topics", "--list").lines
     # Options of kafka-cluster follow the action.
     assert ours("kafka-cluster", "cluster-id").output.startswith("Cluster ID: ")

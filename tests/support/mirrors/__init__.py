@@ -21,11 +21,10 @@ from millstream.broker.client.mirrors import (
 from millstream.broker.client.offsets import list_offsets
 from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import LOG_OVERHEAD, read_batch_header
-from support.waiting import wait_until
+from support.waiting import pause_after, wait_until
 
 NAME = "main"
 DEADLINE_S = 60.0
-POLL_S = 0.02
 # Tests do not wait for a minute until the mirror looks for new topics.
 QUICK = {
     "fetch.wait.max.ms": "100",
@@ -82,10 +81,10 @@ class Mirrored:
         return next((each.partitions for each in self.status().topics if each.name == topic), [])
 
     def wait(self, condition: Callable[[MirrorStatus], bool], what: str) -> MirrorStatus:
-        deadline = time.monotonic() + DEADLINE_S
+        began_s = time.monotonic()
         while not condition(status := self.status()):
-            assert time.monotonic() < deadline, f"{what}: {status}"
-            time.sleep(POLL_S)
+            assert time.monotonic() < began_s + DEADLINE_S, f"{what}: {status}"
+            pause_after(began_s)
         return status
 
     def wait_until_copied(self, topic: str, *, prefix: str = "") -> list[PartitionStatus]:
@@ -120,10 +119,10 @@ class Mirrored:
 
     def stop(self, action: str, topic: str) -> None:
         """Promote or fail over, and return when the copy is an ordinary topic."""
-        deadline = time.monotonic() + DEADLINE_S
+        began_s = time.monotonic()
         while refusals := self.change(action, topic).refusals:
-            assert time.monotonic() < deadline, refusals
-            time.sleep(POLL_S)  # the command is refused if a node does not answer in time
+            assert time.monotonic() < began_s + DEADLINE_S, refusals
+            pause_after(began_s)  # the command is refused if a node does not answer in time
         self.wait_for_partitions(topic, "STOPPED")
 
 
