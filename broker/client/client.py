@@ -37,6 +37,11 @@ if TYPE_CHECKING:
 
 RETRY_BACKOFF_S = 0.1
 _TOPIC_NAME_RULE = "this is not a valid name. A name has up to 249 ASCII letters, digits, '.', '_' and '-'"
+_TOPIC_ERRORS: dict[int, str] = {
+    ErrorCode.INVALID_TOPIC_EXCEPTION: _TOPIC_NAME_RULE,
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "it does not exist, and the broker has not created it: see "
+    "`millstream topics create`",
+}
 # The method `unreachable` tries to connect to a failed broker again after this multiple of the time that the failed
 # attempt took.
 UNREACHABLE_PAUSE_FACTOR = 4
@@ -239,8 +244,7 @@ class Client:
         for topic in response.topics:
             if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and not create:
                 raise UnknownTopic(f"topic {topic.name} does not exist")
-            rule = _TOPIC_NAME_RULE if topic.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION else None
-            check(topic.error_code, rule, about=f"topic {topic.name}")
+            check(topic.error_code, _TOPIC_ERRORS.get(topic.error_code), about=f"topic {topic.name}")
         return response.topics
 
     def partitions(self, topic: str, *, create: bool = False) -> list[int]:

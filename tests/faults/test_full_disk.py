@@ -467,3 +467,14 @@ def test_librdkafka_keeps_its_epoch_and_stores_each_record_once_when_writes_fail
     for topic in topics:
         assert [record.value() for record in read_partition(broker.bootstrap, topic)] == values
         assert {header.producer_epoch for _, header in iterate_batches(stored_batches(broker.bootstrap, topic))} == {0}
+
+
+@pytest.mark.exhaustive
+def test_backup_names_its_directory_when_that_is_full(start_broker: StartBroker, small_disk: SmallDisk, capfd) -> None:
+    broker, copy = start_broker(), small_disk.path / "copy"
+    deliver(librdkafka_producer(broker.bootstrap), "t", [{"value": bytes(500_000)}] * 8)
+    small_disk.fill(leave_bytes=1_000_000)
+
+    assert run(["backup", str(copy), "--data", str(broker.data_directory)]) == 1
+
+    assert f"{copy}: No space left on device. The copy there is incomplete" in capfd.readouterr().err

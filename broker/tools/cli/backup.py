@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -58,7 +59,12 @@ def backup(
     if not os.path.exists(data):
         raise InvalidArgument(f"there is no directory {data}: name the data directory of the node with --data")
     with errors_of_directories(), progress_bar("Copying", total=size_of(data)) as advance:
-        created = create_backup(data, directory, advance, bytes_per_second=throttle)
+        try:
+            created = create_backup(data, directory, advance, bytes_per_second=throttle)
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT) or error.filename:
+                raise
+            raise ClientError(f"{directory}: {error.strerror}. The copy there is incomplete: delete it") from None
     manifest, size = created.manifest, created.bytes
     show_result(
         {"cluster_id": manifest.cluster_id, "node_id": manifest.node_id, "bytes": size} | _gaps(created.completeness),

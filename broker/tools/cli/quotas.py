@@ -11,7 +11,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, alter_quotas, comparable, describe_quotas
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json, parse_settings, with_options
-from millstream.broker.tools.cli.output import counted, say, show_result, show_rows
+from millstream.broker.tools.cli.output import counted, say, show_result, show_rows, warn
 from millstream.protocol import KafkaError
 
 app = typer.Typer(
@@ -96,6 +96,8 @@ def set_quotas(
     values = parse_settings(_items(quotas), option="QUOTA=VALUE")
     changes = {key: _number(value) for key, value in values.items()}
     _alter(client, entity, changes)
+    if (user := dict(entity).get("user")) and user.startswith("User:"):
+        warn(f"this does not limit the user {user.removeprefix('User:')}: unlike in ACLs, names have no prefix here")
     show_result({"set": len(changes)}, f"Set {counted(len(changes), 'quota')}.", as_json=as_json)
 
 

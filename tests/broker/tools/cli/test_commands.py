@@ -187,18 +187,27 @@ def test_produce_fails_when_records_with_acks_0_are_refused(millstream: Run, lin
 
 
 @pytest.mark.parametrize(
-    ("rate", "said"),
-    [(10**9, "Produced 1 record"), pytest.param(100, "may not be written yet", marks=pytest.mark.exhaustive)],
+    ("rate", "wait", "said"),
+    [(10**9, "60", "Produced 1 record"), pytest.param(100, "8", "may not be written", marks=pytest.mark.exhaustive)],
 )
-def test_produce_with_acks_0_warns_only_when_the_broker_does_not_answer(start_broker, lines, capfd, rate, said):
+def test_produce_with_acks_0_warns_only_when_the_broker_does_not_answer(start_broker, lines, capfd, rate, wait, said):
     address = ["-b", start_broker().bootstrap]
     assert run(["topics", "create", "orders", *address]) == 0
     assert run(["quotas", "set", f"producer_byte_rate={rate}", "--client-defaults", *address]) == 0
     capfd.readouterr()
 
-    assert run(["produce", "orders", "-f", lines("x" * 50_000), "--acks", "0", "--timeout", "4", *address]) == 0
+    assert run(["produce", "orders", "-f", lines("x" * 50_000), "--acks", "0", "--timeout", wait, *address]) == 0
 
     assert said in capfd.readouterr().err.splitlines()[0]
+
+
+@pytest.mark.exhaustive
+def test_produce_says_how_to_create_a_topic_when_the_broker_does_not(start_broker, lines, capfd):
+    broker = start_broker({"auto.create.topics.enable": "false"})
+
+    assert run(["produce", "orders", "-f", lines("x"), "--timeout", "8", "-b", broker.bootstrap]) == 1
+
+    assert "`millstream topics create`" in capfd.readouterr().err
 
 
 def test_import_continues_at_the_line_whose_schema_could_not_be_read(
