@@ -21,14 +21,13 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcess
 
 
 def test_no_acknowledged_record_is_lost_when_nodes_are_killed_one_after_the_other(cluster: ClusterProcess) -> None:
-    with loaded(cluster.bootstrap) as load:
+    with loaded(cluster.bootstrap, is_paced=False) as load:
         for node in cluster.nodes.values():
             node.kill()
             load.progress()
             node.start()
             load.progress()
             wait_until_all_in_sync(cluster, load.topic)
-            load.progress()
 
 
 @pytest.mark.exhaustive
@@ -37,6 +36,7 @@ def test_no_acknowledged_record_is_lost_when_a_leader_is_paused_for_longer_than_
 ) -> None:
     with loaded(cluster.bootstrap) as load:
         victim = leaders(cluster, load.topic)[0][0]
+        load.progress()
         with cluster.paused(victim):
             wait_until(lambda: victim not in others_leaders(cluster, load.topic, victim), "other nodes lead")
             load.progress(while_a_node_is_unresponsive=True)
@@ -74,7 +74,7 @@ def others_leaders(cluster: ClusterProcess, topic: str, paused: int) -> set[int]
 
 @pytest.mark.exhaustive
 def test_no_acknowledged_record_is_lost_during_a_rolling_restart(cluster: ClusterProcess) -> None:
-    with loaded(cluster.bootstrap) as load:
+    with loaded(cluster.bootstrap, is_paced=False) as load:
         for node in cluster.nodes.values():
             node.restart()
             wait_until_all_in_sync(cluster, load.topic)

@@ -61,6 +61,7 @@ def test_no_acknowledged_record_is_lost_when_a_leader_is_isolated(cluster: Proxi
         cluster.wait_until_applied()
         victim, _ = leader_of(cluster, load.topic, asked=1)
         others = [node_id for node_id in cluster.nodes if node_id != victim]
+        load.progress()
         with cluster.links.cut(victim, *others):
             wait_until(
                 lambda: leader_of(cluster, load.topic, asked=others[0])[0] != victim, "another leader than the lost one"

@@ -92,6 +92,7 @@ def levels_of_all(cluster: ClusterProcess) -> list[list[tuple[str, int]]]:
 def test_no_acknowledged_record_is_lost_when_nodes_are_upgraded_one_by_one(cluster: ClusterProcess) -> None:
     with loaded(cluster.bootstrap) as load:
         for node_id, node in cluster.nodes.items():
+            load.progress()
             assert node.stop() == 0, node.log_text()[-4000:]
             come_back(cluster, load, node_id, None)
             if newest_level(cluster.nodes[3]) < NEWEST_LEVEL:
@@ -101,6 +102,7 @@ def test_no_acknowledged_record_is_lost_when_nodes_are_upgraded_one_by_one(clust
         assert raise_level(cluster.nodes[2], NEWEST_LEVEL) == (ErrorCode.NONE, "")
         assert level(cluster.nodes[2]) == NEWEST_LEVEL
         # A restart reads the records that were written at the new level.
+        load.progress()
         cluster.nodes[1].stop()
         come_back(cluster, load, 1, None)
         assert level(cluster.nodes[1]) == NEWEST_LEVEL
@@ -127,6 +129,7 @@ def test_unfinished_upgrade_can_be_reverted(cluster: ClusterProcess, former: Pat
         come_back(cluster, load, 2, former)
         other = 4 - controller_of(cluster)
         assert other in (1, 3)
+        load.progress()
         cluster.nodes[other].stop()
         come_back(cluster, load, other, None)
         for node_id in (3, 1):

@@ -51,7 +51,7 @@ def test_benchmark_loses_nothing_while_a_node_is_killed(clone):
     section = (ROOT / "README.md").read_text().partition("\n## A cluster,")[2].partition("\n## ")[0]
     start, commands, shown = re.findall(r"```\w*\n(.*?)\n```", section, re.DOTALL)
     # Only the ports and the duration differ from what a reader has.
-    commands = commands.replace("sleep 10;", "sleep 6;").replace("--duration 20s", "--duration 10s")
+    commands = commands.replace("sleep 10;", "sleep 6;").replace("--duration 20s", "--duration 16s")
     port = free_run_of_ports(6)
     environment = {**os.environ, "MILLSTREAM_BOOTSTRAP_SERVERS": f"127.0.0.1:{port}", "PIP_NO_INDEX": "1"}
 

@@ -30,7 +30,7 @@ def test_history_of_real_clients_has_no_anomaly(plan, tmp_path):
 
     async def run():
         try:
-            return await run_plan(plan, clients, tmp_path, Options(seconds=20 if "sick_nodes" in plan.features else 12))
+            return await run_plan(plan, clients, tmp_path, Options(seconds=20))
         finally:
             for client in clients:
                 await client.stop()

@@ -57,6 +57,7 @@ class ClusterLoad:
     topic: str
     loads: list[Load]
     commits: OffsetCommits
+    is_paced: bool
 
     @property
     def accounts(self) -> list[Account]:
@@ -81,9 +82,10 @@ class ClusterLoad:
         self._await(accounts[0], len(accounts[0].acknowledged) + 1, deadline)
 
     def _hurry(self, records: int, commits: int) -> None:
-        for load in self.loads:
-            load.pace.hurry(records)
-        self.commits.pace.hurry(commits)
+        if self.is_paced:
+            for load in self.loads:
+                load.pace.hurry(records)
+            self.commits.pace.hurry(commits)
 
     @staticmethod
     def _await(account: Account, count: int, deadline: float) -> None:
@@ -95,8 +97,10 @@ class ClusterLoad:
 
 
 @contextmanager
-def loaded(bootstrap: str, *, min_insync_replicas: int = 2) -> Iterator[ClusterLoad]:
-    """Run the load during the block. Afterwards, check that all acknowledged records are stored correctly."""
+def loaded(bootstrap: str, *, min_insync_replicas: int = 2, is_paced: bool = True) -> Iterator[ClusterLoad]:
+    """Run the load during the block. Afterwards, check that all acknowledged records are stored correctly.
+
+    A paced load has its full speed only around `progress`, so call that directly before each fault."""
     topic = f"disturbed.{uuid.uuid4().hex[:8]}"
     create_topic(bootstrap, topic, min_insync_replicas)
     loads = [_load(bootstrap, name, kind, topic) for name, kind in LOADS]
@@ -104,7 +108,7 @@ def loaded(bootstrap: str, *, min_insync_replicas: int = 2) -> Iterator[ClusterL
     clients: list[Load | OffsetCommits] = [*loads, commits]
     for running in clients:
         running.start()
-    load = ClusterLoad(bootstrap, topic, loads, commits)
+    load = ClusterLoad(bootstrap, topic, loads, commits, is_paced)
     try:
         load.progress()
         yield load

@@ -5,23 +5,17 @@ from __future__ import annotations
 import pytest
 from support.processes.console_client import ConsoleClient, console_url
 from support.toolchains.browser import do_tasks
-from support.toolchains.installs import TOOLS
 
 import millstream
 
-pytestmark = pytest.mark.exhaustive
-
-needs_playwright = pytest.mark.skipif(
-    not any(TOOLS.glob("node-clients-*")), reason="tests/toolchains/test_console.py installs Playwright"
-)
+# The first run installs Playwright.
+pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(900)]
 
 
-@needs_playwright
 def test_topic_is_created_filled_and_deleted_with_forms_alone(console: ConsoleClient) -> None:
     do_tasks(console.url, "create a topic with settings", "send a message with headers", "delete a topic")
 
 
-@needs_playwright
 def test_small_phone_shows_a_message_at_once_and_unfolds_the_options() -> None:
     with millstream.Cluster(settings={"admin.port": 0}) as cluster:
         cluster.create_topic("orders", partitions=2)
