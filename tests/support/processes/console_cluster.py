@@ -46,6 +46,7 @@ class SecuredCluster(ClusterProcess):
     def allow(self, user: str, operation: str, resource: str, name: str, host: str = "*") -> None:
         acl = {"principal": f"User:{user}", "host": host, "permission": "allow", "pattern": "literal"}
         self.console("admin").change("/access/acls", **acl, operation=operation, resource=resource, name=name)
+        self.wait_until_applied()
 
     def create(self, name: str, leader: int) -> str:
         """A topic with one message."""
