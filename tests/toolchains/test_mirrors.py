@@ -85,7 +85,9 @@ def dumped(tools: KafkaTools, directory: Path, topic: str, partition: int) -> li
 @pytest.mark.timeout(600)
 def test_copy_of_a_topic_in_apache_kafka_is_equal_byte_by_byte(tmp_path: Path, kafka_tools: KafkaTools) -> None:
     settings = {"log.cleaner.backoff.ms": "100"}
-    with PlainKafka(tmp_path / "kafka", settings) as source, millstream.Cluster(directory=tmp_path / "copy") as target:
+    # A copy is compacted on its own, and would then lack records that the source still has.
+    target = millstream.Cluster(directory=tmp_path / "copy", settings={"log.cleaner.enable": "false"})
+    with PlainKafka(tmp_path / "kafka", settings) as source, target:
         mirrored = Mirrored(source.bootstrap, target.bootstrap)
         write_compacted(source)
         create_topic(source.bootstrap, "orders", PARTITIONS)
