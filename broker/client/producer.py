@@ -160,8 +160,8 @@ class Producer:
     def confirm(self) -> bool:
         """Wait until the brokers have handled the records with acks=0. Raises ClientError if some may be missing.
 
-        A broker refuses such records by closing the connection. The answer to a later request rules that out.
-        Returns False if a broker has done neither within the timeout."""
+        A broker refuses such records by closing the connection, so a response to a later request confirms them.
+        Returns False if that response does not arrive within the timeout."""
         is_confirmed = True
         while self._unconfirmed:
             try:

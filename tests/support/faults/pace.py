@@ -26,7 +26,7 @@ class Pace:
         return self._hurried_left > 0
 
     def wait(self) -> None:
-        """Call this before each operation."""
+        """Pause briefly, unless the client is at full speed. A client calls this before each record or commit."""
         with self._changed:
             self._changed.wait_for(lambda: self.is_hurried, TRICKLE_PAUSE_S)
             self._hurried_left -= 1
