@@ -4,14 +4,15 @@
 |---|---|
 | `modes.py` | what each value of the setting `flush` waits for |
 | `committer.py` | collects entries for the next commit, and runs the callbacks that wait for it |
-| `commit_policy.py`, `sync_overlap.py` | when a commit begins, and which records it copies. No I/O |
+| `commit_policy.py`, `sync_overlap.py` | when a commit begins. No I/O |
+| `commit_way.py` | which records a commit copies. No I/O |
 | `commit_threads.py` | writes and syncs the journal |
 | `segment_syncs.py` | syncs the segments of records that the journal only refers to |
 | `write_back.py` | writes all other records to the disk in small steps, so that a checkpoint finds little left |
 """
 
-from millstream.broker.durability.commit_policy import SEGMENT_ONLY_BYTES_MIN
 from millstream.broker.durability.commit_threads import CommitActivity
+from millstream.broker.durability.commit_way import SEGMENT_ONLY_BYTES_MIN
 from millstream.broker.durability.committer import Committer, OnDurable, Reference, resume_all
 from millstream.broker.durability.modes import Durability, IntervalCommitter, PageCache, durability_of
 

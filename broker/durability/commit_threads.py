@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from millstream.broker.durability.commit_policy import CommitPolicy
+from millstream.broker.durability.commit_way import CommitWay
 from millstream.broker.durability.sync_overlap import SPACING_S_MIN
 from millstream.broker.platform.native_writer import NativeWriter
 from millstream.broker.platform.platform import Platform, Worker, WorkerThread
@@ -61,7 +61,7 @@ class CommitThreads:
         self,
         journal: Journal,
         platform: Platform,
-        policy: CommitPolicy,
+        way: CommitWay,
         volume: Volume,
         *,
         loop: asyncio.AbstractEventLoop,
@@ -73,7 +73,7 @@ class CommitThreads:
         self._journal = journal
         self._loop = loop
         self._now_s = platform.monotonic_s
-        self._policy = policy
+        self._way = way
         self._volume = volume
         self._before_commit = before_commit
         self._on_committed = on_committed
@@ -87,7 +87,7 @@ class CommitThreads:
         # The commit that it is writing, and the writer in whose place it does so.
         self._delegated: tuple[_Writer, Commit] | None = None
         self._running_count = 0
-        self._overlap = policy.overlap
+        self._overlap = way.overlap
         self._timer: asyncio.TimerHandle | None = None
         # Whether a commit was requested that could not begin yet.
         self._is_wanted = False
@@ -230,9 +230,7 @@ class CommitThreads:
 
     def _end(self, writer: _Writer, commit: Commit, took_s: float) -> None:
         try:
-            self._policy.commit_ended(
-                took_s, commit.size_bytes, commit.is_plain, writer.began_alone, self._volume.is_fast
-            )
+            self._way.commit_ended(took_s, commit.size_bytes, commit.is_plain, writer.began_alone, self._volume.is_fast)
             if self._on_timed is not None:
                 self._on_timed(took_s)
             sequence = self._journal.end_commit(commit)

@@ -15,8 +15,9 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from millstream.broker.durability.commit_policy import SEGMENT_ONLY_BYTES_MIN, CommitPolicy
+from millstream.broker.durability.commit_policy import CommitPolicy
 from millstream.broker.durability.commit_threads import CommitThreads
+from millstream.broker.durability.commit_way import SEGMENT_ONLY_BYTES_MIN, CommitWay
 from millstream.broker.durability.segment_syncs import THREADS_MAX, SegmentSyncs
 from millstream.broker.durability.write_back import WriteBack, WriteStep
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
@@ -87,10 +88,11 @@ class Committer:
         self.has_failed = False
         self._end_of_iteration = end_of_iteration
         self._policy = CommitPolicy()
+        self._way = CommitWay()
         self._threads = CommitThreads(
             journal,
             platform,
-            self._policy,
+            self._way,
             volume or Volume(),
             loop=loop,
             before_commit=self._enqueue_collected,
@@ -150,7 +152,7 @@ class Committer:
         collected = self._collected
         if not collected:
             return
-        may_refer = self._collected_bytes >= self._policy.commit_bytes_min
+        may_refer = self._collected_bytes >= self._way.commit_bytes_min
         self._collected, self._collected_bytes = [], 0
         referenced = self._enqueue_references(collected) if may_refer else ()
         waiting, enqueue, sequence = self._waiting, self.journal.enqueue, self.journal.next_sequence - 1
@@ -167,7 +169,7 @@ class Committer:
                 sizes[source] = sizes.get(source, 0) + size_bytes
         referenced, syncs = set(), self._segment_syncs
         for source, size_bytes in sizes.items():
-            if size_bytes >= self._policy.segment_only_bytes_min and (reference := source.reference()) is not None:
+            if size_bytes >= self._way.segment_only_bytes_min and (reference := source.reference()) is not None:
                 kind, payload, sync, is_optional = reference
                 syncs.add(sync)
                 self.journal.enqueue_reference(kind, [payload], syncs.run, size_bytes, is_optional=is_optional)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.durability import commit_policy
+from millstream.broker.durability import commit_way
 from millstream.broker.log.segments.synced_entries import SegmentSync
 from simulation.scenario import run_cluster_seed
 from simulation.transactional_workload import start_transactional_clients
@@ -18,8 +18,8 @@ pytestmark = [pytest.mark.timeout(600), pytest.mark.exhaustive]
 
 @pytest.fixture(autouse=True)
 def _low_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commit_policy, "SEGMENT_ONLY_BYTES_MIN", 300)
-    monkeypatch.setattr(commit_policy, "SATURATED_SEGMENT_ONLY_BYTES_MIN", 100)
+    monkeypatch.setattr(commit_way, "SEGMENT_ONLY_BYTES_MIN", 300)
+    monkeypatch.setattr(commit_way, "SATURATED_SEGMENT_ONLY_BYTES_MIN", 100)
 
 
 @pytest.mark.parametrize("first_seed", range(2000, 2006, 2))

@@ -85,7 +85,7 @@ def test_saturated_disk_writes_fewer_bytes_once_but_only_in_a_large_commit(piece
     async def scenario():
         node = Node()
         for took_s in (0.001, 0.1):
-            node.committer._policy.commit_ended(took_s, 4096, True, True, is_disk_fast=False)
+            node.committer._way.commit_ended(took_s, 4096, True, True, is_disk_fast=False)
         node.write(0, *[PIECE] * pieces)
         node.write(1, *[PIECE] * pieces)
         assert await node.commit() == expected
