@@ -61,7 +61,7 @@ from millstream.broker.log.producers.producer_entry import ActiveProducer
 from millstream.broker.log.producers.producer_snapshots import replay_batches
 from millstream.broker.log.producers.producer_state import LateTransaction, ProducerStates, earlier_batch_missing
 from millstream.broker.log.replica.appending import AppendResult
-from millstream.broker.log.replica.partition_log import PartitionLog
+from millstream.broker.log.replica.partition_log import LogState, PartitionLog
 from millstream.broker.log.replica.pending_batches import NOT_PLAIN
 from millstream.broker.log.replica.segment_source import OpenSegment, SegmentSource, closed_segments
 from millstream.broker.log.replica.truncation import (
@@ -129,6 +129,7 @@ __all__ = [
     "LogCleaner",
     "LogConfig",
     "LogManager",
+    "LogState",
     "NewSegment",
     "NotCached",
     "OpenSegment",

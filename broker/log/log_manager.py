@@ -76,11 +76,14 @@ class LogManager:
         new_creation_id: Callable[[], int] = lambda: UNKNOWN_CREATION,
         producers_max: int = PRODUCERS_MAX,
         volume: Volume | None = None,
+        on_failed: Callable[[PartitionLog, bool], None] | None = None,
     ) -> None:
         """`opens_later`: logs that could not be opened at the start may be opened while the node is running.
 
         `opens_later` must be False if appends are not written to the journal: a later replay would apply old entries
-        over newer records. `new_creation_id` returns random numbers above 0, see partition_directory.py."""
+        over newer records. `new_creation_id` returns random numbers above 0, see partition_directory.py.
+        `on_failed` is `PartitionLog.on_failed` of all logs."""
+        self._on_failed = on_failed
         self.new_creation_id = new_creation_id
         self.disk = Disk(filesystem, open_files_max)
         self.disk.volume = volume or Volume()
@@ -163,7 +166,7 @@ class LogManager:
                 log.segments.writes_summaries = True
 
     def _adopt(self, log: PartitionLog) -> None:
-        log.on_dirty = self._mark_dirty
+        log.on_dirty, log.on_failed = self._mark_dirty, self._on_failed
         log.store_offsets_in(self.files)
         log.segments.writes_summaries = self.files.has_checksums
         log.producer_snapshots.share(self.producer_limit)
@@ -541,7 +544,7 @@ class LogManager:
     @property
     def need_journal(self) -> bool:
         """Whether the journal must not be trimmed: an offline log has not applied it, or a failed one is not synced."""
-        return bool(self.offline) or any(log.failure for log in self._checkpoints.dirty)
+        return bool(self.offline) or any(not log.is_open for log in self._checkpoints.dirty)
 
     def checkpoint(self, sequence: int) -> int:
         """Begin and run a checkpoint, blocking. Returns the sequence below which the journal may be trimmed."""
@@ -563,7 +566,7 @@ class LogManager:
         try:
             self._checkpoints.take_back_work()
             for log in self.logs.values():
-                if not log.failure:
+                if log.is_open:
                     log.prepare_close()
             self.checkpoint(0)
         except StorageError as error:
@@ -573,7 +576,7 @@ class LogManager:
         # After a clean shutdown, the next start assumes that each log ends at its recovery point. So there is no marker
         # if a log is offline, has failed, has an unfinished swap, or has unsynced records.
         unsynced = any(
-            log.failure or log.segments.is_swapping or log.recovery_point < log.log_end_offset
+            not log.is_open or log.segments.is_swapping or log.recovery_point < log.log_end_offset
             for log in self.logs.values()
         )
         if not self.offline and not unsynced:

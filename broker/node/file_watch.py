@@ -77,7 +77,7 @@ class FileWatch:
             if not partition.log.has_lost_files:
                 self._check_older_segments(partition)
             elif self._has_successor(partition):
-                self._stop_node(partition.log.failure)
+                self._stop_node(partition.log.refusal)
             elif partition not in self._rescued:
                 self._rescued.add(partition)
                 await rescue_segments(
@@ -132,4 +132,4 @@ class FileWatch:
 
 def _is_missing(partition: Partition, segment: Segment) -> bool:
     log = partition.log
-    return not log.failure and log.segments.has(segment) and not log.disk.filesystem.exists(segment.log_path)
+    return log.is_open and log.segments.has(segment) and not log.disk.filesystem.exists(segment.log_path)

@@ -276,7 +276,7 @@ class Housekeeping:
 
     async def _retain(self, partition: Partition) -> bool:
         """Apply retention to one partition. Returns whether segments were deleted."""
-        if partition.log.failure:
+        if not partition.log.is_open:
             return False
         log, clock, remote_end_offset = partition.log, self._clock, self._remote_end_offset(partition)
         read = partial(
@@ -296,7 +296,7 @@ class Housekeeping:
 
     def _delete_expired(self, partition: Partition) -> bool:
         log = partition.log
-        if log.failure:
+        if not log.is_open:
             return False  # the log was deleted in the meantime, and its directory may belong to another log now
         if log is self._compacting:
             # Postpone retention until the running compaction ends. Deleting segments would restart the compaction, and
@@ -344,7 +344,7 @@ class Housekeeping:
         """Compact all logs with `cleanup.policy=compact` up to their end, whether they are due or not. For tests."""
         async with self._compaction_lock:
             for log in list(self._logs.logs.values()):
-                if log.config.compact and not log.failure and (log.has_pending or log.active.size_bytes):
+                if log.config.compact and log.is_open and (log.has_pending or log.active.size_bytes):
                     log.roll()  # the active segment is never compacted
             async with self._checkpoint_lock:
                 await self._checkpoint()
@@ -469,7 +469,7 @@ class Housekeeping:
         """Like `_retain`, but also deletes the active segment of an emptied log, which retention keeps as in Kafka."""
         log = partition.log
         try:
-            if not log.failure:
+            if log.is_open:
                 await awaited(log.load_producers())
             if partition.is_truncating or not _has_segment_before_start(log):
                 return False
@@ -499,6 +499,6 @@ class Housekeeping:
 
 def _has_segment_before_start(log: PartitionLog) -> bool:
     """Whether all records of the oldest segment were deleted."""
-    if log.failure or log.log_start_offset <= log.segments[0].base_offset:
+    if not log.is_open or log.log_start_offset <= log.segments[0].base_offset:
         return False
     return log.log_start_offset >= (log.segments[1].base_offset if len(log.segments) > 1 else log.log_end_offset)

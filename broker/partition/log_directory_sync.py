@@ -10,7 +10,6 @@ another offset waits, too, and so does a mirror before it fetches. Any other wri
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import OrderedDict
 from collections.abc import Callable, Collection
 from contextlib import closing
@@ -20,8 +19,6 @@ from posixpath import dirname
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.log import Disk, PartitionLog
 from millstream.wal import Filesystem, StorageError, SyncFailed
-
-logger = logging.getLogger(__name__)
 
 # How many logs are synced together. Their parent directory is synced once for all of them.
 TOGETHER_MAX = 50
@@ -101,8 +98,7 @@ def _synced(disk: Disk, names: dict[PartitionLog, tuple[str, ...]]) -> dict[Part
 def _finished(log: PartitionLog, paths: tuple[str, ...], error: StorageError | None) -> None:
     if error is None:
         log.new_files.became_durable(paths)
-    elif isinstance(error, SyncFailed) and not log.failure:
+    elif isinstance(error, SyncFailed):
         # A failed sync is never repeated, because the system may have dropped the data. Any other error is left to the
         # first write, which tries again.
-        log.fail(f"{error}; {log} accepts no records until this node is restarted")
-        logger.error("%s", log.failure)
+        log.fail(str(error))

@@ -134,9 +134,7 @@ class RecordWriter:
         if str(error) == self._refusal:
             return
         self._refusal = str(error)
-        if self._log.failure:
-            logger.error("%s refuses writes: %s", self._log, self._log.failure)
-        else:
+        if self._log.is_open:
             logger.error("%s refuses writes until its disk accepts one: %s", self._log, error)
 
     def close(self) -> None:

@@ -134,7 +134,7 @@ def _truncate(partition: Partition, steps: Truncation) -> bool:
 
 def _may_continue(partition: Partition, error: StorageError | None) -> bool:
     """Whether the truncation can go on: the step succeeded, and the log was not deleted meanwhile. Reports `error`."""
-    if partition.log.failure:
+    if not partition.log.is_open:
         return False
     if error is not None:
         partition.truncation_failed(error)

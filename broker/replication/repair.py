@@ -315,8 +315,8 @@ class Repair:
 
     def _require_unchanged(self, segments: list[Segment]) -> None:
         log = self._log
-        if log.failure:
-            raise NotRepaired(log.failure)
+        if not log.is_open:
+            raise NotRepaired(log.refusal)
         is_truncated = self._partition.is_truncating or log.segments.truncations != self._truncations
         if is_truncated or not all(map(log.segments.has, segments)):
             raise NotRepaired("the log has changed during the repair")
@@ -344,7 +344,7 @@ class Repair:
 
     def _discard(self, news: list[NewSegment]) -> None:
         # A failed log keeps the new files: the next start completes or undoes the swap.
-        if not self._log.failure:
+        if self._log.is_open:
             with suppress(StorageError):  # the next start or repair removes leftover files
                 for new in news:
                     new.discard()

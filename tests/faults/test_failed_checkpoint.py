@@ -158,6 +158,6 @@ def test_journal_is_not_trimmed_when_a_log_has_failed() -> None:
     disk.fail("truncate", errno.EIO, path_part="first-0/")
     with pytest.raises(StorageError):
         first.write_out()
-    assert first.failure
+    assert first.refusal
 
     assert manager.checkpoint(1000) == 0

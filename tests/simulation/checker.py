@@ -133,7 +133,7 @@ class Checker:
         )
         checked = self._checked.get(partition)
         is_recovered_or_truncated = checked is None or log.log_end_offset < checked[1][1]
-        if is_recovered_or_truncated and log.log_end_offset and not log.has_pending and not log.failure:
+        if is_recovered_or_truncated and log.log_end_offset and not log.has_pending and log.is_open:
             with suppress(KafkaError, StorageError):  # the scenario has damaged the batches, or the disk fails
                 check_derived_state(log)
         if checked is None or checked[0] is not role or checked[1] != offsets:

@@ -326,7 +326,7 @@ class SimulatedBroker:
         if logs is None or not self.has_joined:
             return ""
         offline = [reason for key, reason in logs.offline.items() if not logs.will_reopen(*key)]
-        return next(iter([*offline, *(log.failure for log in logs.logs.values() if log.failure)]), "")
+        return next(iter([*offline, *(log.refusal for log in logs.logs.values() if log.refusal)]), "")
 
     def state(self) -> str:
         """A description of the broker for error messages."""
@@ -341,7 +341,7 @@ class SimulatedBroker:
             role = "leads" if partition.leading else "follows" if partition.following else "has no role in"
             lines.append(
                 f"    {role} {partition}: {partition.log.log_start_offset}..{partition.log.log_end_offset}, "
-                f"high watermark {partition.high_watermark}, {assigned} {partition.log.failure}"
+                f"high watermark {partition.high_watermark}, {assigned} {partition.log.refusal}"
             )
         return "\n  ".join(lines)
 

@@ -82,7 +82,7 @@ class RemoteLogMaintenance:
         leadership, remote_log, requests = self.leadership, self._remote_log(), self._requests
         partition = leadership.partition
         log = partition.log
-        if not leadership.is_current or log.failure:
+        if not leadership.is_current or not log.is_open:
             return None
         if remote_log.copying:
             return partial(requests.send, leadership, RemoteChange.ABANDON_COPIES, segments=remote_log.copying)

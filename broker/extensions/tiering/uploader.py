@@ -84,7 +84,7 @@ class Uploader:
         """The segment to copy now. None if there is none."""
         partition = leadership.partition
         log = partition.log
-        if not is_tiered(partition) or log.failure or log.active.base_offset <= remote_log.end_offset:
+        if not is_tiered(partition) or not log.is_open or log.active.base_offset <= remote_log.end_offset:
             return None
         for source in closed_segments(
             log, max(remote_log.end_offset, log.log_start_offset), partition.last_stable_offset

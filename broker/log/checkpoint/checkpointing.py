@@ -168,10 +168,10 @@ class Checkpoints:
         )
         self._begun.append(checkpoint)
         for log in logs:
-            if not log.failure:
+            if log.is_open:
                 yield from prepare_checkpoint(log)
                 check_in_place(log)
-            if not log.failure:
+            if log.is_open:
                 checkpoint.work.append(LogCheckpoint(log))
                 self.dirty.pop(log, None)
             yield

@@ -14,7 +14,6 @@ If a step fails or never runs, `return_changes` leaves the changes to the next c
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -27,8 +26,6 @@ from millstream.broker.log.segments.log_segments import ChangedFiles
 from millstream.broker.log.segments.segment import DELETED_SUFFIX
 from millstream.broker.platform.volume_budget import Work
 from millstream.wal import StorageError, SyncFailed
-
-logger = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
@@ -130,10 +127,9 @@ def prepare_checkpoint(log: PartitionLog) -> Iterator[None]:
 
 def check_in_place(log: PartitionLog) -> None:
     """Fail the log if a start would not find the files to which it writes, although they may still be open."""
-    if not log.failure and (problem := _misplaced_file(log)):
+    if log.is_open and (problem := _misplaced_file(log)):
         log.has_lost_files = True
-        log.fail(f"{problem}; {log} accepts no records: put its files back if possible, and restart this node")
-        logger.error("%s", log.failure)
+        log.fail(f"{problem}: put it back if possible", has_lost_files=True)
 
 
 def _misplaced_file(log: PartitionLog) -> str:
@@ -161,7 +157,7 @@ def _misplaced_file(log: PartitionLog) -> str:
 
 def _take_changes(log: PartitionLog) -> LogChanges:
     """Write everything in memory to the files and return what must be synced. Afterwards the log is clean."""
-    assert not log.failure, log.failure
+    assert log.is_open, log.refusal
     log.write_pending()
     snapshots = log.producer_snapshots
     snapshots.take_snapshot(log.segments, log.written_end_offset)

@@ -239,7 +239,7 @@ class Compaction:
 
         Call it within `LogSegments.swapping`. Raises StorageError."""
         log = self.log
-        if log.failure or self.is_outdated:
+        if not log.is_open or self.is_outdated:
             yield partial(self._discard, Disk(log.disk.filesystem, 1))
             return False
         # The oldest group goes first, so that no crash keeps a record without the tombstone that deletes it.

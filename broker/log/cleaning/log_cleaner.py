@@ -60,7 +60,7 @@ class LogCleaner:
 
         Coordinators read their whole log before they serve. This keeps it at about twice its compacted size."""
         for log in list(self._logs.logs.values()):
-            if log.topic not in topics or not log.config.compact or log.failure:
+            if log.topic not in topics or not log.config.compact or not log.is_open:
                 continue
             if log.active.size_bytes >= max(OUTGROWN_BYTES_MIN, log.size_bytes - log.active.size_bytes):
                 try:
@@ -72,7 +72,7 @@ class LogCleaner:
         """Read the timestamps that decide which logs are due, so that `due_work` need not wait for the disk."""
 
         def read(log: PartitionLog) -> None:
-            if not log.failure:
+            if log.is_open:
                 cleanable(log, self._first_dirty_offset(log), now_ms, high_watermark_of(log), log.written_end_offset)
 
         for log in self._compactable(now_ms):
@@ -121,7 +121,7 @@ class LogCleaner:
             log
             for log in (self._logs.logs.values() if among is None else among)
             # The active segment is never compacted, so a log needs at least two segments.
-            if log.config.compact and len(log.segments) >= 2 and not log.failure and log not in self._uncleanable
+            if log.config.compact and len(log.segments) >= 2 and log.is_open and log not in self._uncleanable
             if log is not self.repairing and not log.segments.damaged
             if log not in self._failed_ms or self._may_retry(log, now_ms)
         ]
@@ -178,7 +178,8 @@ class LogCleaner:
                 if not (yield from compaction.swap()):
                     return False
             except StorageError as error:
-                self._swap_failed(log, error)
+                # The next start completes a partial swap. Until then the log must not accept writes.
+                log.fail(f"compacted segments could not be put in place: {error}")
                 return False
             yield partial(self._record_cleaned, log, compaction.end_offset)
         if log.is_closed:
@@ -190,16 +191,6 @@ class LogCleaner:
         log.compaction_count += 1
         log.mark_dirty()
         return True
-
-    def _swap_failed(self, log: PartitionLog, error: StorageError) -> None:
-        if log.is_closed:
-            return  # not a failure: the log was deleted during the swap
-        # The next start completes a partial swap. Until then the log must not accept writes.
-        log.fail(
-            f"the compacted segments of {log} could not be put in place, so it accepts no records until this "
-            f"node is restarted: {error}"
-        )
-        self._give_up(log, error)
 
     def _record_cleaned(self, log: PartitionLog, end_offset: int) -> None:
         """Runs on a worker thread, because a checkpoint holds the lock during its syncs."""

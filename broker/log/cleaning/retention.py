@@ -58,7 +58,7 @@ def read_retention_timestamps(
 
     Returns the first segment that looks too old, but stays until `check_segment` has confirmed its age.
     Unlike `apply_retention`, this can be abandoned at any read, so it may run in `log.without_blocking`."""
-    if log.failure:
+    if not log.is_open:
         return None
     if remote_end_offset is not None:
         _has_expired_locally(log.active, log.config, now_ms)

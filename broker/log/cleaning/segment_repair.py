@@ -131,11 +131,7 @@ def swap_repaired(log: PartitionLog, news: Sequence[NewSegment]) -> WorkerSteps[
             if len(news) > 1:
                 yield partial(end_swapping_all, disk, log.directory)
         except StorageError as error:
-            if not log.is_closed:
-                log.fail(
-                    f"the repaired segments of {log} could not be put in place, so it accepts no records until this "
-                    f"node is restarted: {error}"
-                )
+            log.fail(f"repaired segments could not be put in place: {error}")
             raise
     return kept_paths
 

@@ -79,6 +79,8 @@ class AppendableLog(Protocol):
 
     def mark_dirty(self) -> None: ...
 
+    def fail(self, reason: str) -> None: ...
+
     def remove_failed_write(self, end_offset: int) -> None:
         """Truncate the log to `end_offset`, also if a part of a batch was written after it. Raises StorageError."""
         ...
@@ -97,9 +99,9 @@ class LogAppender:
         "_segments",
         "_write_error",
         "_written",
-        "failure",
         "journalled_end_offset",
         "pending",
+        "refusal",
         "written_end_offset",
     )
 
@@ -117,8 +119,8 @@ class LogAppender:
         self._segments = segments
         self._producers = producers
         self._new_files = new_files
-        # The reason why this log rejects all appends until a restart. Empty while it accepts them.
-        self.failure = ""
+        # Why the log has failed or is closed. Empty while it is open.
+        self.refusal = ""
         # The error of a failed write. Appends are rejected until `write_out` has raised this error to its caller.
         self._write_error: StorageError | None = None
         self.pending = PendingBatches(producers, log_end_offset)
@@ -165,7 +167,7 @@ class LogAppender:
         StorageError if the disk fails.
 
         Hot path: runs for all produced batches that `PendingBatches.append_plain` declines."""
-        if self.failure or self._write_error is not None:
+        if self.refusal or self._write_error is not None:
             raise self._append_error()
         batch, header, log_append_time_ms = validated or validate(records, self._config, origin, now_ms)
         _, length, _, _, _, _, last_offset_delta, _, max_timestamp, producer_id, _, _, record_count = header
@@ -201,7 +203,7 @@ class LogAppender:
 
         Offsets may have gaps, because the leader's log may be compacted. If an offset is below the log end offset,
         raises CORRUPT_MESSAGE. Batches before an invalid one are kept."""
-        if self.failure or self._write_error is not None:
+        if self.refusal or self._write_error is not None:
             raise self._append_error()
         view, position, pending = memoryview(records), 0, self.pending
         while (position := pending.append_run(view, position, self._log.leader_epochs.latest)) < len(view):
@@ -250,8 +252,8 @@ class LogAppender:
         return self._log.producer_states.check(header, check_first)
 
     def _append_error(self) -> StorageError:
-        if self.failure:
-            return StorageError(self.failure)
+        if self.refusal:
+            return StorageError(self.refusal)
         assert self._write_error is not None
         return StorageError(str(self._write_error))
 
@@ -342,16 +344,16 @@ class LogAppender:
         try:
             self._log.remove_failed_write(self.journalled_end_offset)
         except StorageError as second:
-            self.failure = f"{error}; the partial write could not be removed: {second}; then restart this node"
+            self._log.fail(f"{error}; the partial write could not be removed: {second}")
 
-    def fail(self, reason: str) -> None:
-        """Reject all appends until this node is restarted."""
-        self.failure = reason
+    def refuse(self, reason: str) -> None:
+        """Reject all appends. Only `PartitionLog.fail` calls it."""
+        self.refusal = reason
         self.pending.stop_plain_appends()
 
     def close(self, reason: str) -> None:
         """Drop pending batches and reject all appends."""
-        self.failure = reason
+        self.refusal = reason
         self._write_error = None
         self._clear_pending()
         self.journalled_end_offset = self.written_end_offset

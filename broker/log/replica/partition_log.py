@@ -28,6 +28,7 @@ from __future__ import annotations
 import logging
 import weakref
 from collections.abc import Callable, Iterator
+from enum import Enum, auto
 from functools import partial
 from typing import TypeVar
 
@@ -61,6 +62,16 @@ T = TypeVar("T")
 logger = logging.getLogger(__name__)
 
 
+class LogState(Enum):
+    """A log only moves down this list."""
+
+    OPEN = auto()
+    # Only the recovery of a start can tell what its files contain. It serves reads, and nothing changes its files.
+    FAILED = auto()
+    # It was deleted or set aside, and its directory may belong to another log.
+    CLOSED = auto()
+
+
 class PartitionLog:
     """An open log. Created by `open_log` and `create_log` in recovery.py."""
 
@@ -81,11 +92,13 @@ class PartitionLog:
         "new_files",
         "on_damage",
         "on_dirty",
+        "on_failed",
         "on_start_moved",
         "partition",
         "producer_snapshots",
         "recovery",
         "segments",
+        "state",
         "topic",
         "topic_id",
     )
@@ -127,6 +140,9 @@ class PartitionLog:
         self.is_dirty = False
         # Whether the log has failed because another program removed or replaced its files.
         self.has_lost_files = False
+        self.state = LogState.OPEN
+        # Called when the log fails, with `has_lost_files` of `fail`. The log manager sets it.
+        self.on_failed: Callable[[PartitionLog, bool], None] | None = None
         # Called at the first change after a checkpoint. The log manager sets it.
         self.on_dirty: Callable[[PartitionLog], None] | None = None
         # Called with an offset whose batch is damaged, or may be.
@@ -141,9 +157,13 @@ class PartitionLog:
         return f"{self.topic}-{self.partition}"
 
     @property
+    def is_open(self) -> bool:
+        return self.state is LogState.OPEN
+
+    @property
     def is_closed(self) -> bool:
         """Whether the log gave up its directory, which may belong to another log now. Can be read from any thread."""
-        return self.disk.is_closed
+        return self.state is LogState.CLOSED
 
     @property
     def active(self) -> Segment:
@@ -176,9 +196,9 @@ class PartitionLog:
         return self.appender.has_pending
 
     @property
-    def failure(self) -> str:
-        """Why the log rejects all appends until this node is restarted. Empty if it accepts them."""
-        return self.appender.failure
+    def refusal(self) -> str:
+        """Why the log has failed or is closed. Empty while it is open."""
+        return self.appender.refusal
 
     @property
     def leader_epochs(self) -> LeaderEpochs:
@@ -208,12 +228,21 @@ class PartitionLog:
         self.config = config
         self.appender.update_config(config)
 
-    def fail(self, reason: str) -> None:
-        """Reject all appends until this node is restarted."""
-        self.appender.fail(reason)
+    def fail(self, reason: str, *, has_lost_files: bool = False) -> None:
+        """Reject all appends until this node is restarted, and notify the node. Does nothing unless the log is open.
+
+        `has_lost_files`: another program has removed or replaced its files."""
+        if not self.is_open:
+            return
+        self.state = LogState.FAILED
+        self.appender.refuse(f"{reason}; {self} accepts no records until this node is restarted")
+        logger.error("%s", self.refusal)
+        if self.on_failed is not None:
+            self.on_failed(self, has_lost_files)
 
     def close(self, reason: str) -> None:
         """Stop using the directory and drop pending batches. Later calls neither read nor write files."""
+        self.state = LogState.CLOSED
         self.appender.close(reason)
         self.segments.forget_reads()
         self.producer_snapshots.close()
@@ -244,7 +273,7 @@ class PartitionLog:
         Producers need not wait for an optional entry. Returns None if the records themselves must go into the journal,
         see synced_entries.py."""
         end_offset = self.appender.journalled_end_offset  # a failed write would drop the records after it
-        if self.failure or self.log_start_offset > end_offset or (sync := self.begin_sync()) is None:
+        if not self.is_open or self.log_start_offset > end_offset or (sync := self.begin_sync()) is None:
             return None
         is_optional = sync.enter(self.segments, end_offset)
         epochs = self.leader_epochs.entries_from(self.recovery_point)[-SYNCED_EPOCHS_MAX:]

@@ -90,7 +90,7 @@ def test_checkpoint_keeps_the_journal_when_a_log_fails_between_two_steps() -> No
         node.disk.fail(operation, errno.EIO, path_part="many-1/")
     with pytest.raises(StorageError):
         logs[1].write_out()
-    assert logs[1].failure
+    assert logs[1].refusal
     checkpoint = finish(steps)
     checkpoint.run()
     assert checkpoint.sequence == 0
@@ -229,4 +229,4 @@ def test_log_keeps_its_file_when_it_restarts_at_a_deleted_segment_before_a_check
     node.log.truncate_fully_and_start_at(0)
     node.logs.checkpoint(0)
 
-    assert not node.log.failure
+    assert node.log.is_open

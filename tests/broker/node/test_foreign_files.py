@@ -132,6 +132,6 @@ def test_journal_is_kept_when_the_files_of_a_partition_are_not_in_place(tmp_path
     log.write_out()
 
     assert storage.logs.checkpoint(storage.journal.next_sequence) == 0
-    assert "while it was in use" in log.failure
+    assert "while it was in use" in log.refusal
     storage.logs.close()
     storage.journal.close()

@@ -72,6 +72,6 @@ def test_log_accepts_no_records_when_its_directory_sync_failed(directory: str) -
     """A failed sync is not repeated: the kernel may report success the second time although it dropped the data."""
     logs = new_logs(OsFilesystem(), directory)
     asyncio.run(sync_directories(FailingToSync("orders-7"), logs))
-    assert [log.partition for log in logs if log.failure] == [7, *range(70, 80)]
-    assert all("Input/output error" in log.failure for log in logs if log.failure)
+    assert [log.partition for log in logs if log.refusal] == [7, *range(70, 80)]
+    assert all("Input/output error" in log.refusal for log in logs if log.refusal)
     assert [log.partition for log in logs if log.new_files.paths] == [7, *range(70, 80)]

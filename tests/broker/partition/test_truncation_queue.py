@@ -151,8 +151,8 @@ def test_follower_is_not_stored_until_its_truncation_is_durable(tmp_path: Path) 
 def test_only_the_log_whose_sync_failed_stops_accepting_records(tmp_path: Path) -> None:
     partitions = asyncio.run(truncate_all(SyncsInWorkers(refused="orders-7/"), tmp_path))
     assert [partition.index for partition in partitions if partition.is_truncating] == [7]
-    assert "Input/output error" in partitions[7].log.failure
-    assert not any(partition.log.failure for partition in partitions if partition.index != 7)
+    assert "Input/output error" in partitions[7].log.refusal
+    assert not any(partition.log.refusal for partition in partitions if partition.index != 7)
 
 
 def test_log_is_not_truncated_when_it_was_deleted_meanwhile(tmp_path: Path) -> None:
@@ -160,9 +160,9 @@ def test_log_is_not_truncated_when_it_was_deleted_meanwhile(tmp_path: Path) -> N
         with followers_with_worker(OsFilesystem(), tmp_path) as (queue, (partition, *_)):
             truncate_to_leader(partition, 1, KEPT, leader_high_watermark=KEPT)
             await asyncio.sleep(0)
-            partition.log.fail("it was deleted")
+            partition.log.close("it was deleted")
             await queue.settled()
-            assert (partition.log.log_end_offset, partition.log.failure) == (6, "it was deleted")
+            assert (partition.log.log_end_offset, partition.log.refusal) == (6, "it was deleted")
 
     asyncio.run(scenario())
 
