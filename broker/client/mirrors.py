@@ -27,8 +27,8 @@ LATE = "late records"
 COPY_LATE = "Stop the producers at the source. `millstream mirrors copy-late {}` appends these records here"
 # The prefix of messages about something that could not be compared.
 NOT_CHECKED = "Not checked"
-# The prefixes of messages which say that copying groups or schemas has failed as a whole. Consumers cannot move then.
-ESSENTIALS_NOT_COPIED = tuple(f"Not copied: {kind} all:" for kind in ("groups", "group offsets", "schemas"))
+# Kinds of `Skipped`. If copying one of them has failed as a whole, consumers cannot move.
+ESSENTIALS = ("groups", "group offsets", "schemas")
 # For each state of a mirrored partition, the text that tells the user what happens next.
 NEXT_STEPS = {
     "PAUSED": "`millstream mirrors resume {}` continues",
@@ -230,6 +230,20 @@ class Outcome(msgspec.Struct, omit_defaults=True):
     # were appended, and whether the command must be repeated for more.
     appended: int = 0
     has_more: bool = False
+    # Whether a creation left out topics that this cluster lacks, a sync some of `ESSENTIALS`, or a comparison anything.
+    # Exit codes depend on it. Nodes up to release 0.6.0 do not send it, so read it with `is_partial`.
+    is_partial: bool | None = None
+
+
+def is_partial(command: type[CreateMirror | SyncMirror | ChangeTopics], outcome: Outcome) -> bool:
+    """`outcome.is_partial`. For a node up to release 0.6.0, it follows from the texts of that release."""
+    if outcome.is_partial is not None:
+        return outcome.is_partial
+    if command is CreateMirror:
+        return any(not each.endswith("it is a copy of a topic of this cluster") for each in outcome.refusals)
+    if command is SyncMirror:
+        return any(each.startswith(f"Not copied: {kind} all:") for each in outcome.messages for kind in ESSENTIALS)
+    return bool(outcome.messages)
 
 
 R = TypeVar("R")

@@ -135,10 +135,12 @@ async def _copy_from(
     new = {name: topic for name, topic in wanted.items() if name not in own}
     refusals = await create_mirrored_topics(command.name, new, image, mirrors.change, existing=command.existing)
     topics = sorted(new.keys() - refusals.keys())
+    is_partial = bool(refusals)  # this cluster already has the topics in `own`
     refusals |= {settings.source_name(name): FROM_HERE for name in own}
     return Outcome(
         topics=topics,
         refusals=[f"{name}: {why}" for name, why in sorted(refusals.items())],
+        is_partial=is_partial,
     )
 
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import (
+    ESSENTIALS,
     NOT_CHECKED,
     ChangeTopics,
     Outcome,
@@ -102,7 +103,9 @@ async def _after_promotion(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
         messages = [SENT_BACK] if appended and checks.is_sent_back(matches) else []
         return Outcome(messages=messages, refusals=refusals, appended=appended, has_more=has_more)
     late, doubts = await checks.late_records(matches, BRIEFLY_S if command.action == COMPARE_BRIEFLY else None)
-    return Outcome(messages=list(map(_doubt, doubts)), refusals=list(map(_sentence, late)), late=late)
+    return Outcome(
+        messages=list(map(_doubt, doubts)), refusals=list(map(_sentence, late)), late=late, is_partial=bool(doubts)
+    )
 
 
 def _checks(mirrors: Mirrors, name: str) -> Checks:
@@ -303,8 +306,14 @@ async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
         outcome.differences += await _spot_check(mirrors, command.name, following, outcome)
         outcome.late, doubts = await _checks(mirrors, command.name).late_records(lambda name: True)
         outcome.messages += map(_doubt, doubts)
-    outcome.messages += map(_sentence, await _copy_the_rest(mirrors, command.name))
+    skipped = await _copy_the_rest(mirrors, command.name)
+    outcome.messages += map(_sentence, skipped)
+    outcome.is_partial = _lacks_essentials(skipped)
     return outcome
+
+
+def _lacks_essentials(skipped: Sequence[Skipped]) -> bool:
+    return any(each.kind in ESSENTIALS and each.name == ALL for each in skipped)
 
 
 def _report_missing(missing: Missing, outcome: Outcome) -> None:
@@ -326,6 +335,7 @@ async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) 
     outcome = Outcome(
         messages=[*map(_sentence, skipped), *known_losses(status.topics)],
         refusals=not_sent(status.topics, ends) if status.topics else ["nothing is copied yet"],
+        is_partial=_lacks_essentials(skipped),
     )
     if status.problem:
         outcome.messages.append(f"Problem: {status.problem}")

@@ -122,7 +122,7 @@ def create(
 
             is_incomplete = not copy_once(client, name, outcome)
     if as_json:
-        show_json(msgspec.to_builtins(outcome))
+        show_json(msgspec.to_builtins(msgspec.structs.replace(outcome, is_partial=None)))
     elif not once:
         say(f"Copying {counted(len(outcome.topics), 'topic')}. To watch it: millstream mirrors status {name}")
         for refusal in outcome.refusals:

@@ -7,16 +7,16 @@ import time
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import (
-    ESSENTIALS_NOT_COPIED,
     ChangeTopics,
+    CreateMirror,
     DeleteMirror,
     Outcome,
     SyncMirror,
     describe_mirror,
+    is_partial,
     send_command,
 )
 from millstream.broker.extensions.mirrors.completeness import known_losses
-from millstream.broker.extensions.mirrors.origins import FROM_HERE
 from millstream.broker.tools.cli.mirrors_promote import wait_until_writable
 from millstream.broker.tools.cli.output import counted, progress_bar, say
 
@@ -41,8 +41,8 @@ def copy_once(client: Client, name: str, created: Outcome) -> bool:
         raise ClientError("there is nothing to copy, so the mirror was deleted again")
     _wait_for_records(client, name)
     losses = known_losses(describe_mirror(client, name).topics)
-    skipped = send_command(client, SyncMirror(name, with_topics=False), Outcome).messages
-    for message in [*losses, *skipped]:
+    synced = send_command(client, SyncMirror(name, with_topics=False), Outcome)
+    for message in [*losses, *synced.messages]:
         say(message)
     topics = send_command(client, ChangeTopics(name, "failover"), Outcome).topics
     wait_until_writable(client, name, [topic.name for topic in describe_mirror(client, name).topics])
@@ -50,9 +50,7 @@ def copy_once(client: Client, name: str, created: Outcome) -> bool:
         say(message)
     refused = f", but not the {len(created.refusals)} named above" if created.refusals else ""
     say(f"Copied {counted(len(topics), 'topic')}{refused}. To keep them for tests: millstream backup DIRECTORY")
-    # This cluster already has the topics that the source has copied from here.
-    lacks_topics = any(not refusal.endswith(FROM_HERE) for refusal in created.refusals)
-    return not (lacks_topics or losses or any(message.startswith(ESSENTIALS_NOT_COPIED) for message in skipped))
+    return not (losses or is_partial(CreateMirror, created) or is_partial(SyncMirror, synced))
 
 
 def _wait_for_records(client: Client, name: str) -> None:

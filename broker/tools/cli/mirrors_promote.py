@@ -13,13 +13,13 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import (
     COPY_LATE,
-    ESSENTIALS_NOT_COPIED,
     NOT_CHECKED,
     STOPPED,
     ChangeTopics,
     Outcome,
     SyncMirror,
     describe_mirror,
+    is_partial,
     send_command,
 )
 from millstream.broker.tools.cli.mirrors_options import DryRun, Name, Topics, end_with_differences
@@ -45,7 +45,7 @@ def sync(client: Client, name: Name) -> None:
         end_with_differences(f"the clusters differ. To compare everything: millstream mirrors verify {name}")
     if outcome.refusals:
         raise ClientError("wait until all records are copied, and run this again")
-    if any(message.startswith(ESSENTIALS_NOT_COPIED) for message in outcome.messages):
+    if is_partial(SyncMirror, outcome):
         raise ClientError("consumers cannot move yet, because the offsets of groups or the schemas are not copied")
     if any(message.startswith(NOT_CHECKED) for message in outcome.messages):
         say("Nothing else is known to be missing.")
@@ -162,7 +162,7 @@ def copy_late(client: Client, name: Name, topics: Topics = ".*") -> None:
         say(message)
     if outcome.refusals or left.refusals:
         end_with_differences("the source still has records that this cluster lacks")
-    if left.messages:
+    if is_partial(ChangeTopics, left):
         raise ClientError("the source may have more late records, because not everything could be checked")
 
 
