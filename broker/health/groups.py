@@ -13,6 +13,8 @@ from millstream.protocol import TopicPartition
 
 # The most partitions that a cause lists by name, and the most open transactions that are explained.
 NAMED_MAX = 5
+# A consumer may commit the offset after its last record. The markers of so many earlier transactions can follow it.
+MARKERS_MAX = 16
 STABLE = "Stable"
 # In these states of a classic group, members wait for each other.
 REBALANCING = ("PreparingRebalance", "CompletingRebalance")
@@ -23,6 +25,7 @@ class CauseKind(StrEnum):
 
     NO_LEADER = "no_leader"
     OPEN_TRANSACTION = "open_transaction"
+    RECORDS_DELETED = "records_deleted"
     MEMBER_TIMEOUTS = "member_timeouts"
     REBALANCES = "rebalances"
     REBALANCING = "rebalancing"
@@ -59,7 +62,7 @@ class GroupFacts:
     """What is known about a group.
 
     `assignments` has the partitions of each member, and `lagging` those with a lag. `holders` lacks the transactions
-    that the reader may not see, and those that no coordinator knows."""
+    that the reader may not see, and those that no coordinator knows. `deleted` comes from `deleted_unread`."""
 
     state: str
     is_shared: bool
@@ -69,22 +72,39 @@ class GroupFacts:
     held_back: Mapping[TopicPartition, HeldBack]
     holders: Mapping[TopicPartition, Holder]
     recent: Recent
+    deleted: Mapping[TopicPartition, int]
 
 
 def held_back(
     positions: Mapping[TopicPartition, int | None],
+    first_offsets: Mapping[TopicPartition, int],
     stable_offsets: Mapping[TopicPartition, int],
     end_offsets: Mapping[TopicPartition, int],
 ) -> dict[TopicPartition, HeldBack]:
-    """The partitions in which an open transaction hides records from the group, with those to explain first.
+    """The partitions in which the group waits for an open transaction, with those to explain first.
 
-    `positions` are the committed offsets. A group that has committed past the transaction does not wait for it."""
-    found = {
-        key: HeldBack(stable, end_offsets[key])
-        for key, stable in stable_offsets.items()
-        if key in end_offsets and (positions.get(key) or 0) <= stable < end_offsets[key]
-    }
+    `positions` are the committed offsets. A group does not wait for a transaction that it has passed or not reached."""
+    found = {}
+    for key, stable in stable_offsets.items():
+        before = stable - max(positions.get(key) or 0, first_offsets.get(key, 0))
+        hidden = end_offsets.get(key, stable) - stable
+        if hidden > 0 and 0 <= before <= min(hidden, MARKERS_MAX):
+            found[key] = HeldBack(stable, end_offsets[key])
     return dict(sorted(found.items(), key=lambda item: (item[1].stable_offset - item[1].end_offset, item[0])))
+
+
+def deleted_unread(
+    positions: Mapping[TopicPartition, int | None],
+    first_offsets: Mapping[TopicPartition, int],
+    end_offsets: Mapping[TopicPartition, int],
+) -> dict[TopicPartition, int]:
+    """The number of offsets that were deleted before the group had committed them, for the partitions that have any."""
+    return {
+        key: first - position
+        for key, first in sorted(first_offsets.items())
+        # A lag of 1 is usually the marker of the last transaction, which stays after all records were read.
+        if (position := positions.get(key)) is not None and 0 <= position < min(first, end_offsets.get(key, 0) - 1)
+    }
 
 
 def lag_causes(group: GroupFacts) -> list[Cause]:
@@ -108,6 +128,14 @@ def _of_partitions(group: GroupFacts) -> Iterator[Cause]:
         yield Cause(CauseKind.OPEN_TRANSACTION, _of_transaction(key, group.held_back[key], group.holders.get(key)))
     if others := keys[NAMED_MAX:]:
         yield Cause(CauseKind.OPEN_TRANSACTION, f"Open transactions also hold back {_some(others)}.")
+    if group.deleted:
+        offsets = count_text(sum(group.deleted.values()), "offset")
+        sequel = "with the first record that is left" if group.is_shared else "where auto.offset.reset says"
+        yield Cause(
+            CauseKind.RECORDS_DELETED,
+            f"Records were deleted before the group committed them: {offsets} of {_some(group.deleted)}. "
+            f"Consumers continue {sequel}. Check the retention of the topic.",
+        )
 
 
 def _of_transaction(key: TopicPartition, held: HeldBack, holder: Holder | None) -> str:

@@ -11,10 +11,19 @@ from itertools import islice
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import GroupDescription, existing_partitions
-from millstream.broker.client.offsets import end_offsets
+from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.transactions import describe_transaction, list_transactions, open_transactions
 from millstream.broker.group_history import Recent
-from millstream.broker.health.groups import NAMED_MAX, Cause, GroupFacts, Holder, event_text, held_back, lag_causes
+from millstream.broker.health.groups import (
+    NAMED_MAX,
+    Cause,
+    GroupFacts,
+    Holder,
+    deleted_unread,
+    event_text,
+    held_back,
+    lag_causes,
+)
 from millstream.broker.tools.cli.output import say
 from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
@@ -51,9 +60,10 @@ def explain(
     """Find the causes. `positions` has the committed offset of each partition of the group, or None."""
     has_leader = existing_partitions(client, positions)
     readable = [key for key in lagging if has_leader.get(key)]
-    # The ends come first. Otherwise records that arrive in between would seem to be held back.
+    firsts = first_offsets(client, readable)
+    # The ends come before the stable offsets. Otherwise records in between would seem to be held back.
     ends = end_offsets(client, readable)
-    held = held_back(positions, end_offsets(client, readable, read_committed=True), ends)
+    held = held_back(positions, firsts, end_offsets(client, readable, read_committed=True), ends)
     facts = GroupFacts(
         state=group.state,
         is_shared=group.protocol_type == SHARE_PROTOCOL,
@@ -63,6 +73,7 @@ def explain(
         held_back=held,
         holders=_holders(client, {key: each.stable_offset for key, each in islice(held.items(), NAMED_MAX)}),
         recent=group.recent or Recent(),
+        deleted=deleted_unread(positions, firsts, ends),
     )
     return Explanation(lag_causes(facts), group.recent, bool(lagging))
 

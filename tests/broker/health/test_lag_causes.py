@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from millstream.broker.group_history import Event, Recent
-from millstream.broker.health.groups import GroupFacts, HeldBack, held_back, lag_causes
+from millstream.broker.health.groups import GroupFacts, HeldBack, deleted_unread, held_back, lag_causes
 
 ONE, TWO = ("orders", 0), ("orders", 1)
-BUSY = GroupFacts("Stable", False, [[ONE], [TWO]], [ONE, TWO], [], {}, {}, Recent())
+BUSY = GroupFacts("Stable", False, [[ONE], [TWO]], [ONE, TWO], [], {}, {}, Recent(), {})
 JOINED, LEFT = Event(9000, "joins"), Event(9000, "left", is_departure=True)
 
 
@@ -40,6 +40,7 @@ def test_ordinary_group_has_no_cause(changes):
         ({"assignments": [[ONE], [TWO], []]}, "idle_members", "more members than partitions (2)"),
         ({"assignments": [[ONE, TWO], []]}, "idle_members", "the assignor"),
         ({"assignments": [[ONE]]}, "unassigned", "No member reads orders-1."),
+        ({"deleted": {ONE: 7, TWO: 1}}, "records_deleted", "8 offsets of orders-0, orders-1"),
         ({"leaderless": [TWO]}, "no_leader", "orders-1"),
         ({"held_back": {ONE: HeldBack(4, 9)}}, "open_transaction", "orders-0 at offset 4, which is 5 before its end"),
     ],
@@ -56,4 +57,35 @@ def test_transaction_holds_back_only_groups_that_have_not_passed_it():
     positions = dict(zip(keys, (4, None, 5, 0), strict=True))
     stable = dict(zip(keys, (4, 0, 4, 9), strict=True))
 
-    assert list(held_back(positions, stable, dict.fromkeys(keys, 9))) == [keys[1], keys[0]]
+    assert list(held_back(positions, {}, stable, dict.fromkeys(keys, 9))) == [keys[1], keys[0]]
+
+
+@pytest.mark.parametrize(
+    ("committed", "first", "stable", "end", "waits"),
+    [
+        pytest.param(20_000, 0, 20_000, 20_001, True, id="at the transaction"),
+        pytest.param(19_999, 0, 20_000, 20_001, True, id="before a marker"),
+        pytest.param(19_992, 0, 20_000, 20_500, True, id="before the markers of eight producers"),
+        pytest.param(None, 20_000, 20_000, 20_001, True, id="nothing else is left"),
+        pytest.param(5, 0, 20_000, 20_001, False, id="slow"),
+        pytest.param(5, 0, 10, 11, False, id="slow in a short partition"),
+        pytest.param(5, 0, 20_000, 90_000, False, id="slow before a large transaction"),
+        pytest.param(None, 0, 20_000, 20_001, False, id="not begun"),
+    ],
+)
+def test_transaction_holds_back_only_groups_that_have_reached_it(committed, first, stable, end, waits):
+    assert bool(held_back({ONE: committed}, {ONE: first}, {ONE: stable}, {ONE: end})) == waits
+
+
+@pytest.mark.parametrize(
+    ("committed", "first", "deleted"),
+    [
+        pytest.param(5, 6, 1, id="one"),
+        pytest.param(0, 100, 100, id="all"),
+        pytest.param(50, 50, None, id="only what was read"),
+        pytest.param(None, 50, None, id="before the group began"),
+        pytest.param(99, 100, None, id="the last marker"),
+    ],
+)
+def test_deleted_records_count_only_when_they_were_unread(committed, first, deleted):
+    assert deleted_unread({ONE: committed}, {ONE: first}, {ONE: 100}).get(ONE) == deleted

@@ -12,12 +12,12 @@ from millstream.broker.extensions.console.groups.group_members import GroupMembe
 from millstream.broker.extensions.console.transactions import transaction_list
 from millstream.broker.group_history import Event, Recent
 from millstream.broker.handler_support.end_offsets import list_offsets
-from millstream.broker.health.groups import Cause, GroupFacts, Holder, held_back, lag_causes
+from millstream.broker.health.groups import Cause, GroupFacts, Holder, deleted_unread, held_back, lag_causes
 from millstream.broker.metadata import NO_LEADER
 from millstream.broker.network import PeerConnection
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
-from millstream.protocol.messages.list_offsets import LATEST
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,11 +49,15 @@ async def group_causes(
                 of_leader.setdefault(leader, []).append(key)
     leaderless = of_leader.pop(NO_LEADER, [])
 
-    async def ask(node_id: int, peer: PeerConnection) -> dict[TopicPartition, int]:
-        return await list_offsets(peer, of_leader[node_id], LATEST, read_committed=True)
+    firsts: dict[TopicPartition, int] = {}
+    stable: dict[TopicPartition, int] = {}
 
-    answers = await ask_nodes(of_leader, visitor.connect, ask, "The open transactions", notes)
-    held = held_back(positions, {key: offset for each in answers for key, offset in each.items()}, lagging_ends)
+    async def ask(node_id: int, peer: PeerConnection) -> None:
+        firsts.update(await list_offsets(peer, of_leader[node_id], EARLIEST))
+        stable.update(await list_offsets(peer, of_leader[node_id], LATEST, read_committed=True))
+
+    await ask_nodes(of_leader, visitor.connect, ask, "The open transactions", notes)
+    held = held_back(positions, firsts, stable, lagging_ends)
     recent = group.recent or Recent()
     facts = GroupFacts(
         state=group.state,
@@ -64,6 +68,7 @@ async def group_causes(
         held_back=held,
         holders=await _holders(visitor, held) if held else {},
         recent=recent,
+        deleted=deleted_unread(positions, firsts, lagging_ends),
     )
     return GroupCauses(lag_causes(facts), recent.rebalances, recent.timeouts)
 

@@ -7,6 +7,7 @@ from contextlib import closing
 
 import pytest
 from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient
 from support.processes.confluent import DEADLINE_S, consumer, deliver, producer
 from support.waiting import wait_until
 
@@ -46,6 +47,26 @@ def test_open_transaction_is_named_with_its_producer(cluster, causes):
     assert "holds back held-0 at offset 0" in said
     assert "The producer <import> began it" in said
     assert "The producer &lt;import&gt; began it" in page
+
+
+def test_deleted_records_are_named_but_not_a_transaction_far_ahead(cluster, causes):
+    cluster.create_topic("behind", partitions=1)
+    deliver(producer(cluster.bootstrap), "behind", [{"value": b"paid"}] * 100)
+    writer = producer(cluster.bootstrap, transactional_id="ahead")
+    writer.init_transactions(DEADLINE_S)
+    writer.begin_transaction()
+    deliver(writer, "behind", [{"value": b"open"}])
+    with closing(consumer(cluster.bootstrap, group_id="behind")) as reader:
+        reader.commit(offsets=[TopicPartition("behind", 0, 5)], asynchronous=False)
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    [deletion] = admin.delete_records([TopicPartition("behind", 0, 30)]).values()
+    deletion.result(DEADLINE_S)
+
+    kinds, said, _ = causes("behind")
+    writer.abort_transaction(DEADLINE_S)
+
+    assert kinds == ["records_deleted", "no_members"]
+    assert "25 offsets of behind-0" in said
 
 
 def test_member_that_keeps_leaving_is_noticed_while_the_group_is_stable(cluster, causes):
