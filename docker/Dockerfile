@@ -16,11 +16,18 @@ COPY wal wal
 COPY raft raft
 COPY broker broker
 COPY millstream millstream
-RUN python -m venv /opt/millstream && /opt/millstream/bin/pip install --no-cache-dir . \
+COPY scripts/constraints.txt ./
+# The optional packages: --build-arg EXTRAS=tiered,schemas,oauth
+ARG EXTRAS=tiered
+# As variables, the constraints also reach the build tools: the first with an older pip, the second with a newer one.
+RUN python -m venv /opt/millstream \
+    && pip_install() { env "$@" /opt/millstream/bin/pip install --no-cache-dir ".${EXTRAS:+[$EXTRAS]}"; } \
+    && { pip_install PIP_CONSTRAINT=/source/constraints.txt PIP_BUILD_CONSTRAINT=/source/constraints.txt \
+        || { echo "Cannot install the locked versions; trying others that pyproject.toml allows" && pip_install; }; } \
     && /opt/millstream/bin/millstream --version | grep 'compiled: yes'
 
 FROM $PYTHON_IMAGE
-LABEL org.opencontainers.image.version="0.6.0"
+LABEL org.opencontainers.image.version="0.7.0-dev"
 RUN groupadd --gid 1000 millstream && useradd --uid 1000 --gid millstream --groups root --home-dir /data millstream
 COPY --from=build /opt/millstream /opt/millstream
 COPY docker/image /usr/local/bin

@@ -18,14 +18,21 @@ sys.path.insert(0, str(ROOT))
 
 from reference import commands, compatibility, configuration, health_warnings, metrics  # noqa: E402
 
+WITH_VERSION = (
+    "examples/deployment/helm/Chart.yaml",
+    "docker/Dockerfile",
+    "docs/guides/docker.md",
+    "docs/operations/kubernetes.md",
+)
+
 
 def with_version(name: str) -> str:
     """The text of a file that cannot read the package's version, with that version."""
     from millstream import __version__
 
-    before = r'^(version: |appVersion: "|LABEL org\.opencontainers\.image\.version=")'
+    before = r'(^version: |^appVersion: "|image\.version="|image\.tag=|(?:-t |REGISTRY/)millstream:)'
     text = (ROOT / name).read_text(encoding="utf-8")
-    return re.sub(rf'{before}[^"\n]+', rf"\g<1>{__version__}", text, flags=re.MULTILINE)
+    return re.sub(rf"{before}[\w.-]+", rf"\g<1>{__version__}", text, flags=re.MULTILINE)
 
 
 PAGES: Mapping[str, Callable[[], str]] = {
@@ -34,7 +41,7 @@ PAGES: Mapping[str, Callable[[], str]] = {
     "docs/reference/commands.md": commands.page,
     "docs/reference/metrics.md": metrics.page,
     "docs/reference/health-warnings.md": health_warnings.page,
-    **{name: partial(with_version, name) for name in ("examples/deployment/helm/Chart.yaml", "docker/Dockerfile")},
+    **{name: partial(with_version, name) for name in WITH_VERSION},
 }
 
 

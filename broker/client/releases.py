@@ -14,6 +14,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.protocol import KafkaError, ProtocolError
 from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from millstream.protocol.messages.cluster import RELEASE_TAG, DescribeClusterRequest, DescribeClusterResponse
+from millstream.protocol.messages.metadata import MetadataResponseBroker
 
 # A broker that hangs must not delay the description of a cluster for long.
 TIMEOUT_S = 3.0
@@ -25,6 +26,12 @@ T = TypeVar("T")
 def releases_of(bootstrap: Bootstrap, addresses: Sequence[Address]) -> list[str | ClientError | None]:
     """The release of each broker, or why no connection to it works. None if it does not tell its release."""
     return _ask_each(bootstrap, addresses, _release_of)
+
+
+def known_releases(bootstrap: Bootstrap, brokers: Sequence[MetadataResponseBroker]) -> dict[int, str]:
+    """The releases of those brokers that answer and name theirs, by node id."""
+    found = zip(brokers, releases_of(bootstrap, [(each.host, each.port) for each in brokers]), strict=True)
+    return {broker.node_id: release for broker, release in found if isinstance(release, str)}
 
 
 def features_of_reachable(bootstrap: Bootstrap, addresses: Sequence[Address]) -> list[ApiVersionsResponse | None]:

@@ -5,6 +5,7 @@ That is a note and not a finding: the cluster is healthy, and an operator may ke
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from millstream.broker.metadata import METADATA_VERSION, name_some
@@ -12,15 +13,17 @@ from millstream.broker.metadata import METADATA_VERSION, name_some
 COMMAND = "`millstream features upgrade --execute`"
 
 
-def upgrade_note(level: int, newest_by_node: Mapping[int, int]) -> str:
+def upgrade_note(level: int, newest_by_node: Mapping[int, int], releases: Mapping[int, str] | None = None) -> str:
     """What is left of an upgrade, or "".
 
-    `level` is the cluster's metadata.version, and `newest_by_node` has the highest one that each broker supports."""
+    `level` is the cluster's metadata.version, and `newest_by_node` has the highest one that each broker supports.
+    `releases` has those that are known. Two releases can support the same levels."""
     newest = max(newest_by_node.values(), default=level)
+    older = sorted({*nodes_behind(newest_by_node), *nodes_of_older_releases(releases or {})})
     if newest <= level:
-        return ""
+        return f"The upgrade is not finished: {run_older_release(older)}." if older else ""
     unfinished = f"The upgrade is not finished: {METADATA_VERSION} is {level}"
-    if older := nodes_behind(newest_by_node):
+    if older:
         return f"{unfinished}, and {run_older_release(older)}. When all nodes support level {newest}, run {COMMAND}."
     return (
         f"{unfinished}, but the brokers support {newest}. Some features, and some protections of stored data, need the "
@@ -32,6 +35,17 @@ def nodes_behind(newest_by_node: Mapping[int, int]) -> list[int]:
     """The nodes that do not support the highest level that another node supports."""
     newest = max(newest_by_node.values(), default=0)
     return sorted(node_id for node_id, level in newest_by_node.items() if level < newest)
+
+
+def nodes_of_older_releases(releases: Mapping[int, str]) -> list[int]:
+    """The nodes whose release is older than that of another node. 0.7.0-dev is older than 0.7.0."""
+    ranks = {
+        node_id: (*map(int, found.groups()), found.end() == len(release))
+        for node_id, release in releases.items()
+        if (found := re.match(r"(\d+)\.(\d+)\.(\d+)", release))
+    }
+    newest = max(ranks.values(), default=())
+    return sorted(node_id for node_id, rank in ranks.items() if rank < newest)
 
 
 def run_older_release(node_ids: list[int]) -> str:

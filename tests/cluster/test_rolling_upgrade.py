@@ -15,10 +15,12 @@ from support.faults.cluster_scenario import ClusterLoad, loaded
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
-from support.processes.former_version import WITH_METADATA_PORT, former_refs, former_version
+from support.processes.former_version import WITH_METADATA_PORT, former_refs, former_version, last_release
 from support.processes.raw_client import RawClient
+from support.waiting import wait_until
 
 from millstream.broker.metadata import METADATA_VERSION, NEWEST_LEVEL
+from millstream.broker.tools.cli.app import run
 from millstream.protocol import ErrorCode
 from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from millstream.protocol.messages.cluster import FeatureUpdateKey, UpdateFeaturesRequest
@@ -106,6 +108,23 @@ def test_no_acknowledged_record_is_lost_when_nodes_are_upgraded_one_by_one(clust
         cluster.nodes[1].stop()
         come_back(cluster, load, 1, None)
         assert level(cluster.nodes[1]) == NEWEST_LEVEL
+
+
+def test_forgotten_node_of_the_last_release_is_named(tmp_path, capsys):
+    cluster, former = ClusterProcess(tmp_path), former_version(last_release(), tmp_path / "former")
+    for node in cluster.nodes.values():
+        node.source = former
+    with cluster:
+        for node in (cluster.nodes[1], cluster.nodes[2]):
+            node.source = None
+            node.restart()
+
+        def is_named_by(*command, status):
+            result = run([*command, "-b", cluster.bootstrap])
+            return "node 3 runs an older release" in "".join(capsys.readouterr()) and result == status
+
+        wait_until(lambda: is_named_by("cluster", "health", status=0))
+        assert is_named_by("features", "upgrade", status=1)
 
 
 def controller_of(cluster: ClusterProcess) -> int:

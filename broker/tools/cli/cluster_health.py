@@ -14,7 +14,7 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import TimedOut
 from millstream.broker.client.quorum import describe_quorum
 from millstream.broker.client.reassignments import running_moves
-from millstream.broker.client.releases import features_of_reachable
+from millstream.broker.client.releases import features_of_reachable, known_releases
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
 from millstream.broker.health.findings import CLUSTER, HEALTH_TAG, Finding, Kind, findings_in, worst_first
@@ -113,7 +113,8 @@ def _upgrade_notes(client: Client, metadata: MetadataResponse, findings: Sequenc
             for each in response.supported_features:
                 if each.name == METADATA_VERSION:
                     newest[broker.node_id] = each.max_version
-    note = upgrade_note(max(levels), newest) if levels else ""
+    reachable = [each for each in brokers if each.node_id in newest]
+    note = upgrade_note(max(levels), newest, known_releases(client.bootstrap, reachable)) if levels else ""
     return [note] if note else []
 
 

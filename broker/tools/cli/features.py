@@ -10,8 +10,8 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, check
-from millstream.broker.client.releases import features_of
-from millstream.broker.health.upgrade import nodes_behind, run_older_release
+from millstream.broker.client.releases import features_of, known_releases
+from millstream.broker.health.upgrade import nodes_behind, nodes_of_older_releases, run_older_release
 from millstream.broker.metadata import KRAFT_VERSION, METADATA_VERSION, NEWEST_LEVEL
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json, parse_settings
@@ -52,8 +52,8 @@ def list_features(client: Client, as_json: Json = False) -> None:
     found = _features(responses)
     columns = {"feature": "FEATURE", "level": "LEVEL", "lowest": "LOWEST", "newest": "NEWEST"}
     show_rows([asdict(one) for one in found.values()], columns=columns, as_json=as_json, empty="There are no features.")
-    if older := _older_nodes(responses):
-        say(f"Some brokers support higher levels, but {older}.")
+    if older := _older_nodes(client, responses):
+        say(f"The upgrade is not finished: {older}.")
 
 
 @app.command("upgrade", cls=KafkaCommand)
@@ -69,7 +69,7 @@ def upgrade(
     """Raise feature levels, after all nodes have been upgraded. Without --execute, only check the change.
 
     After metadata.version was raised, nodes of older releases can no longer start. Without FEATURE=LEVEL, the exit
-    code is 1 if a broker of an older release holds a level back.
+    code is 1 if a broker still runs an older release.
 
     \b
     Examples:
@@ -79,14 +79,11 @@ def upgrade(
     wanted, responses = _parse(levels or ()), _ask_brokers(client)
     found = _features(responses)
     newest = {name: one.newest for name, one in found.items() if one.newest > one.level}
-    older = "" if wanted else _older_nodes(responses)
+    older = "" if wanted else _older_nodes(client, responses)
     if newest or as_json or not older:
         _change(client, found, wanted or newest, UPGRADE, execute=execute, as_json=as_json)
     if older:
-        raise ClientError(
-            f"the upgrade is not finished: {older}, which holds the levels back. Upgrade all nodes, and run this "
-            "command again"
-        )
+        raise ClientError(f"the upgrade is not finished: {older}. Upgrade all nodes, and run this command again")
 
 
 @app.command("downgrade", cls=KafkaCommand)
@@ -117,13 +114,14 @@ def _ask_brokers(client: Client) -> dict[int, ApiVersionsResponse]:
     return {node_id: features_of(client.broker(node_id)) for node_id in client.retry(client.brokers)}
 
 
-def _older_nodes(responses: Mapping[int, ApiVersionsResponse]) -> str:
-    """Names the brokers that lack a level which others support, for example "node 3 runs an older release"."""
+def _older_nodes(client: Client, responses: Mapping[int, ApiVersionsResponse]) -> str:
+    """Names the brokers with a lower version or level than others, for example "node 3 runs an older release"."""
     newest = {
         node_id: {one.name: one.max_version for one in response.supported_features}
         for node_id, response in responses.items()
     }
-    older: set[int] = set()
+    brokers = client.retry(lambda: client.metadata([])).brokers
+    older = set(nodes_of_older_releases(known_releases(client.bootstrap, brokers)))
     # Only nodes that can vote list kraft.version, whatever their release is.
     for name in {name for levels in newest.values() for name in levels} - {KRAFT_VERSION}:
         older.update(nodes_behind({node_id: levels.get(name, 0) for node_id, levels in newest.items()}))

@@ -1,5 +1,6 @@
 image:
   repository: millstream
+  # Set the version here. With `latest`, nodes keep their old image when the chart is upgraded.
   tag: latest
   pullPolicy: IfNotPresent
 

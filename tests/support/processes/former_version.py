@@ -1,7 +1,7 @@
 """An earlier version of the project's code in its own directory, for upgrade tests.
 
-MILLSTREAM_UPGRADE_FROM names the version (a tag, a branch or a commit). The default is the previous commit and, if
-there is one, the newest tag. Without the git history, the test is skipped with the reason.
+MILLSTREAM_UPGRADE_FROM names the version (a tag, a branch or a commit). The default is the last release in
+scripts/releases.txt. Without the git history, the test is skipped with the reason.
 """
 
 from __future__ import annotations
@@ -18,19 +18,23 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from millstream import __version__
+
 PROJECT = Path(__file__).resolve().parents[3]
-PREVIOUS_COMMIT = "HEAD~1"
 # Release 0.5.0, the last whose controllers connect to brokers.
 WITH_METADATA_PORT = "71a15fa6"
 
 
 def former_refs() -> list[str]:
     """The versions to test against, at least one."""
-    chosen = os.environ.get("MILLSTREAM_UPGRADE_FROM")
-    if chosen:
-        return [chosen]
-    newest_tag = _git("describe", "--tags", "--abbrev=0", "HEAD~1")
-    return [PREVIOUS_COMMIT, *([newest_tag.decode().strip()] if newest_tag else [])]
+    return [os.environ.get("MILLSTREAM_UPGRADE_FROM") or last_release()]
+
+
+def last_release() -> str:
+    """The commit of the last release before the present version."""
+    lines = (PROJECT / "scripts" / "releases.txt").read_text().splitlines()
+    releases = [line.split() for line in lines if not line.startswith("#")]
+    return [commit[:8] for version, commit in releases if version != __version__][-1]
 
 
 def former_version(ref: str, directory: Path) -> Path:
