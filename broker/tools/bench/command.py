@@ -20,8 +20,6 @@ from dataclasses import dataclass
 from types import FrameType
 from typing import Any
 
-from rich.console import Console
-
 from millstream.broker.client.client import parse_addresses
 from millstream.broker.client.errors import ClientError
 from millstream.broker.text import plain_text
@@ -34,6 +32,7 @@ from millstream.broker.tools.bench.results import BenchResult, Observer, append_
 from millstream.broker.tools.bench.run import client_for, fill_topic, run_benchmark
 from millstream.broker.tools.bench.target import describe_target
 from millstream.broker.tools.bench.topic import CLUSTER_DEFAULT, TopicWishes, topic_for_run
+from millstream.broker.tools.terminal import literal_console
 from millstream.protocol import KafkaError, ProtocolError
 
 SUCCESS, FAILURE, USAGE_ERROR, FAULTS_FOUND, INTERRUPTED = 0, 1, 2, 2, 130
@@ -109,7 +108,7 @@ def _settings(items: list[str]) -> dict[str, str]:
 
 def _run(options: BenchOptions, wishes: TopicWishes, outputs: Outputs) -> tuple[BenchResult, bool]:
     """Measure, and print the result. With --json, stdout gets nothing else. Also returns whether Ctrl-C was pressed."""
-    console = Console(highlight=False, markup=False, stderr=outputs.as_json)
+    console = literal_console(stderr=outputs.as_json)
     progress = Progress(
         console,
         total_s=options.duration_s,

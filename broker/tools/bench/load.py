@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable
@@ -16,6 +15,7 @@ from millstream.broker.tools.bench import worker
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.histogram import LatencyHistogram
 from millstream.broker.tools.bench.spec import WorkerSpec
+from millstream.broker.tools.python_command import python_command
 
 START_DELAY_NS = 50_000_000  # long enough for the start message to reach every worker
 READY_TIMEOUT_S = 120.0
@@ -88,7 +88,7 @@ class WorkerProcess:
 
     def __init__(self, number: int, spec: WorkerSpec, messages: SimpleQueue[tuple[int, Message | None]]) -> None:
         self.process = subprocess.Popen(
-            [sys.executable, "-m", worker.__name__],
+            python_command(worker.__name__),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,

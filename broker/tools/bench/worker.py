@@ -1,4 +1,4 @@
-"""Main module of a load generator process, which load.py starts with `python -m millstream.broker.tools.bench.worker`.
+"""Main module of a load generator process, which load.py starts.
 
 It receives a WorkerSpec, prepares the requests, and starts at the given time. spec.py describes the messages.
 """
@@ -250,7 +250,3 @@ class _Consumer:
         self.loop.run(window)
         self._watch.close()
         return {"errors": self.loop.errors, "accounts": []}
-
-
-if __name__ == "__main__":
-    sys.exit(main())

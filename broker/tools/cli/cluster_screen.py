@@ -12,13 +12,14 @@ import tty
 from collections import deque
 from typing import Protocol
 
-from rich.console import Console, Group
+from rich.console import Group
 from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
 from millstream.broker.tools.cli.cluster_state import ClusterState, PartitionState
 from millstream.broker.tools.cli.output import counted, say
+from millstream.broker.tools.terminal import literal_console
 
 # Rows of the partition table. A small terminal shows fewer; the hidden partitions are summarised in one line.
 ROWS_MAX = 30
@@ -79,7 +80,7 @@ class LiveScreen:
     """A table that is updated in place. Below it are the latest messages and the prompt."""
 
     def __init__(self, help: str) -> None:
-        self._console = Console(highlight=False)
+        self._console = literal_console()
         self._help = help
         self._state = ClusterState({})
         self._messages: deque[str] = deque(maxlen=MESSAGES_SHOWN)

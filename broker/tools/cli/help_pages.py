@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import inspect
 import textwrap
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import Enum
-from typing import TYPE_CHECKING, Any, get_args, get_type_hints
+from typing import TYPE_CHECKING, Any, get_args
 
 from typer.core import TyperArgument, TyperCommand, TyperGroup, TyperOption
+
+from millstream.broker.tools.terminal import literal_console
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -60,22 +62,24 @@ class HelpGroup(TyperGroup):
 
 def parameter_rows(command: HelpCommand | HelpGroup) -> list[Row]:
     """The name and explanation of each argument and option, for the reference of commands."""
-    hints = get_type_hints(command.callback) if command.callback else {}
+    hints = _types_of(command.callback) if command.callback else {}
     parameters: list[Any] = [each for each in command.params if not getattr(each, "hidden", False)]
     arguments = [(_argument_name(each), each) for each in parameters if isinstance(each, TyperArgument)]
     options = [(_names(each, hints.get(each.name or "")), each) for each in parameters if isinstance(each, TyperOption)]
     return [(name, _explanation(each)) for name, each in (*arguments, *options)]
 
 
-def _print_help(command: HelpCommand | HelpGroup, context: Any, *, commands: Sequence[Row]) -> None:
-    # Imported late: most commands print no help.
-    from rich.console import Console
+def _types_of(callback: Callable[..., Any]) -> dict[str, Any]:
+    """From the signature, because from Python 3.14 on, typer's wrapper lacks annotations that were assigned."""
+    return {name: each.annotation for name, each in inspect.signature(callback, eval_str=True).parameters.items()}
 
-    console = Console(highlight=False, markup=False, emoji=False)
+
+def _print_help(command: HelpCommand | HelpGroup, context: Any, *, commands: Sequence[Row]) -> None:
+    console = literal_console()
     console.print(" ".join(["Usage:", context.command_path, *command.collect_usage_pieces(context)]), style="bold")
     _print_text(console, command.help or "")
     console.print()
-    hints = get_type_hints(command.callback) if command.callback else {}
+    hints = _types_of(command.callback) if command.callback else {}
     parameters: list[Any] = [each for each in command.get_params(context) if not getattr(each, "hidden", False)]
     arguments = [each for each in parameters if isinstance(each, TyperArgument)]
     options = [each for each in parameters if not isinstance(each, TyperArgument)]

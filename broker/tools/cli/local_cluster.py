@@ -36,6 +36,7 @@ from millstream.broker.platform.data_directory import write_private
 from millstream.broker.tools.cli.local_ports import HttpPorts, ReservedPorts
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import counted, os_error_text
+from millstream.broker.tools.python_command import python_command
 from millstream.wal import StorageError
 
 if TYPE_CHECKING:
@@ -53,10 +54,6 @@ SECURITY_DIRECTORY = "security"
 OPEN_FILES_MAX = 4096
 # From Linux's <sys/prctl.h>.
 PR_SET_PDEATHSIG = 1
-# The Python program that runs a node on macOS. It imports Millstream from the same place as its parent.
-_PROGRAM = (
-    "import sys; sys.path.append({!r}); from millstream.broker.tools.cli.local_cluster import {function}; {function}()"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -359,8 +356,9 @@ def _load_program_again(properties: Path, *descriptors: int) -> None:
     """Replace the program of this process by a new one, which runs `run_loaded_node`. Never returns."""
     for each in descriptors:
         os.set_inheritable(each, True)
-    program = _PROGRAM.format(str(Path(__file__).parents[4]), function=run_loaded_node.__name__)
-    os.execv(sys.executable, [sys.executable, "-P", "-c", program, str(properties), *map(str, descriptors)])
+    os.execv(
+        sys.executable, [*python_command(__name__, run_loaded_node.__name__), str(properties), *map(str, descriptors)]
+    )
 
 
 def run_loaded_node() -> None:

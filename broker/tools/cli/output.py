@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from millstream.broker.text import plain_text, with_full_stop
+from millstream.broker.tools.terminal import literal_console
 from millstream.protocol import KafkaError
 
 Row = Mapping[str, Any]
@@ -85,7 +86,7 @@ def show_rows(rows: Sequence[Row], *, columns: Mapping[str, str], as_json: bool,
     elif not rows:
         say(empty)
     elif sys.stdout.isatty():
-        _show_rich_table(rows, columns)
+        _show_terminal_table(rows, columns)
     else:
         _show_plain_table(rows, columns)
 
@@ -135,38 +136,44 @@ def progress_bar(what: str, *, total: int | None) -> Iterator[Callable[[int], No
     if not sys.stderr.isatty() or (total is None and sys.stdin.isatty()):
         yield lambda size: None
         return
-    from rich.console import Console
     from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
     bar = Progress(
-        TextColumn("{task.description}"),
+        TextColumn("{task.description}", markup=False),
         BarColumn(),
         TextColumn("{task.percentage:>3.0f} %" if total else "{task.completed:,.0f}"),
         TimeElapsedColumn(),
-        console=Console(stderr=True),
+        console=literal_console(stderr=True),
         transient=True,
     )
     with bar:
-        task = bar.add_task(what, total=total)
+        task = bar.add_task(plain_text(what), total=total)
         yield lambda size: bar.advance(task, size)
 
 
-def _show_rich_table(rows: Sequence[Row], columns: Mapping[str, str]) -> None:
-    from rich.console import Console
-    from rich.table import Table
+def _show_terminal_table(rows: Sequence[Row], columns: Mapping[str, str]) -> None:
+    """Each row is one line, however long. The terminal wraps it, so that a name can be copied in one piece."""
+    from rich.cells import cell_len
 
-    table = Table(box=None, header_style="bold", pad_edge=False)
-    for key, heading in columns.items():
-        numbers = all(isinstance(row[key], int | None) and not isinstance(row[key], bool) for row in rows)
-        table.add_column(heading, justify="right" if numbers else "left", overflow="fold")
-    for row in rows:
-        table.add_row(*(format_cell(row[key]) for key in columns))
-    Console(highlight=False, markup=False).print(table)
+    lines = _cells(rows, columns)
+    for index, key in enumerate(columns):
+        has_numbers = all(isinstance(row[key], int | None) and not isinstance(row[key], bool) for row in rows)
+        width = max(cell_len(line[index]) for line in lines)
+        for line in lines:
+            padding = " " * (width - cell_len(line[index]))
+            line[index] = padding + line[index] if has_numbers else line[index] + padding
+    heading, *others = ["  ".join(line).rstrip() for line in lines]
+    literal_console().print(heading, style="bold", soft_wrap=True)
+    show(*others)
 
 
 def _show_plain_table(rows: Sequence[Row], columns: Mapping[str, str]) -> None:
     """Aligned columns for pipes and files: no colours, no truncated cells."""
-    lines = [list(columns.values()), *([format_cell(row[key]) for key in columns] for row in rows)]
+    lines = _cells(rows, columns)
     widths = [max(len(line[index]) for line in lines) for index in range(len(columns))]
     for line in lines:
         print("  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip())
+
+
+def _cells(rows: Sequence[Row], columns: Mapping[str, str]) -> list[list[str]]:
+    return [list(columns.values()), *([format_cell(row[key]) for key in columns] for row in rows)]

@@ -10,15 +10,13 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from typing import Any
 
 from millstream.broker.tools.processes.channel import Channel
+from millstream.broker.tools.python_command import python_command
 
 # From Linux's <sys/prctl.h>.
 PR_SET_PDEATHSIG = 1
-# The child's `python -c` program. It extends sys.path, so that the child finds the parent's millstream package.
-_PROGRAM = "import sys; sys.path.append({!r}); from {} import main; main()"
 # Only the supervisor reports to the service manager.
 _NOT_INHERITED = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
 
@@ -28,10 +26,9 @@ class Child:
 
     def __init__(self, module: str, title: str) -> None:
         own, other = socket.socketpair()
-        program = _PROGRAM.format(str(Path(__file__).parents[4]), module)
         with other:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-c", program, title, str(other.fileno())],
+                [*python_command(module), title, str(other.fileno())],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 pass_fds=[other.fileno()],

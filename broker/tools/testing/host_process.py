@@ -10,9 +10,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
-# Runs the host with the code that the test uses, wherever it was imported from. `-P` keeps the modules of the test's
-# directory out of the way.
-_PROGRAM = "import sys; sys.path.append({!r}); from millstream.broker.tools.testing.host import main; main()"
+from millstream.broker.tools.python_command import python_command
 
 
 class ClusterError(Exception):
@@ -85,9 +83,8 @@ class HostProcess:
 
 
 def start_host(log: IO[bytes]) -> subprocess.Popen[bytes]:
-    program = _PROGRAM.format(str(Path(__file__).parents[4]))  # the directory of the package millstream
     return subprocess.Popen(
-        [sys.executable, "-P", "-c", program],
+        python_command("millstream.broker.tools.testing.host"),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=log,

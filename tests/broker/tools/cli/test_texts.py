@@ -18,8 +18,9 @@ from millstream.broker.client.line_files import read_lines
 from millstream.broker.tools.cli.cluster_screen import PlainScreen
 from millstream.broker.tools.cli.cluster_state import ClusterState
 from millstream.broker.tools.cli.options import parse_partitions, parse_settings, parse_time_ms
-from millstream.broker.tools.cli.output import format_cell, show_json
+from millstream.broker.tools.cli.output import format_cell, show_json, show_rows
 from millstream.broker.tools.cli.record_formats import Format, formatter, parse_format
+from millstream.broker.tools.terminal import literal_console
 from millstream.protocol.partitioner import murmur2
 from millstream.protocol.records import Record
 
@@ -176,3 +177,14 @@ def test_state_of_a_cluster_has_a_line_for_each_node_when_stderr_is_no_terminal(
     """Regression: the line breaks were escaped."""
     PlainScreen().show(ClusterState({1: "running", 2: "stopped"}, controller=1))
     assert capfd.readouterr().err == "node 1: running\nnode 2: stopped\ncontroller: 1\n"
+
+
+@pytest.mark.parametrize("name", ["shop:email:sender", "[bold]a[/b]", "组.", "orders." * 30])
+def test_name_is_whole_and_unchanged_in_a_table_on_a_narrow_terminal(name, capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+
+    show_rows([{"group": name, "lag": 7}], columns={"group": "GROUP", "lag": "LAG"}, as_json=False)
+    literal_console().print(name, soft_wrap=True)
+
+    assert [line.split() for line in capsys.readouterr().out.splitlines()[1:]] == [[name, "7"], [name]]
