@@ -1,11 +1,15 @@
-# Sourced by the other scripts. Creates the virtual environment .venv and installs this project in it. Updates it if
-# pyproject.toml has changed or the checkout was moved, and compiles the hot modules again if they have changed.
+# Sourced by the other scripts. Creates the virtual environment .venv and installs this project in it. Updates it if the
+# dependencies, the Python or the checkout's place have changed, and compiles the hot modules again if they have changed.
+# It never empties .venv, because users install their own packages there.
+#
+# Python always gets -I or -P, so that it imports nothing from the caller's working directory.
 
 # Without this, bash goes on if Ctrl-C arrives while a command runs that handles the signal itself.
 trap 'exit 130' INT
 
-ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
+ROOT="$(CDPATH="" cd -P "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 VENV="$ROOT/.venv"
+LOCK="$ROOT/scripts/constraints.txt"
 
 fail() {
     printf '%s: %s\n' "$(basename "$0")" "$1" >&2
@@ -16,11 +20,21 @@ case "${OSTYPE:-}" in
     msys* | cygwin*) fail "Millstream does not run on Windows itself: use WSL or Docker" ;;
 esac
 
+# identity_of PYTHON: its installation and the kind of its compiled modules. Fails if it is too old, or does not run.
+identity_of() {
+    "$1" -I -c '
+import importlib.machinery, os, sys
+assert sys.version_info >= (3, 11)
+print(os.path.realpath(sys.base_prefix), importlib.machinery.EXTENSION_SUFFIXES[0])
+' 2>/dev/null
+}
+
+# find_python: the Python for .venv. It is outside of all virtual environments, because the active one may be .venv.
 find_python() {
     local candidate
-    for candidate in ${PYTHON:+"$PYTHON"} python3 python3.15 python3.14 python3.13 python3.12 python3.11; do
-        if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
-            command -v "$candidate"
+    for candidate in ${PYTHON:+"$PYTHON"} "$VENV/bin/python" python3 python3.{15,14,13,12,11}; do
+        if identity_of "$candidate" > /dev/null; then
+            "$candidate" -I -c 'import sys; print(sys._base_executable)'
             return
         fi
     done
@@ -28,34 +42,56 @@ find_python() {
 Install it, or give its path: PYTHON=/path/to/python3.12 $0"
 }
 
-# is_current STAMP: whether the installation matches pyproject.toml and the checkout's path, and its Python still works.
-is_current() {
-    [ -f "$1" ] && cmp -s "$ROOT/pyproject.toml" "$1" \
-        && [ "$(cat "$VENV/millstream-root" 2>/dev/null)" = "$ROOT" ] \
-        && "$VENV/bin/python" -c '' 2>/dev/null
+# is_usable: whether .venv was made for this checkout, and for the wanted Python.
+is_usable() {
+    local wanted="" present
+    if [ -n "${PYTHON:-}" ] && ! wanted="$(identity_of "$PYTHON")"; then
+        echo "Warning: PYTHON=$PYTHON is not used, because it is no Python 3.11 or newer." >&2
+    fi
+    # After an upgrade of the system's Python, the link still works, but that version has no packages here.
+    [ "$(cat "$VENV/millstream-root" 2>/dev/null)" -ef "$ROOT" ] \
+        && present="$(identity_of "$VENV/bin/python")" && [ "${wanted:-$present}" = "$present" ] \
+        && "$VENV/bin/python" -I -c 'import pip' 2>/dev/null
+}
+
+# create_environment PYTHON: of an existing one, it replaces only what belongs to the former Python or place.
+create_environment() {
+    if [ -d "$VENV/lib" ]; then
+        echo "      packages that you have added stay, but may have to be installed again for this Python or place" >&2
+        touch "$VENV"/millstream-reinstall-{build,program,test}
+    fi
+    rm -rf "$VENV"/millstream-{root,parsers,installed-*} "$VENV"/{pyvenv.cfg,bin/activate,bin/activate.*} \
+        "$VENV"/bin/python{,3,3.[0-9]*} "$VENV"/lib/*/site-packages/pip{,-[0-9]*.dist-info}
+    # The module venv refuses a link, such as one to another disk.
+    mkdir -p "$VENV" && "$1" -I -m venv "$(cd -P "$VENV" && pwd)" \
+        || fail "cannot create a virtual environment; on Debian and Ubuntu, install python3-venv"
+    printf '%s' "$ROOT" > "$VENV/millstream-root"
+}
+
+inputs_of_installation() {
+    cat "$ROOT/pyproject.toml" "$LOCK" | cksum
+}
+
+# is_installed WHAT: whether the present dependencies of the "program" or the "test" are installed.
+is_installed() {
+    [ "$(cat "$VENV/millstream-installed-$1" 2>/dev/null)" = "$(inputs_of_installation)" ]
 }
 
 # ensure_environment [EXTRAS]: EXTRAS is "test" to include the dependencies of the tests.
 ensure_environment() {
-    local extras="${1:-}"
+    local extras="${1:-}" step=1 steps=2 force="" python
     local stamp="$VENV/millstream-installed-${extras:-program}"
     if [ "$(readlink "$VENV")" = .venv-free-threaded ]; then
         rm "$VENV"  # An earlier version of this script made that link. Other links are the user's.
     fi
-    # An environment for the tests includes everything that the program needs.
-    if is_current "$stamp" || is_current "$VENV/millstream-installed-test"; then
-        ensure_parsers
-        return
-    fi
-    local step=1 steps=2 force=""
-    if [ "$(cat "$VENV/millstream-root" 2>/dev/null)" != "$ROOT" ] || ! "$VENV/bin/python" -c '' 2>/dev/null; then
-        local python
+    if ! is_usable; then
         python="$(find_python)" || exit 1
         steps=3
         echo "[$((step++))/$steps] Creating ${VENV##*/} with $("$python" --version) ..." >&2
-        "$python" -m venv --clear "$VENV" || fail "cannot create a virtual environment; on Debian and Ubuntu, \
-install python3-venv"
-        printf '%s' "$ROOT" > "$VENV/millstream-root"
+        create_environment "$python"
+    elif is_installed "${extras:-program}" || is_installed test; then  # the tests need all that the program needs
+        ensure_parsers
+        return
     fi
     # A build from before this environment may be that of another system.
     [ -f "$VENV/millstream-parsers" ] || force=--force
@@ -73,25 +109,36 @@ install python3-venv"
     echo "      installed the dependencies" >&2
     wait_for_compiler
     rm -f "$stamp"  # copies of the environment may share the file by a hard link
-    cp "$ROOT/pyproject.toml" "$stamp"
+    inputs_of_installation > "$stamp"
 }
 
 # pip_install ARGUMENTS: leaves the bytecode to the first import, if Python may write it. Most modules are never used.
 pip_install() {
     local bytecode=--no-compile
     [ -z "${PYTHONDONTWRITEBYTECODE:-}" ] || bytecode=--compile
-    "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check "$bytecode" "$@" >&2
+    "$VENV/bin/python" -P -m pip install --quiet --disable-pip-version-check "$bytecode" "$@" >&2
 }
 
-# install_listed WHAT [ARGUMENTS]: installs what pyproject.toml lists for the "build", the "program", or it and an extra.
-install_listed() {
-    "$VENV/bin/python" -c '
+# listed WHAT: what pyproject.toml lists for the "build", the "program", or it and an extra.
+listed() {
+    "$VENV/bin/python" -I -c '
 import sys, tomllib
 what, file = sys.argv[1], tomllib.load(sys.stdin.buffer)
 program = file["project"]["dependencies"] + file["project"]["optional-dependencies"].get(what, [])
 print(*(file["build-system"]["requires"] if what == "build" else program), sep="\n")
-' "$1" < "$ROOT/pyproject.toml" > "$VENV/millstream-requirements" \
-        && pip_install --requirement "$VENV/millstream-requirements" "${@:2}"
+' "$1" < "$ROOT/pyproject.toml"
+}
+
+# install_listed WHAT [ARGUMENTS]: installs that in the locked versions, or else in any that pyproject.toml allows.
+install_listed() {
+    local arguments=(--requirement "$VENV/millstream-requirements" "${@:2}")
+    [ ! -f "$VENV/millstream-reinstall-$1" ] || arguments+=(--force-reinstall)
+    listed "$1" > "$VENV/millstream-requirements" || return
+    if ! pip_install --constraint "$LOCK" "${arguments[@]}"; then
+        echo "      cannot install the versions in scripts/${LOCK##*/}; trying others that pyproject.toml allows" >&2
+        pip_install "${arguments[@]}" || return
+    fi
+    rm -f "$VENV/millstream-reinstall-$1"
 }
 
 # start_compiler [--force]: compiles the modules that have changed, or all, in the background. Sets COMPILER to its pid.
@@ -109,8 +156,8 @@ wait_for_compiler() {
     trap 'exit 130' INT
     rm -rf "$VENV/millstream-build" "$VENV/millstream-parsers"
     inputs_of_parsers > "$VENV/millstream-parsers"
-    local check='import sys, millstream.compiled as compiled; sys.exit(not compiled.is_compiled())'
-    if ! (cd "$ROOT" && MILLSTREAM_NO_EXTENSIONS="" "$VENV/bin/python" -c "$check"); then
+    local check='import runpy, sys; sys.exit(not runpy.run_path(sys.argv[1])["is_compiled"]())'
+    if ! MILLSTREAM_NO_EXTENSIONS="" "$VENV/bin/python" -I -c "$check" "$ROOT/millstream/compiled.py"; then
         echo "      not compiled, so the sources run. The reason is in $VENV/millstream-build.log" >&2
     fi
 }
@@ -125,7 +172,7 @@ inputs_of_parsers() {
         done
         command -v "${CC:-cc}" || true
         compgen -G "$ROOT/protocol/*.so" > /dev/null \
-            || "$VENV/bin/python" -c 'import os, sysconfig; print(os.path.exists(sysconfig.get_config_h_filename()))'
+            || "$VENV/bin/python" -I -c 'import os, sysconfig; print(os.path.exists(sysconfig.get_config_h_filename()))'
     } | cksum
 }
 

@@ -7,9 +7,15 @@ import shutil
 import signal
 import subprocess
 import sys
+import sysconfig
+import tomllib
+import venv
+from importlib.metadata import version
+from itertools import chain
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 
 ENVIRONMENT = Path(__file__).parents[2] / "scripts" / "environment.sh"
 
@@ -27,23 +33,106 @@ def test_script_ends_when_interrupted_during_a_command_that_succeeds() -> None:
     assert (result.returncode, result.stdout) == (130, "")
 
 
-def test_environment_is_used_when_the_user_has_linked_it_from_another_disk(tmp_path: Path) -> None:
-    (tmp_path / "disk" / "bin").mkdir(parents=True)
-    (tmp_path / "disk" / "bin" / "python").symlink_to(sys.executable)
-    (tmp_path / ".venv").symlink_to("disk")
-    script = f"""
-        source '{ENVIRONMENT}'
-        VENV='{tmp_path}/.venv'
+@pytest.fixture
+def checkout(tmp_path):
+    """A checkout with the scripts and a .venv that counts as installed. It has a package of the user."""
+    root = tmp_path / "checkout"
+    for name in ("scripts", "broker", "protocol"):
+        (root / name).mkdir(parents=True)
+    shutil.copy(ENVIRONMENT, root / "scripts")
+    (root / "scripts" / "constraints.txt").touch()
+    (root / "pyproject.toml").write_text('[project]\ndependencies = ["pip>=1"]\noptional-dependencies = {}')
+    venv.create(root / ".venv", symlinks=True)
+    (packages_of(root) / "pip").mkdir()
+    (packages_of(root) / "of_the_user.py").touch()
+    stamps = """
         printf '%s' "$ROOT" > "$VENV/millstream-root"
-        cp "$ROOT/pyproject.toml" "$VENV/millstream-installed-program"
+        inputs_of_installation > "$VENV/millstream-installed-program"
         inputs_of_parsers > "$VENV/millstream-parsers"
-        PIP_NO_INDEX=1 ensure_environment
     """
+    assert shell(root, stamps) == (0, "")
+    return root
 
-    result = subprocess.run(["bash", "-c", script], capture_output=True, text=True)
 
-    assert (result.returncode, result.stderr) == (0, "")
-    assert (tmp_path / ".venv").is_symlink()
+def packages_of(root):
+    return next(root.glob(".venv/lib/python3.*/site-packages"))
+
+
+def shell(root, script, **variables):
+    """The exit status and the messages."""
+    command = ["bash", "-euc", f"source '{root}/scripts/environment.sh'; {script}"]
+    environment = {**os.environ, "PIP_NO_INDEX": "1", "PYTHON": "", **variables}
+    result = subprocess.run(command, env=environment, cwd=root.parent, capture_output=True, text=True)
+    return result.returncode, result.stderr
+
+
+def test_environment_is_used_when_the_user_has_linked_it_from_another_disk(checkout, tmp_path):
+    (checkout / ".venv").symlink_to((checkout / ".venv").rename(tmp_path / "disk"))
+
+    assert shell(checkout, "ensure_environment") == (0, "")
+    assert (checkout / ".venv").is_symlink()
+
+
+def test_environment_is_used_when_the_checkout_is_reached_through_a_link(checkout, tmp_path):
+    (tmp_path / "link").symlink_to(checkout)
+    (tmp_path / "pip.py").write_text("raise SystemExit('imported from the working directory')")
+
+    assert shell(tmp_path / "link", "ensure_environment", PYTHON=sys.executable) == (0, "")
+
+
+def test_environment_is_unusable_when_its_packages_belong_to_another_python(checkout):
+    packages_of(checkout).parent.rename(checkout / ".venv" / "lib" / "python3.10")
+
+    assert shell(checkout, "is_usable") == (1, "")
+
+
+def test_environment_is_unusable_when_another_python_is_wanted(checkout, tmp_path):
+    other = tmp_path / "python"
+    other.write_text("#!/bin/sh\necho /usr .cpython-399.so\n")
+    other.chmod(0o755)
+
+    assert shell(checkout, "is_usable", PYTHON=str(other)) == (1, "")
+
+
+def test_wanted_python_is_named_when_it_does_not_run(checkout):
+    status, said = shell(checkout, "ensure_environment", PYTHON="no-such-python")
+
+    assert status == 0
+    assert "PYTHON=no-such-python is not used" in said
+
+
+@pytest.mark.exhaustive
+def test_packages_of_the_user_stay_when_the_checkout_was_moved(checkout, tmp_path):
+    moved = checkout.rename(tmp_path / "with space")
+    assert shell(moved, "is_usable") == (1, "")
+
+    status, said = shell(moved, 'create_environment "$(find_python)"; is_usable; "$VENV/bin/pip" --version')
+
+    assert status == 0, said
+    assert (packages_of(moved) / "of_the_user.py").exists()
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("is_available", [True, False])
+def test_ranges_are_used_only_when_a_locked_version_is_missing(checkout, is_available):
+    (checkout / "scripts" / "constraints.txt").write_text(f"pip=={version('pip') if is_available else 999}")
+    (packages_of(checkout) / "tools.pth").write_text(sysconfig.get_path("purelib"))
+
+    status, said = shell(checkout, "install_listed program")
+
+    assert status == 0, said
+    assert ("trying others" not in said) == is_available
+
+
+def test_lock_has_an_allowed_version_of_every_dependency():
+    file = tomllib.loads((ENVIRONMENT.parents[1] / "pyproject.toml").read_text())
+    extras = chain.from_iterable(file["project"]["optional-dependencies"].values())
+    lines = ENVIRONMENT.with_name("constraints.txt").read_text().splitlines()
+    pins = [line.split()[0].split("==") for line in lines if not line.startswith("#")]
+
+    for wanted in map(Requirement, [*file["build-system"]["requires"], *file["project"]["dependencies"], *extras]):
+        locked = [number for name, number in pins if name == wanted.name]
+        assert locked and all(number in wanted.specifier for number in locked), f"run scripts/lock for {wanted}"
 
 
 @pytest.mark.exhaustive

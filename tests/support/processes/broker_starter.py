@@ -28,7 +28,6 @@ PRELOADED = (
     "millstream.broker.tools.cli.serve",
     "millstream.broker.tools.cli.node_log",
     "millstream.broker.node.process",
-    "millstream.broker.platform.write_loop",
     "millstream.broker.controller.mirrors",
     "millstream.broker.extensions.admin.admin_port",
     "millstream.broker.extensions.faults.control",
