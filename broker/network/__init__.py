@@ -26,7 +26,13 @@ from millstream.broker.network.peer_dialer import OtherCluster, PeerRefused
 from millstream.broker.network.peer_link import Address, PeerUnreachable
 from millstream.broker.network.peer_versions import PeerVersions, identity_field, incarnation_in
 from millstream.broker.network.peer_watch import PeerWatch
-from millstream.broker.network.pending_response import Encoder, Frame, PendingResponse, ResponseConnection
+from millstream.broker.network.pending_response import (
+    Encoder,
+    Frame,
+    PendingResponse,
+    ResponseConnection,
+    admit_produce,
+)
 from millstream.broker.network.request_budget import RequestBudget
 from millstream.broker.network.served_apis import Api, BeginFast, error_response
 from millstream.broker.network.tls import TlsRules
@@ -59,6 +65,7 @@ __all__ = [
     "RequestBudget",
     "ResponseConnection",
     "TlsRules",
+    "admit_produce",
     "error_response",
     "identity_field",
     "incarnation_in",

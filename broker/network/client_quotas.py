@@ -1,7 +1,10 @@
 """Enforces the quotas of clients on this node (broker/security/quotas.py has the rules).
 
-The dispatcher reports each complete response to `throttle_ms`. If the client exceeded a quota, the response leaves at
-once and names the throttle time. Then its connection is muted for that time (KIP-219). Nothing is refused or lost.
+A client that exceeds a quota is still served, and the response names the throttle time. Its connection is muted for
+that time (KIP-219). Nothing is refused or lost.
+
+A request must count before the next one of its connection starts. Produce requests and offset commits overlap, so they
+mute the connection when they are admitted. For all other requests, the response is early enough.
 
 Usage is counted on each node for itself. Requests of other nodes are exempt.
 """
@@ -11,6 +14,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from math import inf
 
 from millstream.broker.network.login_settings import NodeUsers
 from millstream.broker.platform.clock import Clock
@@ -29,7 +33,6 @@ from millstream.broker.security import (
     find_ip_quota,
     find_quota,
 )
-from millstream.protocol.messages.produce import ProduceResponse
 
 # The most usage meters that are kept, because clients can invent any number of client ids. At the limit, meters are
 # dropped, and the recent usage of their clients is forgotten.
@@ -51,7 +54,7 @@ class _Limit:
 class ClientQuotas:
     """Measures the usage of clients, and computes their throttle times.
 
-    Without quotas, `are_set` and `limit_time` are False, and the other methods are not called."""
+    Without quotas, `are_set` and `limit_time` are False, and requests are not counted."""
 
     def __init__(
         self,
@@ -93,20 +96,26 @@ class ClientQuotas:
         self.are_set = any(entity.ip is None for entity in quotas)
         self.limit_time = any(QuotaKey.REQUEST_PERCENTAGE in values for values in quotas.values())
 
-    def throttle_ms(self, session: Session, response: object, request_bytes: int) -> int:
-        """Count a request whose response is complete. Returns for how long its client is throttled.
+    def response_throttle_ms(self, session: Session, response: object) -> int:
+        """For how long the client of a complete response is throttled.
 
-        `response` is None for produce requests with acks=0. The result is never below a throttle time that the response
-        already has. A fetch response gets such a time before it is encoded. A response to a topic change gets it from
-        the controller."""
+        The result is never below a throttle time that the response already has. A fetch response gets such a time
+        before it is encoded. A response to a topic change gets it from the controller."""
         if self.is_node(session):
             return 0
-        throttle_ms: int = getattr(response, "throttle_time_ms", 0)
-        if response is None or isinstance(response, ProduceResponse):
-            throttle_ms = max(throttle_ms, self._record(session, QuotaKey.PRODUCER_BYTE_RATE, request_bytes))
-        if self.limit_time and response is not None:
-            throttle_ms = max(throttle_ms, self._time_throttle_ms(session))
-        return throttle_ms
+        return max(getattr(response, "throttle_time_ms", 0), self.time_throttle_ms(session))
+
+    # --- produce requests --------------------------------------------------------------------------------------
+
+    def produce_throttle_ms(self, session: Session, request_bytes: int) -> int:
+        """Count the bytes of a produce request that is being admitted, and return the throttle time."""
+        return 0 if self.is_node(session) else self._record(session, QuotaKey.PRODUCER_BYTE_RATE, request_bytes)
+
+    def produce_rate(self, session: Session) -> float:
+        """The bytes per second that the client may produce. Infinite without such a quota."""
+        is_exempt = not self.are_set or self.is_node(session)
+        limit = None if is_exempt else self._limit(session, QuotaKey.PRODUCER_BYTE_RATE)
+        return inf if limit is None else limit.rate
 
     # --- fetches -----------------------------------------------------------------------------------------------
 
@@ -124,7 +133,7 @@ class ClientQuotas:
         if self.is_node(session):
             return 0
         limit = self._limit(session, QuotaKey.CONSUMER_BYTE_RATE)
-        throttle_ms = self._time_throttle_ms(session) if self.limit_time else 0
+        throttle_ms = self.time_throttle_ms(session)
         if limit is None or not response_bytes:
             return throttle_ms
         now_ms = self._clock.monotonic_ms()
@@ -153,7 +162,10 @@ class ClientQuotas:
         if limit is not None:
             limit.meter.record((self.working_ns() - began_ns) * _PERCENT_PER_NS, self._clock.monotonic_ms())
 
-    def _time_throttle_ms(self, session: Session) -> int:
+    def time_throttle_ms(self, session: Session) -> int:
+        """The throttle time for what `record_time` has counted so far."""
+        if not self.limit_time or self.is_node(session):
+            return 0
         limit = self._limit(session, QuotaKey.REQUEST_PERCENTAGE)
         if limit is None:
             return 0

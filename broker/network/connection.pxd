@@ -11,7 +11,7 @@ cdef class Connection:
     cdef readonly object _in_flight, _lingering, _reader, _transport, _unsent, _waiting
     cdef readonly bint _client_reads, _reading_paused
     cdef object _budget, _closing, _last_active_ms, _long_work, _unmuting
-    cdef bint _draining, _flush_scheduled, _is_encrypted, _is_postponed, _reads_no_more
+    cdef bint _draining, _flush_scheduled, _is_encrypted, _is_postponed, _is_refusing, _reads_no_more
     cdef int64_t _free_bytes_max, _sent_parts, _waiting_bytes
 
     @cython.locals(end=int64_t)

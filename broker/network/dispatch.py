@@ -20,7 +20,7 @@ from millstream.broker.network.connection import Connection
 from millstream.broker.network.fast_routes import FastRoutes
 from millstream.broker.network.handler_calls import HandlerCalls
 from millstream.broker.network.limited_warnings import LimitedWarnings
-from millstream.broker.network.pending_response import PendingResponse, ResponseConnection
+from millstream.broker.network.pending_response import PendingResponse
 from millstream.broker.network.produce_bursts import ProduceBursts
 from millstream.broker.network.request_budget import RequestBudget
 from millstream.broker.network.served_apis import Api, Route, unsupported_version_response
@@ -147,7 +147,7 @@ class Dispatcher:
         try:
             header, position = decode_request_header(frame)
         except ProtocolError as error:
-            connection.close_with_warning(f"its request header is malformed ({error})")
+            connection.refuse_request(f"its request header is malformed ({error})")
             return
         key, version = header.api_key, header.api_version
         route = self._routes.get((key, version)) or self._route(key, version)
@@ -169,7 +169,7 @@ class Dispatcher:
                     request, _ = decoding.result()
                     decoding = None
         except ProtocolError as error:
-            self._close_malformed(connection, context, error)
+            connection.refuse_request(self._describe_malformed(context, error))
             return
         pending = self.begin_response(connection, key, version, header.correlation_id, len(frame))
         if decoding is None:
@@ -197,7 +197,7 @@ class Dispatcher:
         try:
             request, _ = await decoding
         except ProtocolError as error:
-            self._close_malformed(pending.connection, context, error)
+            pending.connection.close_with_warning(self._describe_malformed(context, error))
             return
         self._calls.handle(pending, route, context, request)
         # A produce request that has arrived during the decoding need not wait for this response.
@@ -224,12 +224,12 @@ class Dispatcher:
         """
         api = self._apis.get(key)
         if api is None:
-            connection.close_with_warning(f"API key {key} is not served (see ApiVersions)")
+            connection.refuse_request(f"API key {key} is not served (see ApiVersions)")
             return
         served = 0 if key == ApiKey.API_VERSIONS else min(max(version, api.min_version), api.max_version)
         response = unsupported_version_response(api)
         if response is None:
-            connection.close_with_warning(
+            connection.refuse_request(
                 f"{api.key.name} v{version} is not served, only v{api.min_version} to v{api.max_version}",
             )
             return
@@ -243,9 +243,8 @@ class Dispatcher:
         connection.add_pending(pending)
         pending.respond(response)
 
-    def _close_malformed(self, connection: ResponseConnection, context: RequestContext, error: ProtocolError) -> None:
-        name = self._apis[context.api_key].key.name
-        connection.close_with_warning(f"its {name} v{context.api_version} request is malformed ({error})")
+    def _describe_malformed(self, context: RequestContext, error: ProtocolError) -> str:
+        return f"its {self._apis[context.api_key].key.name} v{context.api_version} request is malformed ({error})"
 
     # --- sending: the responses of an event-loop iteration share one write for each connection -----------------
 

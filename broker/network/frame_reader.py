@@ -70,7 +70,7 @@ class FrameReceiver(Protocol):
 
     def drop_stalled(self) -> None: ...
 
-    def close_with_warning(self, reason: str) -> None: ...
+    def refuse_next_frame(self, reason: str) -> None: ...
 
     def eof_received(self) -> bool: ...
 
@@ -99,6 +99,7 @@ class FrameReader:
         self._is_buffered = False
         # The transport, until its buffers are limited at the first large request or response.
         self._unlimited: asyncio.BaseTransport | None = None
+        self._has_fixed_buffer = False
 
     def begin(self, transport: asyncio.BaseTransport) -> None:
         """Call it when the connection is the transport's protocol."""
@@ -133,8 +134,9 @@ class FrameReader:
         while end - position >= 4:
             (size,) = _unpack_size(data, position)
             if not FRAME_BYTES_MIN <= size <= self._frame_bytes_max:
-                connection.close_with_warning(describe_invalid_size(size, self._frame_bytes_max))
-                return
+                connection.refuse_next_frame(describe_invalid_size(size, self._frame_bytes_max))
+                end = position
+                break
             start = position + 4
             if end - start < size:
                 break
@@ -247,10 +249,19 @@ class FrameReader:
         if (limit_encrypted := getattr(transport, "set_read_buffer_limits", None)) is not None:
             limit_encrypted(high=1, low=0)
         if not self._budget.lets_socket_grow(self.account) and (connected := transport.get_extra_info("socket")):
+            self.fix_receive_buffer(transport)
             with suppress(OSError):  # the client has reset the connection
-                connected.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, FIXED_SOCKET_BYTES)
                 if hasattr(socket, "TCP_NOTSENT_LOWAT"):
                     connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 2 * FIXED_SOCKET_BYTES)
+
+    def fix_receive_buffer(self, transport: asyncio.BaseTransport) -> None:
+        """Keep the socket's receive buffer at `FIXED_SOCKET_BYTES`. This cannot be undone."""
+        if self._has_fixed_buffer or transport.is_closing():
+            return
+        self._has_fixed_buffer = True
+        if connected := transport.get_extra_info("socket"):
+            with suppress(OSError):  # the client has reset the connection
+                connected.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, FIXED_SOCKET_BYTES)
 
 
 class _BufferedReads(asyncio.BufferedProtocol):
@@ -285,7 +296,7 @@ class _Ended:
     is_active = False
     unanswered_requests = received_bytes = 0
     data_received = join_burst = frame_received = pause_or_resume_reading = read_by = ignore
-    is_node = client_progress = drop_stalled = close_with_warning = reservation_changed = shorten_reads = ignore
+    is_node = client_progress = drop_stalled = refuse_next_frame = reservation_changed = shorten_reads = ignore
     eof_received = connection_lost = pause_writing = resume_writing = ignore
 
 

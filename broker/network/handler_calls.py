@@ -36,6 +36,8 @@ class HandlerCalls:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def handle(self, pending: PendingResponse, route: Route, context: RequestContext, request: object) -> None:
+        if pending.connection.quotas.are_set:
+            pending.admit(context.api_key, request)
         try:
             result = route.api.handle(self._services, context, request)
             if isinstance(result, Deferred):

@@ -9,6 +9,7 @@ from typing import Any, Protocol
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.request import APPENDED, CloseConnection, Deferred, EncodedResponse, PartlyEncoded, Session
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import DETACHED_BYTES_MIN, Detached, SlicedEncoder
 from millstream.protocol.encoding import Encoder as MessageEncoder
 
@@ -59,7 +60,16 @@ class PendingResponse:
     - empty if no response is sent (acks=0),
     - a list of pieces if it holds long records, which are sent without copying them."""
 
-    __slots__ = ("connection", "correlation_id", "deferred", "encode", "flexible_header", "frame", "request_bytes")
+    __slots__ = (
+        "connection",
+        "correlation_id",
+        "deferred",
+        "encode",
+        "flexible_header",
+        "frame",
+        "request_bytes",
+        "throttle_ms",
+    )
 
     def __init__(
         self,
@@ -77,6 +87,17 @@ class PendingResponse:
         self.frame: Frame | None = None
         # Set if the handler returned a Deferred. The next produce request may then start before this one is answered.
         self.deferred: Deferred | None = None
+        # The time for which the admission of this request has muted the connection.
+        self.throttle_ms = 0
+
+    def admit(self, api_key: int, request: Any) -> None:
+        """Apply the client's quotas now if its next request may start before this one is answered."""
+        connection = self.connection
+        if api_key == ApiKey.PRODUCE:
+            self.throttle_ms = admit_produce(connection, self.request_bytes, request.acks)
+        elif api_key == ApiKey.OFFSET_COMMIT:
+            self.throttle_ms = connection.quotas.time_throttle_ms(connection.session)
+            connection.mute(self.throttle_ms)
 
     def appended(self) -> None:
         """See `RequestContext.on_appended`."""
@@ -148,19 +169,13 @@ class PendingResponse:
         self.respond(CloseConnection(f"the response has more than {RESPONSE_BYTES_MAX} bytes; request fewer elements"))
 
     def _throttle(self, response: Any) -> None:
-        throttle_ms = self.count_usage(response)
-        if throttle_ms and hasattr(response, "throttle_time_ms"):
-            response.throttle_time_ms = throttle_ms
-
-    def count_usage(self, response: object) -> int:
-        """Count the request for the quotas of its client, and mute a client that exceeds one.
-
-        Returns the throttle time for the response, in ms."""
+        if response is None:
+            return
         connection = self.connection
-        throttle_ms = connection.quotas.throttle_ms(connection.session, response, self.request_bytes)
-        if throttle_ms:
-            connection.mute(throttle_ms)
-        return throttle_ms
+        throttle_ms = connection.quotas.response_throttle_ms(connection.session, response)
+        connection.mute(throttle_ms)
+        if (throttle_ms or self.throttle_ms) and hasattr(response, "throttle_time_ms"):
+            response.throttle_time_ms = max(throttle_ms, self.throttle_ms)
 
     def _header(self) -> bytearray:
         out = bytearray(_RESPONSE_PREFIX.pack(0, self.correlation_id))
@@ -174,6 +189,16 @@ class PendingResponse:
         else:
             _SIZE.pack_into(out, 0, len(out) - 4)
             self.frame = out
+
+
+def admit_produce(connection: ResponseConnection, request_bytes: int, acks: int) -> int:
+    """Count a produce request, and mute its connection if the client exceeds a quota. Returns the throttle time."""
+    quotas, session = connection.quotas, connection.session
+    throttle_ms = quotas.produce_throttle_ms(session, request_bytes)
+    if acks:  # as in Kafka, `request_percentage` does not throttle requests without a response
+        throttle_ms = max(throttle_ms, quotas.time_throttle_ms(session))
+    connection.mute(throttle_ms)
+    return throttle_ms
 
 
 def _in_pieces(out: bytearray, detached: list[Detached]) -> list[bytes | memoryview]:

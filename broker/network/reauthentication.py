@@ -1,7 +1,8 @@
 """Logging in again on an open connection (KIP-368, connections.max.reauth.ms).
 
 Before its login expires, the client repeats it as the same user and with the same mechanism. If it does not, its next
-request closes the connection. Connections whose login never expires do not use this module.
+request closes the connection, after the responses to earlier ones. Connections whose login never expires do not use
+this module.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ class Reauthentication:
         if is_valid or data.startswith(_LOGIN_KEYS, start):
             self._dispatcher.dispatch(connection, data, start, end)
         else:
-            connection.close_with_warning("it did not log in again in time (connections.max.reauth.ms)")
+            connection.refuse_request("it did not log in again in time (connections.max.reauth.ms)")
 
     def handshake(self, request: SaslHandshakeRequest) -> SaslHandshakeResponse:
         response = SaslHandshakeResponse(mechanisms=list(self._rules.mechanisms))
@@ -92,11 +93,8 @@ class Reauthentication:
             if exchange.is_complete and exchange.user != self._user:
                 raise LoginFailed("the user is another one than before")
         except LoginFailed as error:
-            host = connection.session.client_host
-            self.closing_warnings.write("client %s: the new login with %s failed: %s", host, self._mechanism, error)
+            connection.refuse_request(f"the new login with {self._mechanism} failed: {error}")
             await asyncio.sleep(self._rules.failure_delay_ms / 1000)  # slows down password guessing
-            connection.drain()
-            connection.stop_reading()
             return SaslAuthenticateResponse(
                 error_code=ErrorCode.SASL_AUTHENTICATION_FAILED,
                 error_message=error.message_for_client(self._mechanism),

@@ -363,7 +363,7 @@ def connections_of_deleted_users_stay_open(patch: pytest.MonkeyPatch) -> None:
 
 
 def quotas_are_not_enforced(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ClientQuotas, "throttle_ms", lambda quotas, session, response, request_bytes: 0)
+    patch.setattr(ClientQuotas, "produce_throttle_ms", lambda quotas, session, request_bytes: 0)
 
 
 def acceptance_of_shared_records_is_not_stored(patch: pytest.MonkeyPatch) -> None:

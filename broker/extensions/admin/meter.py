@@ -134,6 +134,7 @@ class MeasuredResponse(PendingResponse):
         self.request_bytes = request_bytes
         self.frame = None
         self.deferred = None
+        self.throttle_ms = 0
 
     def respond(self, response: object) -> None:
         self.count(response)

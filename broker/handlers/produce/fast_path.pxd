@@ -14,7 +14,7 @@ cdef class FastProduce(PendingProduce):
     cdef public object connection, deferred, frame
     cdef object correlation_id, encode, encoded
     cdef dict corrections
-    cdef int64_t request_bytes
+    cdef int64_t request_bytes, throttle_ms
 
     @cython.locals(place=Py_ssize_t, is_late=bint, partitions=dict, span=tuple)
     cdef list append_all(self, data, list batches, dict local)

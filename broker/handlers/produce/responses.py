@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from millstream.broker.handler_support import Services
 from millstream.broker.log import AppendResult, InvalidRecords
 from millstream.broker.metadata.listener_view import MOVED, LeaderHints
-from millstream.broker.network import PendingResponse
 from millstream.protocol import decode
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import LeaderIdAndEpoch, NodeEndpoint
@@ -23,9 +22,6 @@ HEADER_BYTES = 8
 # The error message that a producer gets with a storage error. It is generic, because a failed write passes only an
 # error code to the requests that wait for it.
 STORAGE_MESSAGE = "the disk of the broker refused the records; `millstream cluster health` and the broker's log say why"
-
-# An empty response to pass to `count_usage`, which only checks its type.
-_RESPONSE = ProduceResponse()
 
 
 def fill_in(response: PartitionProduceResponse, result: AppendResult) -> None:
@@ -80,11 +76,8 @@ def with_corrections(
     return response
 
 
-def with_throttle_time(encoded: bytes, pending: PendingResponse) -> bytes:
-    """Count the request for its client's quotas, and write the throttle time into its response."""
-    throttle_ms = pending.count_usage(_RESPONSE)
-    if not throttle_ms:
-        return encoded
+def with_throttle_time(encoded: bytes, is_flexible: bool, throttle_ms: int) -> bytes:
+    """Write the throttle time into an encoded response."""
     # It is the last field. Only the tagged fields of flexible versions follow.
-    end = len(encoded) - pending.flexible_header
+    end = len(encoded) - is_flexible
     return encoded[: end - 4] + throttle_ms.to_bytes(4, "big") + encoded[end:]

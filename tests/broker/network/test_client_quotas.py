@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
+import socket
 from dataclasses import replace
 
+import pytest
 from support.network.manual_responses import ManualResponses, serve_manual_responses
-from support.network.served import LIMITS, Client, until
+from support.network.served import LIMITS, Client, serve, until
 
-from millstream.broker.network import ClientQuotas
+from millstream.broker.network import Api, ClientQuotas
+from millstream.broker.network.frame_reader import FIXED_SOCKET_BYTES
+from millstream.broker.network.request_budget import READ_BYTES_MAX
 from millstream.broker.request import Session, internal_session
 from millstream.broker.security import DEFAULT, QuotaEntity, QuotaKey, Quotas
-from millstream.protocol import decode
+from millstream.protocol import ApiKey, decode, encode
+from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, OffsetCommitResponse
 from millstream.protocol.messages.groups import HeartbeatResponse
 from millstream.protocol.messages.produce import ProduceResponse
 
@@ -37,7 +43,7 @@ def client(user: str, client_id: str = "app") -> Session:
 
 
 def produce(quotas: ClientQuotas, session: Session, size_bytes: int) -> int:
-    return quotas.throttle_ms(session, ProduceResponse(), size_bytes)
+    return quotas.produce_throttle_ms(session, size_bytes)
 
 
 def test_clients_of_a_user_share_the_quota_of_the_user() -> None:
@@ -64,7 +70,7 @@ def test_requests_of_nodes_are_exempt() -> None:
     node.client_software_name, node.client_software_version = "millstream", "node"
     quotas.record_time(node, 0)
     assert produce(quotas, node, 1000) == 0
-    assert quotas.throttle_ms(client("ANONYMOUS"), HeartbeatResponse(), 0) == 0
+    assert quotas.response_throttle_ms(client("ANONYMOUS"), HeartbeatResponse()) == 0
     assert produce(quotas, internal_session(1), 1000) == 0
     # The console and the metrics fetch records as consumers do.
     assert quotas.fetch_bytes_max(node, 5000) == 5000
@@ -103,13 +109,12 @@ def test_time_of_handlers_is_throttled_for_a_second_at_most() -> None:
     quotas.update({QuotaEntity(None, "app"): {QuotaKey.REQUEST_PERCENTAGE: 10.0}})
     now_ns = 1_000_000_000
     quotas.record_time(client("alice"), 0)
-    assert quotas.throttle_ms(client("bob"), HeartbeatResponse(), 0) == 0
+    assert quotas.response_throttle_ms(client("bob"), HeartbeatResponse()) == 0
     quotas.record_time(client("alice"), 990_000_000)
-    assert quotas.throttle_ms(client("bob"), HeartbeatResponse(), 0) == 100
+    assert quotas.response_throttle_ms(client("bob"), HeartbeatResponse()) == 100
     quotas.record_time(client("alice"), 0)
-    assert quotas.throttle_ms(client("bob"), HeartbeatResponse(), 0) == 1000
+    assert quotas.response_throttle_ms(client("bob"), HeartbeatResponse()) == 1000
     assert quotas.fetch_throttle_ms(client("bob"), 10) == 1000
-    assert quotas.throttle_ms(client("bob"), None, 0) == 0  # acks=0
 
 
 def test_new_connections_of_one_address_are_refused_for_a_second_at_most() -> None:
@@ -170,6 +175,80 @@ def test_muted_client_does_not_delay_others_or_a_shutdown() -> None:
         for connection in served.listener.connections:
             connection.drain()
         await receive_heartbeats(served, muted)
+
+    serve_manual_responses(scenario)
+
+
+class SlowCommits(ManualResponses):
+    """Each offset commit works for a second, and then waits."""
+
+    def __init__(self):
+        super().__init__()
+        self.commits = []
+
+    def apis(self):
+        return {**super().apis(), ApiKey.OFFSET_COMMIT: Api(ApiKey.OFFSET_COMMIT, 3, 3, self.commit)}
+
+    async def commit(self, services, context, request):
+        self.commits.append(answer := asyncio.get_running_loop().create_future())
+        await asyncio.sleep(0)
+        context.on_appended()
+        return await answer
+
+
+@pytest.mark.parametrize(("percentage", "is_muted"), [(5.0, True), (50.0, False)])
+def test_offset_commits_above_the_time_quota_mute_before_any_response(percentage, is_muted):
+    async def scenario(served):
+        quotas = served.dispatcher.quotas
+        quotas.working_ns = lambda: len(served.commits) * 1_000_000_000
+        quotas.update({QuotaEntity(DEFAULT): {QuotaKey.REQUEST_PERCENTAGE: percentage}})
+        sender = await served.connect()
+        for number in range(2):
+            sender.send(ApiKey.OFFSET_COMMIT, 3, number, encode(OffsetCommitRequest(), 3))
+        await until(lambda: len(served.commits) == 2)
+        (connection,) = served.listener.connections
+        assert connection._reading_paused is is_muted
+        for commit in served.commits:
+            commit.set_result(OffsetCommitResponse())
+            assert bool(decode(OffsetCommitResponse, 3, (await sender.receive())[1]).throttle_time_ms) is is_muted
+
+    serve(SlowCommits(), scenario)
+
+
+@pytest.mark.parametrize("user", ["ANONYMOUS", "another"])
+def test_only_a_producer_with_a_quota_is_not_read_far_ahead(user):
+    async def scenario(served):
+        served.dispatcher.quotas.update({QuotaEntity(user): {QuotaKey.PRODUCER_BYTE_RATE: 1e9}})
+        sender = await served.connect()
+        sender.send_heartbeat(0)
+        for number in range(1, 9):
+            sender.send(ApiKey.API_VERSIONS, 0, number, bytes(READ_BYTES_MAX))
+        await until(lambda: served.heartbeat)
+        (connection,) = served.listener.connections
+        await until(lambda: connection._reading_paused or len(connection._waiting) == 8)
+        assert len(connection._waiting) == (1 if user == "ANONYMOUS" else 8)
+        served.heartbeat[0].set_result(HeartbeatResponse())
+        assert [(await sender.receive())[0] for _ in range(9)] == list(range(9))
+
+    serve_manual_responses(scenario)
+
+
+@pytest.mark.parametrize(
+    ("rate", "used_s", "is_small"), [(200_000, 11, True), (200_000, 1, False), (20_000_000, 11, False)]
+)
+def test_socket_buffer_shrinks_only_when_a_low_quota_is_exceeded(rate, used_s, is_small):
+    async def scenario(served):
+        served.dispatcher.quotas = quotas = quotas_with({QuotaEntity(DEFAULT): {QuotaKey.PRODUCER_BYTE_RATE: rate}})
+        produce(quotas, client("ANONYMOUS"), rate * used_s)
+        sender = await served.connect()
+        await until(lambda: served.listener.connections)
+        (connection,) = served.listener.connections
+        connected = connection._transport.get_extra_info("socket")
+        connected.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 3 * FIXED_SOCKET_BYTES)
+        sender.send_produce(1)
+        await until(lambda: served.produce)
+        assert (connected.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF) <= 2 * FIXED_SOCKET_BYTES) is is_small
+        served.produce[0].resolve(None)
 
     serve_manual_responses(scenario)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import struct
 
+import pytest
 from support.network.manual_responses import ManualResponses, serve_manual_responses
 from support.network.served import until
 
@@ -145,5 +146,25 @@ def test_listener_stops_although_a_client_always_has_unanswered_requests() -> No
             served.heartbeat[-1].set_result(HeartbeatResponse())
             await until(lambda: stopping.done() or not served.heartbeat[-1].done())
         await stopping
+
+    serve_manual_responses(scenario)
+
+
+@pytest.mark.parametrize(
+    "refused",
+    [b"\x7f\0\0\0", b"\0\0\0\x0a\0\0\0\3\0\0\0\2\xff\xff", b"\0\0\0\x0a\0\0\0\x63\0\0\0\2\xff\xff"],
+    ids=["too large", "malformed", "unknown version"],
+)
+def test_earlier_request_is_answered_before_a_refused_one_closes_the_connection(refused, caplog):
+    async def scenario(served):
+        client = await served.connect()
+        client.send_produce(1)
+        client.writer.write(refused)
+        client.send_produce(3)
+        await until(lambda: "closing the connection" in caplog.text)
+        served.produce[0].resolve(ProduceResponse())
+        assert (await client.receive())[0] == 1
+        assert await client.is_closed()
+        assert served.requests == ["produce 1"]
 
     serve_manual_responses(scenario)

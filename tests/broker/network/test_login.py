@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from support.network.manual_responses import ManualResponses
 from support.network.served import LIMITS, Client, Served, serve, until
 
 from millstream.broker.handlers import sasl_authenticate, sasl_handshake
@@ -33,6 +34,7 @@ from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
 from millstream.protocol.messages.groups import HeartbeatResponse
+from millstream.protocol.messages.produce import ProduceResponse
 from millstream.protocol.messages.sasl import (
     SaslAuthenticateRequest,
     SaslAuthenticateResponse,
@@ -308,6 +310,46 @@ def test_client_must_log_in_again_before_its_login_expires() -> None:
         served.clock.passed_ms += SESSION_MS
         client.send_heartbeat(2)
         assert await client.is_closed()
+
+    serve(Expiring(), run)
+
+
+class ExpiringProducer(Expiring, ManualResponses):
+    def apis(self) -> dict[int, Api]:
+        return {**ManualResponses.apis(self), **super().apis()}
+
+
+def test_request_that_began_before_the_login_expired_is_answered(caplog: pytest.LogCaptureFixture) -> None:
+    async def run(served: ExpiringProducer) -> None:
+        client = await served.connect()
+        await handshake(client)
+        await authenticate(client, TOKEN)
+        client.send_produce(1)
+        await until(lambda: bool(served.produce))
+        served.clock.passed_ms += SESSION_MS
+        client.send_produce(2)
+        client.send(ApiKey.SASL_HANDSHAKE, 1, 3, encode(SaslHandshakeRequest(mechanism="PLAIN"), 1))
+        await until(lambda: "did not log in again" in caplog.text)
+        served.produce[0].resolve(ProduceResponse())
+        assert (await client.receive())[0] == 1
+        assert await client.is_closed()
+        assert served.requests == ["produce 1"]
+
+    serve(ExpiringProducer(), run)
+
+
+@pytest.mark.parametrize("token", [TOKEN, b"\0alice\0former"])
+def test_request_behind_a_new_login_is_served_only_if_that_succeeds(token: bytes) -> None:
+    async def run(served: Expiring) -> None:
+        client = await served.connect()
+        await handshake(client)
+        await authenticate(client, TOKEN)
+        served.clock.passed_ms += SESSION_MS // 2
+        await handshake(client)
+        client.send(ApiKey.SASL_AUTHENTICATE, 1, 1, encode(SaslAuthenticateRequest(auth_bytes=token), 1))
+        client.send_heartbeat(2)
+        assert (await client.receive())[0] == 1
+        assert bool(await client.reader.read(1)) is (token == TOKEN)
 
     serve(Expiring(), run)
 

@@ -89,7 +89,7 @@ def test_request_percentage_counts_all_parts_of_a_long_request(in_task: bool) ->
         send(client, 1, MANY)
         await client.receive()
         (connection,) = served.listener.connections
-        assert quotas.throttle_ms(connection.session, DeleteGroupsResponse(), 0) > 0
+        assert quotas.response_throttle_ms(connection.session, DeleteGroupsResponse()) > 0
 
     serve(Timed(in_task=in_task), scenario)
 

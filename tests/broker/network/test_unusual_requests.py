@@ -88,6 +88,7 @@ def test_connection_is_closed_when_the_client_id_of_a_produce_request_is_not_utf
         client = await served.connect()
         client.send_produce(1)
         await until(lambda: len(served.produce) == 1)
+        served.produce[0].resolve(None)
         header = struct.pack(">hhih", 0, 3, 2, 2) + b"\xff\xfe"
         body = encode(ProduceRequest(acks=1), 3)
         client.writer.write(struct.pack(">i", len(header) + len(body)) + header + body)

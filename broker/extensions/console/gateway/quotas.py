@@ -58,7 +58,7 @@ class Throttles:
         if usage is Usage.READING:
             throttle_ms = quotas.shared_records_throttle_ms(session, size_bytes)
         else:
-            throttle_ms = quotas.throttle_ms(session, None, size_bytes)
+            throttle_ms = quotas.produce_throttle_ms(session, size_bytes)
         key, now_ms = (session.principal, usage), self._services.clock.monotonic_ms()
         until_ms = self._until_ms.get(key, now_ms)
         if throttle_ms and (size_bytes or until_ms <= now_ms):

@@ -32,7 +32,7 @@ from millstream.broker.log.replica import appending
 from millstream.broker.network import Dispatcher, Listener, ListenerLimits, dispatch
 from millstream.broker.network.connection import Connection
 from millstream.broker.partition import Partition
-from millstream.broker.security import QuotaEntity, QuotaKey
+from millstream.broker.security import WINDOW_S, QuotaEntity, QuotaKey
 from millstream.protocol import IS_COMPILED, ApiKey, decode, encode
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.framing import frame
@@ -72,6 +72,9 @@ class Client(asyncio.Transport):
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None: ...
 
     def get_protocol(self) -> None: ...
+
+    def is_closing(self) -> bool:
+        return False
 
     def pause_reading(self) -> None: ...
 
@@ -597,6 +600,43 @@ def test_response_has_the_throttle_time_of_a_client_above_its_quota(fast: bool, 
         response = decode(ProduceResponse, version, received[header_bytes:])
         assert response.throttle_time_ms > 0
         assert response.responses[0].partition_responses[0].base_offset == 0
+
+
+@pytest.mark.parametrize("fast", [True, False])
+@pytest.mark.parametrize("acks", [0, 1, -1])
+@pytest.mark.parametrize(("allowed", "admitted"), [(2, 3), (6, 6)])
+def test_overlapping_requests_start_until_one_exceeds_the_quota(fast, acks, allowed, admitted):
+    header = encode_request_header(RequestHeader(ApiKey.PRODUCE, 9, 7, "test"))
+    sent = frame(header, encode(request(("orders", [(0, batch(b"a"))]), acks=acks), 9))
+    with running_broker(fast=fast) as broker:
+        rate = allowed * (len(sent) - 4) / WINDOW_S
+        broker.connection.quotas.update({QuotaEntity(client_id="test"): {QuotaKey.PRODUCER_BYTE_RATE: rate}})
+
+        async def send_all():
+            broker.connection.data_received(6 * bytes(sent))
+            return len(broker.connection._in_flight)
+
+        assert broker.node.metadata.run(send_all()) == admitted
+        if acks:
+            times = [decode(ProduceResponse, 9, each[9:]).throttle_time_ms for each in broker.receive_all(admitted)]
+            assert times[:admitted] == [0] * allowed + [5000] * (admitted - allowed)
+
+
+@pytest.mark.parametrize("fast", [True, False])
+@pytest.mark.parametrize(("acks", "admitted"), [(0, 6), (1, 1)])
+def test_time_quota_holds_back_overlapping_requests_unless_they_have_no_response(fast, acks, admitted):
+    header = encode_request_header(RequestHeader(ApiKey.PRODUCE, 9, 7, "test"))
+    sent = frame(header, encode(request(("orders", [(0, batch(b"a"))]), acks=acks), 9))
+    with running_broker(fast=fast) as broker:
+        quotas = broker.connection.quotas
+        quotas.update({QuotaEntity("ANONYMOUS"): {QuotaKey.REQUEST_PERCENTAGE: 1.0}})
+        quotas.record_time(broker.connection.session, quotas.working_ns() - 1_000_000_000)
+
+        async def send_all():
+            broker.connection.data_received(6 * bytes(sent))
+            return len(broker.connection._in_flight)
+
+        assert broker.node.metadata.run(send_all()) == admitted
 
 
 # --- requests with one batch, which librdkafka always sends ----------------------------------------------------------
