@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 from kafka import KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.errors import MessageSizeTooLargeError, OffsetOutOfRangeError
+from support.codecs.optional import needs_lz4
 from support.processes.broker_process import BrokerProcess
 
-CODECS = [None, "gzip", "snappy", "lz4", "zstd"]
+CODECS = [None, "gzip", "snappy", pytest.param("lz4", marks=needs_lz4), "zstd"]
 DEADLINE_S = 60.0
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from support.codecs.optional import needs_lz4
 from support.processes.broker_process import BrokerProcess
 from support.processes.legacy_client import run_legacy
 
@@ -21,7 +22,10 @@ pinned = pytest.mark.parametrize("version", VERSIONS)
 
 @pytest.mark.exhaustive
 @pinned
-@pytest.mark.parametrize(("codec", "acks"), [(None, "all"), ("gzip", 1), ("snappy", "all"), ("lz4", 1), (None, 0)])
+@pytest.mark.parametrize(
+    ("codec", "acks"),
+    [(None, "all"), ("gzip", 1), ("snappy", "all"), pytest.param("lz4", 1, marks=needs_lz4), (None, 0)],
+)
 def test_records_can_be_read_with_every_codec_and_acks(
     broker: BrokerProcess, topic: str, version: list[int] | None, codec: str | None, acks: int | str
 ) -> None:

@@ -10,6 +10,7 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
+from support.codecs.optional import needs_lz4
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic, deliver
 from support.processes.legacy_client import run_legacy
@@ -57,6 +58,7 @@ def requests(broker: BrokerProcess, topic: str) -> str:
 
 
 @pytest.mark.parametrize("version", [[0, 10, 2], None], ids=["0.10.2", "unpinned"])
+@needs_lz4
 def test_eight_consumers_read_all_records_with_the_round_robin_assignor(
     broker: BrokerProcess, requests: str, version: list[int] | None
 ) -> None:
