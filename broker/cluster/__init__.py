@@ -23,6 +23,7 @@ from millstream.broker.cluster.joining import MissingVote, QuorumJoiner, find_cl
 from millstream.broker.cluster.lifecycle import BrokerLifecycle
 from millstream.broker.cluster.node_status import NodeStatus, Observation, Status
 from millstream.broker.cluster.quorum_config import first_controllers, member_addresses, quorum_settings, stands_alone
+from millstream.broker.cluster.storage_failures import FINAL_FOR_A_LOG, Cause, StorageFailures
 from millstream.broker.cluster.tagged_fields import (
     read_directory_state,
     read_disk_report,
@@ -30,13 +31,16 @@ from millstream.broker.cluster.tagged_fields import (
     read_replica_reports,
     read_unreachable_leaders,
     write_handover,
+    write_may_stop,
     write_probe_request,
 )
 
 __all__ = [
+    "FINAL_FOR_A_LOG",
     "READ_CLOCKS_S",
     "SLOW_MS",
     "BrokerLifecycle",
+    "Cause",
     "ClockComparison",
     "ClusterIdentity",
     "ControllerChannel",
@@ -52,6 +56,7 @@ __all__ = [
     "Observation",
     "QuorumJoiner",
     "Status",
+    "StorageFailures",
     "find_cluster",
     "first_controllers",
     "last_write_ms",
@@ -73,5 +78,6 @@ __all__ = [
     "write_first_features",
     "write_first_users",
     "write_handover",
+    "write_may_stop",
     "write_probe_request",
 ]

@@ -7,7 +7,6 @@ A broker probes only after it had to wait for its disk, or while the controller 
 |---|---|
 | hangs | neither a probe nor a commit has ended for a session timeout, or one write takes WORK_SESSIONS of them |
 | is slow | all probes have taken SLOW_MS or more for a session timeout |
-| refuses writes | it is full, or writes fail for another reason |
 
 A large commit extends the first limit by the time that its bytes need.
 """
@@ -16,6 +15,8 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass
+
+from millstream.protocol import TopicIdPartition
 
 # A disk that answers faster is never sick, however fast the others are.
 SLOW_MS = 200
@@ -46,7 +47,10 @@ class DiskReport:
     hangs: bool = False
     # How much the disk has recently had to write.
     load_bytes: int = 0
+    # `StorageFailures` adds these: no replica can be written, or else only these cannot, and only a restart helps.
     refuses_writes: bool = False
+    failed_replicas: frozenset[TopicIdPartition] = frozenset()
+    asks_to_stop: bool = False
 
     @property
     def is_loaded(self) -> bool:
@@ -71,7 +75,6 @@ class DiskActivity:
     commit_count: int = 0
     # How long the probe took, if it has ended since the last tick.
     probe_ms: int | None = None
-    refuses_writes: bool = False
 
 
 class DiskWatch:
@@ -130,5 +133,4 @@ class DiskWatch:
             delay_ms=max(self._still_ms, self._work_waits_ms) if hangs else slow_ms,
             hangs=hangs,
             load_bytes=max(activity.appended_bytes - self._appended_bytes[0], activity.commit_bytes),
-            refuses_writes=activity.refuses_writes,
         )

@@ -18,10 +18,12 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Protocol
 
 from millstream.broker.cluster.controller_channel import ControllerChannel
+from millstream.broker.cluster.disk_watch import DiskReport
 from millstream.broker.cluster.node_status import Answer, NodeStatus
 from millstream.broker.cluster.tagged_fields import (
     UNKNOWN_OFFSET,
     read_handover,
+    read_may_stop,
     read_probe_request,
     write_directory_state,
     write_disk_report,
@@ -85,6 +87,8 @@ class Reporter(Protocol):
     def unreachable_leaders(self) -> Collection[int]: ...
 
     def has_handed_over(self) -> bool: ...
+
+    def disk_report(self) -> DiskReport: ...
 
     def controller_answered(self) -> None: ...
 
@@ -307,7 +311,13 @@ class BrokerLifecycle:
         # when the node is cut off, so its answer counts only from its own last contact.
         since_s, was_asked = min(sent_s, self._confirmed_s()), self._status.must_hand_over
         self._status.controller_answered(
-            Answer(since_s, response.is_fenced, bool(read_handover(response)), read_probe_request(response))
+            Answer(
+                since_s,
+                response.is_fenced,
+                bool(read_handover(response)),
+                read_probe_request(response),
+                read_may_stop(response),
+            )
         )
         if self._reporter is not None:
             self._reporter.controller_answered()
@@ -390,7 +400,7 @@ class BrokerLifecycle:
             write_replica_reports(request, reports(image))
         if own is not None and own.machine is None:
             request.unknown_tagged_fields = with_machine(request.unknown_tagged_fields, config.broker_machine)
-        write_disk_report(request, self._status.disk)
+        write_disk_report(request, self._status.disk if self._reporter is None else self._reporter.disk_report())
         return await self._channel.send(
             request,
             BrokerHeartbeatResponse,

@@ -12,7 +12,7 @@ Ticks and the controller's answers go in. One state comes out, with what to repo
 | UNCONFIRMED | it is fenced, or had no answer for a session by the clock | with a lease if alone in the ISR | the ISR |
 | ISOLATED | it had no answer for a session of ticks | with a lease | the ISR |
 | CUT_OFF | as ISOLATED, and a lease has ended or no follower fetches | with a lease | the ISR |
-| FAILED | its storage has failed. This is final | until it stops | an error |
+| FAILED | it stops because of its storage. This is final | until it stops | an error |
 
 Safety goes by the clock, because the controller does not wait for a paused node. Blame goes by ticks: after a pause,
 the node gives nothing up, and accuses neither its disk nor other nodes.
@@ -74,6 +74,8 @@ class Answer:
     wants_handover: bool = False
     # The controller's metadata offset while it asks for probes of the disk.
     probes_at_offset: int | None = None
+    # The answer to `DiskReport.asks_to_stop`. None from an earlier release.
+    may_stop: bool | None = False
 
 
 class NodeStatus:
@@ -193,6 +195,11 @@ class NodeStatus:
     @property
     def must_hand_over(self) -> bool:
         return self._answer.wants_handover and self.is_provisional
+
+    @property
+    def may_stop(self) -> bool | None:
+        """The controller's answer, which counts when the demotion is committed."""
+        return self._answer.may_stop and self.is_demoted
 
     @property
     def must_catch_up(self) -> bool:

@@ -15,6 +15,9 @@ know. Integers are signed and big-endian.
     its response       10003: asks the broker to probe its disk. The metadata offset of the controller, 64 bits
     BrokerHeartbeat    10004: whether the broker has handed over (8), see `controller/handovers.py`
     its response       10004: whether the controller asks for that (8)
+    BrokerHeartbeat    10005: more of the `DiskReport`: asks_to_stop (8), and failed_replicas as in 10001 of the
+                              registration. With any of them, 10003 has refuses_writes, for earlier controllers
+    its response       10005: whether the broker may stop (8)
 
 The first field reveals a directory that was restored from an old copy: its metadata log ends before a registration that
 the broker has made.
@@ -24,6 +27,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Collection
+from dataclasses import replace
 
 from millstream.broker.cluster.disk_watch import DiskReport
 from millstream.broker.metadata import ReplicaReport, ReplicaReports, ReplicaState
@@ -45,6 +49,7 @@ REPLICA_REPORTS_TAG = 10_001
 REPLICA_REPORTS_MAX = 5000
 DISK_TAG = 10_003
 HANDOVER_TAG = 10_004
+STORAGE_TAG = 10_005
 
 UNKNOWN_OFFSET = -1
 
@@ -68,9 +73,7 @@ def write_directory_state(
         metadata_offset = 0
     request.unknown_tagged_fields = [(METADATA_OFFSET_TAG, _OFFSET.pack(metadata_offset))]
     if incomplete_partitions:
-        named = sorted(incomplete_partitions)[:PARTITIONS_MAX]
-        packed = b"".join(_PARTITION.pack(topic_id, partition) for topic_id, partition in named)
-        request.unknown_tagged_fields.append((INCOMPLETE_PARTITIONS_TAG, packed))
+        request.unknown_tagged_fields.append((INCOMPLETE_PARTITIONS_TAG, _pack_partitions(incomplete_partitions)))
 
 
 def read_directory_state(request: BrokerRegistrationRequest) -> tuple[int, frozenset[tuple[bytes, int]]]:
@@ -79,11 +82,9 @@ def read_directory_state(request: BrokerRegistrationRequest) -> tuple[int, froze
     The offset is UNKNOWN_OFFSET if the broker did not report it."""
     fields = dict(request.unknown_tagged_fields or ())
     offset = fields.get(METADATA_OFFSET_TAG, b"")
-    partitions = memoryview(fields.get(INCOMPLETE_PARTITIONS_TAG, b""))
-    size = min(len(partitions) // _PARTITION.size, PARTITIONS_MAX) * _PARTITION.size
     return (
         _OFFSET.unpack(offset)[0] if len(offset) == _OFFSET.size else UNKNOWN_OFFSET,
-        frozenset(_PARTITION.iter_unpack(partitions[:size])),
+        _unpack_partitions(fields.get(INCOMPLETE_PARTITIONS_TAG, b"")),
     )
 
 
@@ -127,13 +128,31 @@ def read_replica_reports(request: BrokerHeartbeatRequest) -> tuple[ReplicaReport
 
 def write_disk_report(request: BrokerHeartbeatRequest, report: DiskReport) -> None:
     values = (report.worst_ms, report.is_measured, report.delay_ms, report.hangs, report.load_bytes)
-    _add(request, DISK_TAG, _DISKS[0].pack(*values, report.refuses_writes))
+    _add(request, DISK_TAG, _DISKS[0].pack(*values, report.refuses_writes or bool(report.failed_replicas)))
+    if report.asks_to_stop or report.failed_replicas:
+        _add(request, STORAGE_TAG, bytes([report.asks_to_stop]) + _pack_partitions(report.failed_replicas))
 
 
 def read_disk_report(request: BrokerHeartbeatRequest) -> DiskReport | None:
     """None if the broker's release does not report its disk."""
-    field = dict(request.unknown_tagged_fields or ()).get(DISK_TAG, b"")
-    return next((DiskReport(*layout.unpack_from(field)) for layout in _DISKS if len(field) >= layout.size), None)
+    fields = dict(request.unknown_tagged_fields or ())
+    field, storage = fields.get(DISK_TAG, b""), fields.get(STORAGE_TAG)
+    report = next((DiskReport(*layout.unpack_from(field)) for layout in _DISKS if len(field) >= layout.size), None)
+    if report is None or not storage:
+        return report
+    replicas = _unpack_partitions(storage[1:])
+    refuses_writes = report.refuses_writes and not replicas
+    return replace(report, refuses_writes=refuses_writes, failed_replicas=replicas, asks_to_stop=bool(storage[0]))
+
+
+def write_may_stop(response: BrokerHeartbeatResponse, value: bool) -> None:
+    _add(response, STORAGE_TAG, bytes([value]))
+
+
+def read_may_stop(response: BrokerHeartbeatResponse) -> bool | None:
+    """None if the controller's release does not decide that."""
+    field = dict(response.unknown_tagged_fields or ()).get(STORAGE_TAG, b"")
+    return bool(field[0]) if field else None
 
 
 def write_probe_request(response: BrokerHeartbeatResponse, metadata_offset: int) -> None:
@@ -154,6 +173,15 @@ def read_handover(message: BrokerHeartbeatRequest | BrokerHeartbeatResponse) -> 
     """None if the sender's release has no handovers."""
     field = dict(message.unknown_tagged_fields or ()).get(HANDOVER_TAG, b"")
     return bool(field[0]) if field else None
+
+
+def _pack_partitions(partitions: Collection[tuple[bytes, int]]) -> bytes:
+    return b"".join(_PARTITION.pack(*each) for each in sorted(partitions)[:PARTITIONS_MAX])
+
+
+def _unpack_partitions(packed: bytes) -> frozenset[tuple[bytes, int]]:
+    size = min(len(packed) // _PARTITION.size, PARTITIONS_MAX) * _PARTITION.size
+    return frozenset(_PARTITION.iter_unpack(packed[:size]))
 
 
 def _add(message: BrokerHeartbeatRequest | BrokerHeartbeatResponse, tag: int, value: bytes) -> None:

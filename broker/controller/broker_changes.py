@@ -41,6 +41,11 @@ class BrokerChanges:
     def has_majority(self) -> bool:
         return self._proposals.can_commit_without(self._watch.lost)
 
+    def keeps_majority_without(self, node_id: int) -> bool:
+        """Brokers that are not active do not count either, because they may be stopping."""
+        inactive = (each.node_id for each in self.image.brokers.values() if not each.is_active)
+        return self._proposals.can_commit_without({node_id, *inactive, *self._watch.lost})
+
     def propose(self, records: Sequence[MetadataRecord]) -> asyncio.Future[None]:
         """Propose records, if a majority of the voters is connected.
 

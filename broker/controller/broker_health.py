@@ -24,6 +24,7 @@ from enum import Enum, auto
 
 from millstream.broker.cluster import SLOW_MS, DiskReport
 from millstream.broker.controller.broker_registry import Heartbeat
+from millstream.broker.controller.failed_replicas import Unwritable
 from millstream.broker.controller.leadership import Successors, is_active
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.metadata import MetadataDelta, MetadataImage
@@ -190,7 +191,7 @@ class BrokerHealth:
         """The broker is being fenced, or a new process is registering. What it has reported no longer applies."""
         broker = self._entry(node_id)
         broker.contact, broker.heartbeat, broker.unreachable_since_ms = State.SILENT, None, {}
-        broker.has_handed_over = broker.handovers > 0
+        broker.has_handed_over, broker.refuses_until_ms = broker.handovers > 0, 0
 
     def relapsed(self, node_id: int) -> None:
         failures = self._entry(node_id).failures
@@ -286,9 +287,13 @@ class BrokerHealth:
     def disk_of(self, node_id: int) -> DiskReport:
         return self._entry(node_id).disk or DiskReport()
 
-    def unable_to_write(self) -> frozenset[int]:
-        """The brokers whose disks refuse writes, or did so a moment ago."""
-        return frozenset(node_id for node_id, each in self._brokers.items() if self._now_ms < each.refuses_until_ms)
+    def unwritable(self) -> Unwritable:
+        """It includes the brokers whose disks refused writes a moment ago."""
+        brokers = self._brokers.items()
+        return Unwritable(
+            frozenset(node_id for node_id, each in brokers if self._now_ms < each.refuses_until_ms),
+            {node_id: each.disk.failed_replicas for node_id, each in brokers if each.disk},
+        )
 
     def disk_verdict(self, node_id: int, image: MetadataImage) -> DiskVerdict:
         broker, registered = self._entry(node_id), image.brokers.get(node_id)

@@ -201,19 +201,24 @@ class BrokerManager:
             self._report_replicas(node_id, heartbeat.replica_reports)
         return decision
 
+    def confirms_stop(self, node_id: int) -> bool:
+        """The answer to `DiskReport.asks_to_stop`."""
+        return self._is_active and self._remedies.confirms_stop(node_id)
+
     async def alter_partition(self, request: AlterPartitionRequest) -> AlterPartitionResponse:
         """Apply the in-sync set changes that a leader proposes.
 
         Raises KafkaError STALE_BROKER_EPOCH, BROKER_ID_NOT_REGISTERED."""
         image = self._proposals.image
         registered(image, request.broker_id, request.broker_epoch)
-        records, response = decide_isr_changes(image, request)
+        records, response = decide_isr_changes(image, request, self._remedies.failed_replicas())
         # A change that completes a reassignment may replace the leader.
         leaders = replaced_leaders(image, records)
         async with self._handovers.of(leaders, ISR_CHANGE_WAIT_MS_MAX) as may_replace:
             if leaders:
                 registered(self._proposals.image, request.broker_id, request.broker_epoch)
-                records, response = decide_isr_changes(self._proposals.image, request, may_replace)
+                failed = self._remedies.failed_replicas()
+                records, response = decide_isr_changes(self._proposals.image, request, failed, may_replace)
             await self._changes.commit(records)
         return response
 

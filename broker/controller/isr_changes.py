@@ -5,10 +5,12 @@ ReplicationControlManager. A leader with older metadata than the controller gets
 INVALID_UPDATE_VERSION. If the leader's metadata is newer, this controller was replaced, and answers NOT_CONTROLLER.
 A change that adds the last missing replica of a reassignment completes the reassignment. If that would replace a
 leader that has not handed over, the change gets OPERATION_NOT_ATTEMPTED, and the leader proposes it again.
+A new member that cannot write is left out (`failed_replicas.py`).
 """
 
 from __future__ import annotations
 
+from millstream.broker.controller.failed_replicas import FailedReplicas
 from millstream.broker.controller.leadership import MayReplace, any_leader, lacks_handover
 from millstream.broker.controller.reassignment import completed
 from millstream.broker.metadata import MetadataImage, MetadataRecord, PartitionChangeRecord, PartitionImage
@@ -23,7 +25,7 @@ from millstream.protocol.messages.controller import (
 
 
 def decide_isr_changes(
-    image: MetadataImage, request: AlterPartitionRequest, may_replace: MayReplace = any_leader
+    image: MetadataImage, request: AlterPartitionRequest, failed: FailedReplicas, may_replace: MayReplace = any_leader
 ) -> tuple[list[MetadataRecord], AlterPartitionResponse]:
     """Returns the records and the response for an AlterPartition request.
 
@@ -45,7 +47,11 @@ def decide_isr_changes(
                 continue
             changed.add(key)
             partition = image.topics_by_id[topic.topic_id].partitions[change.partition_index]
-            isr = [replica.broker_id for replica in change.new_isr_with_epochs]
+            proposed = [replica.broker_id for replica in change.new_isr_with_epochs]
+            isr = failed.admitted(topic.topic_id, partition, proposed)
+            if isr != proposed and set(isr) == set(partition.isr):
+                results.partitions.append(_failed(change, ErrorCode.INELIGIBLE_REPLICA))
+                continue
             record = completed(image, topic.topic_id, partition, isr)
             if record is not None and lacks_handover(partition, record, may_replace):
                 results.partitions.append(_failed(change, ErrorCode.OPERATION_NOT_ATTEMPTED))

@@ -267,23 +267,6 @@ def decide_other_leaders(image: MetadataImage, node_id: int, successors: Success
     return records
 
 
-def decide_writing_leaders(
-    image: MetadataImage, node_id: int, unable: Collection[int], successors: Successors, config: BrokerConfig
-) -> list[PartitionChangeRecord]:
-    """Move the leadership of a broker that cannot write, where the replicas that can are enough to commit records.
-
-    Elsewhere producers would gain nothing, and consumers would lose: a successor that cannot commit does not know where
-    the committed records end. For the same reason, the broker stays in sync until it falls behind."""
-    records = []
-    for topic_id, partition, topic in partitions_in_sync(image, node_id):
-        if partition.leader == node_id:
-            able = [each for each in partition.isr if each not in unable and may_lead(image, partition, each)]
-            successor = successors.choose(partition.replicas, able)
-            if successor != NO_LEADER and _is_enough(image, able, partition.replicas, _min_isr(image, topic, config)):
-                records.append(_change(topic_id, partition, leader=successor))
-    return records
-
-
 def decide_unreachable_leader(
     image: MetadataImage, leader: int, unreachable: Mapping[int, Collection[int]], successors: Successors = ANY_BROKER
 ) -> list[PartitionChangeRecord]:
@@ -316,11 +299,11 @@ def decide_cut_off_followers(
     Below min.insync.replicas, producers would gain nothing, and the partition would lose a possible leader."""
     records = []
     for topic_id, topic in image.topics_by_id.items():
-        minimum = _min_isr(image, topic.name, config)
+        minimum = min_isr(image, topic.name, config)
         for partition in topic.partitions:
             if partition.leader == leader:
                 isr = [each for each in partition.isr if each == leader or each not in followers]
-                if len(isr) < len(partition.isr) and _is_enough(image, isr, partition.replicas, minimum):
+                if len(isr) < len(partition.isr) and is_enough(image, isr, partition.replicas, minimum):
                     records.append(_change(topic_id, partition, isr=isr))
     return records
 
@@ -328,21 +311,21 @@ def decide_cut_off_followers(
 def is_needed(image: MetadataImage, node_id: int, config: BrokerConfig) -> bool:
     """Whether a partition with several replicas is below min.insync.replicas without this broker."""
     for topic in image.topics_by_id.values():
-        minimum = _min_isr(image, topic.name, config)
+        minimum = min_isr(image, topic.name, config)
         for replicas, isr in {(each.replicas, each.isr) for each in topic.partitions}:
             others = [each for each in isr if each != node_id and is_active(image, each)]
-            if node_id in replicas and len(replicas) > 1 and not _is_enough(image, others, replicas, minimum):
+            if node_id in replicas and len(replicas) > 1 and not is_enough(image, others, replicas, minimum):
                 return True
     return False
 
 
-def _min_isr(image: MetadataImage, topic: str, config: BrokerConfig) -> int:
+def min_isr(image: MetadataImage, topic: str, config: BrokerConfig) -> int:
     minimum = topic_value(config, image.topic_configs(topic), "min.insync.replicas")
     assert isinstance(minimum, int), "min.insync.replicas is a number"
     return minimum
 
 
-def _is_enough(image: MetadataImage, isr: Sequence[int], replicas: Sequence[int], minimum: int) -> bool:
+def is_enough(image: MetadataImage, isr: Sequence[int], replicas: Sequence[int], minimum: int) -> bool:
     return len(image.machines_of(isr)) >= min(minimum, len(image.machines_of(replicas)))
 
 

@@ -5,7 +5,8 @@
 | no follower reaches a leader | another replica leads |
 | one follower does not reach it | that follower leaves the ISR, if `min.insync.replicas` others remain |
 | a disk falls behind | its broker is demoted. If it is only slow, and a partition needs it, only leadership moves |
-| a disk refuses writes | another replica leads, where `min.insync.replicas` of them can write |
+| replicas cannot be written | they leave their ISRs together, where `min.insync.replicas` others can write |
+| a broker asks to stop for a restart | it is demoted if the cluster can do without it, and may then stop |
 | a demoted broker has recovered, or is slow and needed | it is reinstated |
 | a preferred leader is healthy | it leads again |
 
@@ -27,6 +28,7 @@ from functools import partial
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.broker_changes import BrokerChanges
 from millstream.broker.controller.broker_health import REPORTS_APART_MS, BrokerHealth, DiskVerdict, Occasion
+from millstream.broker.controller.failed_replicas import FailedReplicas
 from millstream.broker.controller.handovers import Handovers, replaced_leaders
 from millstream.broker.controller.leadership import (
     decide_broker_back,
@@ -35,7 +37,7 @@ from millstream.broker.controller.leadership import (
     decide_preferred_leaders,
     decide_shutdown,
     decide_unreachable_leader,
-    decide_writing_leaders,
+    is_active,
     is_needed,
     unclean_elections_allowed,
 )
@@ -79,15 +81,30 @@ class Remedies:
 
     def heartbeat_received(self, node_id: int) -> None:
         health, image = self._health, self._changes.image
-        links = health.broken_links()
+        links, disk = health.broken_links(), health.disk_of(node_id)
         for leader in sorted(links.get(node_id, ())):
             lasting = health.broken_links(REPORTS_APART_MS)
             self._consider(f"links to broker {leader}", partial(self._for_links, leader), links, lasting)
         if (verdict := health.disk_verdict(node_id, image)) is not DiskVerdict.KEEPS_UP:
-            disk, decide = health.disk_of(node_id), partial(self._for_disk, node_id)
-            self._consider(f"disk of broker {node_id}", decide, verdict, disk.hangs, disk.is_measured)
-        if health.disk_of(node_id).refuses_writes:
-            self._consider(f"writes of broker {node_id}", partial(self._for_writes, node_id), health.unable_to_write())
+            findings = verdict, disk.hangs, disk.is_measured, self.confirms_stop(node_id)
+            self._consider(f"disk of broker {node_id}", partial(self._for_disk, node_id), *findings)
+        if disk.refuses_writes or disk.failed_replicas:
+            # Two subjects, so that its followers do not wait for the handover of its leaders.
+            self._consider(f"followers on broker {node_id}", partial(self._for_followers, node_id), health.unwritable())
+            self._consider(f"leaders on broker {node_id}", partial(self._for_leaders, node_id), health.unwritable())
+        if disk.asks_to_stop and self._changes.keeps_majority_without(node_id):
+            self._consider(f"stop of broker {node_id}", partial(self._for_stop, node_id), health.unwritable())
+
+    def confirms_stop(self, node_id: int) -> bool:
+        """Whether this broker asks to stop, and others have taken over all that they can."""
+        if not self._health.disk_of(node_id).asks_to_stop:
+            return False
+        image = self._changes.image
+        return not is_active(image, node_id) and self._may_stop(node_id) and not decide_shutdown(image, node_id)
+
+    def failed_replicas(self) -> FailedReplicas:
+        health, image = self._health, self._changes.image
+        return FailedReplicas(image, self._config(), health.unwritable(), health.successors(Occasion.GONE, image))
 
     def balance(self) -> None:
         self._consider("preferred leaders", self._for_balance)
@@ -138,7 +155,7 @@ class Remedies:
     def _for_disk(self, node_id: int) -> _Remedy:
         health, image = self._health, self._changes.image
         verdict, disk = health.disk_verdict(node_id, image), health.disk_of(node_id)
-        if verdict is DiskVerdict.KEEPS_UP:
+        if verdict is DiskVerdict.KEEPS_UP or self.confirms_stop(node_id):
             return _Remedy()
         if verdict is DiskVerdict.RECOVERED:
             return self._reinstate(node_id, "its disk keeps up with the others")
@@ -161,14 +178,31 @@ class Remedies:
         )
         return _Remedy([demotion, *moves], message) if moves else _Remedy()
 
-    def _for_writes(self, node_id: int) -> _Remedy:
-        health, image = self._health, self._changes.image
-        if not health.disk_of(node_id).refuses_writes:
-            return _Remedy()
-        successors = health.successors(Occasion.GONE, image, node_id)
-        moves = decide_writing_leaders(image, node_id, health.unable_to_write(), successors, self._config())
+    def _for_followers(self, node_id: int) -> _Remedy:
+        records = [each for each in self.failed_replicas().decide_leaving(node_id) if each.leader is None]
+        return _Remedy(records, f"broker {node_id} leaves {len(records)} in-sync sets: its disk refuses writes")
+
+    def _for_leaders(self, node_id: int) -> _Remedy:
+        moves = [each for each in self.failed_replicas().decide_leaving(node_id) if each.leader is not None]
         message = f"moving the leadership of {len(moves)} partitions from broker {node_id}: its disk refuses writes"
         return _Remedy(moves, message, blamed=node_id)
+
+    def _for_stop(self, node_id: int) -> _Remedy:
+        """The demotion is in the metadata, so no controller counts on this broker when the next one asks."""
+        image = self._changes.image
+        if not (is_active(image, node_id) and self._may_stop(node_id)):
+            return _Remedy()
+        demotion = BrokerChangeRecord(node_id, image.brokers[node_id].broker_epoch, in_controlled_shutdown=True)
+        moves = decide_shutdown(image, node_id, self._health.successors(Occasion.GONE, image, node_id))
+        message = f"demoting broker {node_id}: its storage needs a restart, and the cluster can do without it"
+        return _Remedy([demotion, *moves], message, is_urgent=self._health.disk_of(node_id).refuses_writes)
+
+    def _may_stop(self, node_id: int) -> bool:
+        return (
+            self._health.disk_of(node_id).asks_to_stop
+            and self._changes.keeps_majority_without(node_id)
+            and self.failed_replicas().is_replaceable(node_id)
+        )
 
     def _reinstate(self, node_id: int, reason: str) -> _Remedy:
         image = self._changes.image
@@ -177,7 +211,11 @@ class Remedies:
         return _Remedy([active, *back], f"broker {node_id} is no longer demoted: {reason}")
 
     def _for_balance(self) -> _Remedy:
-        image = self._changes.image
-        moves = decide_preferred_leaders(image, self._health.successors(Occasion.NOT_PREFERRED, image))
+        image, unwritable = self._changes.image, self._health.unwritable()
+        moves = [
+            each
+            for each in decide_preferred_leaders(image, self._health.successors(Occasion.NOT_PREFERRED, image))
+            if each.leader is not None and not unwritable.has(each.leader, each.topic_id, each.partition)
+        ]
         message = f"moving the leadership of {len(moves)} partitions back to their preferred leaders"
         return _Remedy(moves, message, logging.INFO, is_urgent=False)

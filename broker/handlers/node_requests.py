@@ -25,6 +25,7 @@ from millstream.broker.cluster import (
     read_replica_reports,
     read_unreachable_leaders,
     write_handover,
+    write_may_stop,
     write_probe_request,
 )
 from millstream.broker.controller import Heartbeat, Registration
@@ -199,7 +200,7 @@ async def broker_heartbeat(
     """BrokerHeartbeat: a broker reports that it is alive, and asks to be fenced, unfenced or shut down.
 
     v1 and v2 add log directories that are offline or cordoned (KIP-858, KIP-1066). They are ignored: a broker has only
-    one log directory here, and stops if it fails."""
+    one log directory here, and reports its failures in a tagged field."""
     require(services, context, CLUSTER_ACTION)
     reports, has_more_reports = read_replica_reports(request)
     decision = await services.brokers.heartbeat(
@@ -223,6 +224,7 @@ async def broker_heartbeat(
         should_shut_down=decision.may_shut_down,
     )
     write_handover(response, services.brokers.health.wants_handover(request.broker_id))
+    write_may_stop(response, services.brokers.confirms_stop(request.broker_id))
     if services.brokers.health.wants_probes:
         write_probe_request(response, services.metadata.image.metadata_offset)
     return response

@@ -55,6 +55,7 @@ class Kind(StrEnum):
     DISK_SLOW = "disk_slow"
     NODE_DEMOTED = "node_demoted"
     REPLICAS_OFFLINE = "replicas_offline"
+    REPLICAS_FAILED = "replicas_failed"
     REPLICAS_DAMAGED = "replicas_damaged"
     REPLICAS_STALLED = "replicas_stalled"
     ISOLATED = "isolated"

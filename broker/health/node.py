@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from millstream.broker.cluster import SLOW_MS, NodeStatus, Status
+from millstream.broker.cluster import SLOW_MS, NodeStatus, Status, StorageFailures
 from millstream.broker.health.disk import Disk, DiskState
 from millstream.broker.health.findings import Finding, Kind, Severity
 
@@ -36,8 +36,7 @@ class NodeState:
     serves_clients: bool = False
     # Why the node has not applied its set-up file yet. Empty if it does not wait for that.
     waits_for_setup: str = ""
-    # The storage error that blocks writes until the node is restarted. Empty if there is none.
-    storage_failure: str = ""
+    failures: StorageFailures = field(default_factory=StorageFailures)
     # The state machine of failover.
     status: NodeStatus = field(default_factory=NodeStatus)
 
@@ -97,7 +96,7 @@ class NodeHealth:
 
     async def why_not_live(self) -> str:
         """Why a restart is needed. Empty if none is, or while the disk is full: a restart would not help then."""
-        failure = self._state.storage_failure
+        failure = self._state.failures.final_reason
         return "" if not failure or (await self._disk.state()).is_full else failure
 
     async def why_no_writes(self) -> str:
@@ -124,7 +123,7 @@ class NodeHealth:
 
     def _of_disk(self, disk: DiskState) -> Iterator[Finding]:
         node_id, where = self._node_id, f"the disk of node {self._node_id}"
-        failure = self._state.storage_failure
+        failure = self._state.failures.final_reason
         if disk.hangs:
             yield Finding(
                 Kind.DISK_HANGS,

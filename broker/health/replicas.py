@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 
+from millstream.broker.cluster import Cause, StorageFailures
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.metadata import some_partitions
-from millstream.broker.partition import Partition
+from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.replication import damaged_offsets
 
 # How many partitions a finding lists. It counts all of them.
@@ -54,17 +55,31 @@ def stalled_findings(node_id: int, stalled: Mapping[int, Mapping[Partition, str]
         )
 
 
-def removed_findings(node_id: int, partitions: Sequence[Partition]) -> Iterator[Finding]:
-    """The finding about replicas whose files another program has removed or replaced."""
-    if partitions:
-        yield _finding(
+def failure_findings(partitions: PartitionTable, failures: StorageFailures) -> Iterator[Finding]:
+    """The findings about open replicas that accept no records."""
+    node_id = partitions.node_id
+    for keys, kind, problem, advice in (
+        (
+            failures.replicas(Cause.REMOVED_FILES),
             Kind.FILES_REMOVED,
-            Severity.CRITICAL,
             f"Files of node {node_id} were removed or replaced while it used them",
             "Put them back if possible, and restart the node. Keep clean-up jobs away from its data directory.",
-            node_id,
-            dict.fromkeys(partitions, "accepts no records"),
-        )
+        ),
+        (
+            failures.replicas(Cause.FAILED_LOG),
+            Kind.REPLICAS_FAILED,
+            f"Replicas of node {node_id} have failed after an error of its disk",
+            "Its log has the error. Restart the node when the disk is in order.",
+        ),
+        (
+            failures.failed_writes,
+            Kind.REPLICAS_FAILED,
+            f"Node {node_id} cannot write some of its replicas",
+            "Its log has the error. They return by themselves when the disk is in order.",
+        ),
+    ):
+        if found := {each: "accepts no records" for key in keys if (each := partitions.find_by_id(*key))}:
+            yield _finding(kind, Severity.CRITICAL, problem, advice, node_id, found)
 
 
 def missing_segment_findings(node_id: int, base_offsets: Mapping[Partition, int]) -> Iterator[Finding]:

@@ -4,7 +4,7 @@
 |---|---|
 | `node.py`, `start_checks.py` | the steps of the start and the stop, and what can prevent a start |
 | `optional_parts.py` | adds the extensions to these steps |
-| `failover.py`, `failed_writes.py` | act on the status of this node, and on a disk that refuses writes |
+| `failover.py`, `storage_watch.py` | act on the status of this node, and on failures of its storage |
 | `internal_replicas.py` | asks for the replicas that internal topics lack |
 | `security.py`, `token_keys.py` | follow changes of certificates, users and the keys of an OAuth provider |
 | `file_watch.py` | notices open files that another program has removed |

@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import suppress
-from dataclasses import replace
 
-from millstream.broker.cluster import Observation, Status
+from millstream.broker.cluster import DiskReport, Observation, Status
 from millstream.broker.event_loop.background import Drainer
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching import ReplicaSessions
@@ -15,15 +14,14 @@ from millstream.broker.health.disk import Disk
 from millstream.broker.metadata import MetadataDelta, MetadataImage, name_some
 from millstream.broker.node.blocked_loop import BlockedLoopWatch
 from millstream.broker.node.core import NodeCore
-from millstream.broker.node.failed_writes import FailedWrites
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.partition_services import PartitionServices
+from millstream.broker.node.storage_watch import StorageWatch
 from millstream.broker.replication import Backlogs, LeaderLeases
 from millstream.protocol.errors import KafkaError
 
 logger = logging.getLogger(__name__)
 
-REFUSAL = "the disk of this broker does not answer"
 # The limit of all steps of a handover together. Of the 30 s that Kubernetes allows by default, it leaves 5 s for the
 # last requests of clients, and 5 s for closing the logs.
 HANDOVER_TIMEOUT_S = 20.0
@@ -43,7 +41,7 @@ class Failover:
         partitions: PartitionServices,
         sessions: ReplicaSessions,
         disk: Disk,
-        failed_writes: FailedWrites,
+        storage: StorageWatch,
     ) -> None:
         self._core = core
         self._status = core.status
@@ -53,7 +51,7 @@ class Failover:
         self._partitions = partitions.table
         self._replication = partitions.replication
         self._disk = disk
-        self._failed_writes = failed_writes
+        self._storage = storage
         self._leases = LeaderLeases(partitions.table, sessions, core.status, lambda: self._quorum.configuration.voters)
         self._backlogs = Backlogs(partitions.table, core.publisher, metadata.connection_to, self._gone_leaders)
         self._catching_up = Drainer("catch-up", self._catch_up, loop=core.loop)
@@ -120,6 +118,9 @@ class Failover:
     def has_handed_over(self) -> bool:
         return self._status.must_hand_over and self._partitions.has_handed_over()
 
+    def disk_report(self) -> DiskReport:
+        return self._storage.report()
+
     def controller_answered(self) -> None:
         self._act()
         if self._status.must_catch_up:
@@ -151,9 +152,7 @@ class Failover:
             level = logging.INFO if status.disk.is_loaded else logging.WARNING
             logger.log(level, "the disk %s: other brokers take over if theirs are far faster", status.disk.symptom)
             self._lifecycle.report_now()
-        if status.disk.refuses_writes != former_disk.refuses_writes:
-            self._lifecycle.report_now()
-        self._failed_writes.stop_if_replaceable()
+        self._storage.tick()
         if status.is_isolated and not was_isolated:
             logger.warning(
                 "no controller has answered for %.1f s: leading only where followers still fetch", self._session_s
@@ -163,10 +162,9 @@ class Failover:
         self._act()
 
     def _observe(self) -> Observation:
-        activity = self._disk.activity(self._quorum.write_waits_ms)
         return Observation(
             self._core.loop.time(),
-            replace(activity, refuses_writes=self._failed_writes.refuses_writes()),
+            self._disk.activity(self._quorum.write_waits_ms),
             self._core.publisher.image.metadata_offset,
             has_peers=self._lifecycle.has_other_brokers,
             has_successors=bool(self._lifecycle.other_active_brokers),
@@ -195,7 +193,4 @@ class Failover:
         self._leases.check(self._core.publisher.image.metadata_offset)
         if self._status.is_stopping and self._partitions.has_handed_over():
             self._may_stop.set()
-        if self._status.must_refuse_writes and not self._failed_writes.journal_failure:
-            self._partitions.fail_all(REFUSAL)
-        else:
-            self._partitions.recover_all(REFUSAL)
+        self._storage.act()

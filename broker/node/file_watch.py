@@ -4,7 +4,7 @@ Writes and syncs of an open file succeed even if it has no name any more, but th
 
 | missing | effect |
 |---|---|
-| files of a partition | it refuses records. The node stops if another replica is in sync, or else saves a copy |
+| files of a partition | its log fails, and the node saves a copy of what is still open |
 | an older segment | a finding |
 | the journal's current file | as after a failed sync |
 | `meta.properties` or the metadata log | a finding, because the next start would fail |
@@ -16,10 +16,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from millstream.broker.cluster import StorageFailures
 from millstream.broker.health.findings import Finding, Kind, Severity
-from millstream.broker.health.replicas import missing_segment_findings, removed_findings
+from millstream.broker.health.replicas import missing_segment_findings
 from millstream.broker.log import Segment, check_in_place, rescue_segments
-from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.node.storage import Storage
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.protocol import TopicIdPartition
@@ -40,21 +40,18 @@ class FileWatch:
         self,
         storage: Storage,
         partitions: PartitionTable,
-        publisher: MetadataPublisher,
+        failures: StorageFailures,
         *,
         on_journal_lost: Callable[[StorageError], None],
-        stop_node: Callable[[str], None],
     ) -> None:
         self._storage = storage
         self._partitions = partitions
         self._on_journal_lost = on_journal_lost
-        self._publisher = publisher
-        self._stop_node = stop_node
+        self._failures = failures
         self._watches_journal = storage.flush != "os"
         # Only the keys, because a round can take minutes, and would keep deleted partitions in memory.
         self._unchecked: list[TopicIdPartition] = []
         self._rounds = 0
-        self._rescued: set[Partition] = set()
         self._missing_segments: dict[Partition, Segment] = {}
         self._seen = {"meta.properties", "metadata"}  # the snapshot is optional
         self._missing: set[str] = set()
@@ -65,24 +62,17 @@ class FileWatch:
         if not self._unchecked:
             self._unchecked = [(each.topic_id, each.index) for each in self._partitions]
             self._rounds += 1
-            self._rescued = {each for each in self._rescued if not each.log.is_closed}
             self._missing_segments = self._still_missing()
         for _ in range(min(PARTITIONS_PER_CHECK, len(self._unchecked))):
             partition = self._partitions.find_by_id(*self._unchecked.pop())
             if partition is None:
                 continue
             check_in_place(partition.log)
-            if partition.log.is_closed:
-                continue
-            if not partition.log.has_lost_files:
-                self._check_older_segments(partition)
-            elif self._has_successor(partition):
-                self._stop_node(partition.log.refusal)
-            elif partition not in self._rescued:
-                self._rescued.add(partition)
-                await rescue_segments(
-                    partition.log, self._storage.logs.disk.filesystem, self._partitions.clock.now_ms()
-                )
+            self._check_older_segments(partition)
+        for key in self._failures.unsaved:
+            if (log := self._storage.logs.find(*key)) is not None:
+                await rescue_segments(log, self._storage.logs.disk.filesystem, self._partitions.clock.now_ms())
+            self._failures.files_saved(key)
 
     def _check_older_segments(self, partition: Partition) -> None:
         segments = partition.log.segments
@@ -94,11 +84,6 @@ class FileWatch:
 
     def _still_missing(self) -> dict[Partition, Segment]:
         return {each: segment for each, segment in self._missing_segments.items() if _is_missing(each, segment)}
-
-    def _has_successor(self, partition: Partition) -> bool:
-        topic = self._publisher.image.topics_by_id.get(partition.log.topic_id)
-        isr = () if topic is None else topic.partitions[partition.index].isr
-        return any(node_id != self._partitions.node_id for node_id in isr)
 
     def _check_metadata(self) -> None:
         logs = self._storage.logs
@@ -116,7 +101,6 @@ class FileWatch:
 
     def findings(self) -> Iterator[Finding]:
         node_id = self._partitions.node_id
-        yield from removed_findings(node_id, [each for each in self._partitions if each.log.has_lost_files])
         yield from missing_segment_findings(
             node_id, {each: segment.base_offset for each, segment in self._still_missing().items()}
         )

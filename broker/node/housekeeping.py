@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 
+from millstream.broker.cluster import Cause, StorageFailures
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks, in_worker, run_with_worker
 from millstream.broker.event_loop.slices import Slices
@@ -75,6 +76,7 @@ class Housekeeping:
         partitions: PartitionTable,
         logs: LogManager,
         journal: Journal,
+        failures: StorageFailures,
         journal_caught_up: Callable[[], Awaitable[None]],
         filesystem: Filesystem,
         slices: Slices,
@@ -102,7 +104,7 @@ class Housekeeping:
         self._late_transactions = LateTransactionWatch(config=config, clock=clock, partitions=partitions)
         self._checkpoint_due_ms = 0
         self._journal_bytes_kept = 0
-        self._checkpoint_failure = ""
+        self._failures = failures
         # Whether the last checkpoint kept the journal for a partition that is offline or has failed.
         self._has_kept_journal = False
         self._retry_not_before_ms = 0
@@ -168,6 +170,10 @@ class Housekeeping:
         They include large appends whose records are only in the segments, and to which the journal just refers."""
         return self._journal.size_bytes - self._journal_bytes_kept
 
+    @property
+    def _checkpoint_failure(self) -> str:
+        return self._failures.reason(Cause.CHECKPOINT)
+
     async def _checkpoint_if_due(self) -> None:
         now_ms = self._clock.monotonic_ms()
         if self._checkpoint_failure:
@@ -184,7 +190,7 @@ class Housekeeping:
         else:
             if self._checkpoint_failure:
                 logger.warning("checkpoints succeed again, and the journal no longer grows")
-            self._checkpoint_failure = ""
+            self._failures.recovered(Cause.CHECKPOINT)
 
     def _checkpoint_failed(self, error: StorageError) -> None:
         """Schedule another attempt after a failed checkpoint.
@@ -193,7 +199,7 @@ class Housekeeping:
         self._retry_not_before_ms = self._clock.monotonic_ms() + CHECKPOINT_RETRY_MS
         if self._checkpoint_failure:
             return
-        self._checkpoint_failure = str(error)
+        self._failures.failed(Cause.CHECKPOINT, str(error))
         if isinstance(error, SyncFailed):
             logger.error("no checkpoint can be made until a restart, so the journal grows: %s", error)
         else:

@@ -24,7 +24,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
-from millstream.broker.cluster import READ_CLOCKS_S, ClusterIdentity, NodeStatus, last_write_ms
+from millstream.broker.cluster import READ_CLOCKS_S, Cause, ClusterIdentity, NodeStatus, last_write_ms
 from millstream.broker.config import BrokerConfig, DynamicConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
@@ -35,6 +35,7 @@ from millstream.broker.handlers import APIS, CONTROLLER_APIS, COORDINATOR_REQUES
 from millstream.broker.health.clocks import clock_findings
 from millstream.broker.health.disk import Disk
 from millstream.broker.health.node import NodeHealth, NodeState
+from millstream.broker.health.replicas import failure_findings
 from millstream.broker.log import CREATION_ID_END
 from millstream.broker.metadata import EMPTY_IMAGE, RESOURCE_BROKER, MetadataDelta, MetadataImage, MetadataPublisher
 from millstream.broker.metadata_log import salt_when_allowed
@@ -43,7 +44,6 @@ from millstream.broker.node.blocked_loop import BlockedLoopWatch
 from millstream.broker.node.coordinators import Coordinators
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.diagnostics import describe_node, warn_of_single_replicas
-from millstream.broker.node.failed_writes import FailedWrites
 from millstream.broker.node.failover import Failover
 from millstream.broker.node.file_watch import FILE_CHECK_S, FileWatch
 from millstream.broker.node.handler_services import build_services
@@ -56,6 +56,7 @@ from millstream.broker.node.partition_services import PartitionServices
 from millstream.broker.node.security import NodeSecurity
 from millstream.broker.node.start_checks import check_start, forget_votes, make_room, unreadable_remote_logs
 from millstream.broker.node.storage import MetadataOffsetCheckpoint, forget_missing_records, open_storage
+from millstream.broker.node.storage_watch import StorageWatch, log_failed
 from millstream.broker.node.upgrade_log import UpgradeLog
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import share_descriptors
@@ -220,6 +221,7 @@ class Node:
             now_ms=self._core.clock.monotonic_ms(),
             new_creation_id=partial(self._platform.rng.randrange, 1, CREATION_ID_END),
             boot_id=self._platform.read_boot_id(),
+            on_log_failed=partial(log_failed, self._state.failures),
             reserve=self._reserve,
             volume=Volume(self._platform.monotonic_s),
         )
@@ -331,7 +333,7 @@ class Node:
             self._identity,
             self._security,
             on_joined=self._joined,
-            on_failure=self._storage_failed,
+            on_failure=partial(self._commit_failed, Cause.METADATA_LOG),
             on_unusable_settings=self._fail,
             may_begin_cluster=not self._found.must_find_cluster,
             make_room=self._reserve.make_room,
@@ -348,7 +350,7 @@ class Node:
             self._storage,
             self._metadata_services,
             on_commit=self._optional.add_meter(),
-            on_failure=self._journal_failed,
+            on_failure=partial(self._commit_failed, Cause.JOURNAL),
             build_tiering=partial(self._optional.add_tiering, self._core, self._metadata_services),
         )
         self._partitions = self._partition_services.table
@@ -369,6 +371,7 @@ class Node:
                 *self._partition_services.findings(),
                 *self._coordinators.findings(),
                 *self._internal_replicas.findings(),
+                *failure_findings(self._partitions, self._state.failures),
                 *self._file_watch.findings(),
                 *self._housekeeping.journal_findings(),
             ],
@@ -392,8 +395,8 @@ class Node:
             health=self._health,
             state=self._state,
         )
-        self._failed_writes = FailedWrites(
-            self._disk, self._partitions, self._publisher, self._metadata_services, stop_node=self._stop_for_storage
+        self._storage_watch = StorageWatch(
+            self._core, self._state, self._disk, self._partitions, self._metadata_services, stop_node=self._fail
         )
         self._failover = Failover(
             self._core,
@@ -401,7 +404,7 @@ class Node:
             self._partition_services,
             self._services.replica_sessions,
             self._disk,
-            self._failed_writes,
+            self._storage_watch,
         )
         self._connect_services()
 
@@ -422,6 +425,7 @@ class Node:
             partitions=self._partitions,
             logs=self._storage.logs,
             journal=self._storage.journal,
+            failures=self._state.failures,
             journal_caught_up=self._partition_services.committer.catch_up,
             filesystem=self._filesystem,
             slices=self._core.slices,
@@ -430,7 +434,10 @@ class Node:
             memory_share=self._platform.memory.share,
         )
         self._file_watch = FileWatch(
-            self._storage, self._partitions, self._publisher, on_journal_lost=self._journal_failed, stop_node=self._fail
+            self._storage,
+            self._partitions,
+            self._state.failures,
+            on_journal_lost=partial(self._commit_failed, Cause.JOURNAL),
         )
         self._partition_services.log_checks.use(self._housekeeping)
         apis = self._optional.add_apis(APIS, self._core, self._services, self._housekeeping)
@@ -446,7 +453,7 @@ class Node:
     @property
     def has_storage_failed(self) -> bool:
         """Whether a commit of the journal or the metadata log has failed in this run, also during `stop`."""
-        return bool(self._state.storage_failure)
+        return bool(self._state.failures.final_reason)
 
     @property
     def console_url(self) -> str:
@@ -478,36 +485,8 @@ class Node:
         for topic in image.topics_by_name:
             yield from self._partitions.reload_configs(topic)
 
-    def _storage_failed(self, error: Exception) -> None:
-        """Handle a failure of the metadata log.
-
-        The node stops if there are other brokers, even inactive ones: it could never learn that they are back."""
-        reason = self._refuse_writes(error)
-        self._state.status.storage_failed()
-        if self._metadata_services.lifecycle.has_other_brokers or not self._is_registered:
-            self._fail(reason)
-
-    def _journal_failed(self, error: Exception) -> None:
-        reason = self._refuse_writes(error)
-        if self._is_registered:
-            self._failed_writes.journal_failed(reason)
-        else:
-            self._stop_for_storage(reason)
-
-    @property
-    def _is_registered(self) -> bool:
-        return self._dynamic_config.static.is_broker and not self._state.waits_for_controller
-
-    def _refuse_writes(self, error: Exception) -> str:
-        reason = f"{error}; this node acknowledges no writes until it is restarted"
-        self._state.storage_failure = reason
-        logger.critical("STORAGE FAILED: %s", reason)
-        self._partitions.fail_all(reason)
-        return reason
-
-    def _stop_for_storage(self, reason: str) -> None:
-        self._state.status.storage_failed()
-        self._fail(reason)
+    def _commit_failed(self, cause: Cause, error: Exception) -> None:
+        self._storage_watch.commit_failed(cause, error)
 
     def _fail(self, reason: str) -> None:
         self.failure = reason

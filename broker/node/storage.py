@@ -20,7 +20,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.log import BOOT_ID, MAY_LACK_RECORDS, RESTORED, Disk, LogManager, name_foreign
+from millstream.broker.log import BOOT_ID, MAY_LACK_RECORDS, RESTORED, Disk, LogManager, PartitionLog, name_foreign
 from millstream.broker.metadata import (
     CHECKED_STORAGE_MIN_LEVEL,
     METADATA_VERSION,
@@ -81,6 +81,7 @@ def open_storage(
     boot_id: str,
     reserve: DiskReserve | None = None,
     volume: Volume | None = None,
+    on_log_failed: Callable[[PartitionLog, bool], None] | None = None,
 ) -> Storage:
     """Recover the logs, and replay the journal.
 
@@ -97,6 +98,7 @@ def open_storage(
         opens_later=config.flush != "os",
         new_creation_id=new_creation_id,
         volume=volume,
+        on_failed=on_log_failed,
     )
     if reserve is not None:
         logs.disk.reserve = reserve

@@ -49,8 +49,8 @@ class BulkRecords:
         try:
             log.appender.append_as_follower(records)
             log.write_pending()
-        except StorageError:
-            self._partition.append_failed()
+        except StorageError as error:
+            self._partition.append_failed(error)
             raise
         self._appended_end = log.log_end_offset
         self._unjournalled_bytes += len(records)

@@ -25,6 +25,8 @@ UNKNOWN_BROKER_EPOCH = -1
 JOINING_LAG_MS_MAX = 1500
 # A follower cannot store its records if it asks for the same ones this often. Its back-off makes that about 3 s.
 REPEATS_MAX = 9
+# The pause between proposals to add a follower that the controller keeps refusing, as it does while a disk is full.
+REFUSED_PAUSE_MS = 2000
 
 
 class FollowerSession(Protocol):

@@ -110,7 +110,8 @@ class LeaderRole:
         self.removes_lacking = False
         self.promise = Promise(self)
         self.proposal: Proposal | None = None
-        self._was_refused = False
+        # How many proposals in a row the controller has refused, and when the last one was made.
+        self.refusals = self._proposed_ms = 0
         self.replicas: tuple[int, ...] = ()
         self.isr: tuple[int, ...] = ()
         self._adding_replicas: tuple[int, ...] = ()
@@ -137,7 +138,7 @@ class LeaderRole:
             self.followers, self._joining = {}, frozenset()
         if assigned.partition_epoch <= self.partition_epoch:
             return
-        self.partition_epoch = assigned.partition_epoch
+        self.partition_epoch, self.refusals = assigned.partition_epoch, 0
         self.replicas, self.isr = assigned.replicas, assigned.isr
         self._adding_replicas = assigned.adding_replicas
         if self.proposal is not None and self.proposal.partition_epoch < assigned.partition_epoch:
@@ -278,8 +279,10 @@ class LeaderRole:
         follower.broker_epoch = broker_epoch
         follower.log_start_offset = log_start_offset
         follower.session = session
+        # A follower that cannot write asks for the same offset again, and producers must not wait for it.
+        has_progressed = fetch_offset > follower.end_offset
         follower.fetched(fetch_offset, self._log.journalled_end_offset, now_ms)
-        if node_id not in self.isr and node_id not in self._joining:
+        if has_progressed and node_id not in self.isr and node_id not in self._joining:
             self._wait_for_joining(node_id, now_ms)
         return self.advance_high_watermark()
 
@@ -310,13 +313,14 @@ class LeaderRole:
             kept = storing
         if self.removes_lacking:
             kept -= self._lacking()
+        is_pausing = self.refusals > 1 and now_ms - self._proposed_ms < rules.REFUSED_PAUSE_MS
         # The controller may refuse a new member until this leader has handed over, which those that must leave prevent.
-        if not self._was_refused or kept == set(self.isr):
+        if not self.refusals or (kept == set(self.isr) and not is_pausing):
             kept |= {node_id for node_id in self.replicas if self._may_join(node_id, now_ms)}
         wanted = tuple(node_id for node_id in self.replicas if node_id in kept)
         if set(wanted) == set(self.isr):
             return None
-        self._was_refused = False
+        self._proposed_ms = now_ms
         epochs = tuple(self._known_epoch(node_id) for node_id in wanted)
         self.proposal = Proposal(wanted, epochs, self.partition_epoch)
         self.isr_or_config_changed()
@@ -347,7 +351,7 @@ class LeaderRole:
     def refused(self, proposal: Proposal) -> None:
         """Drop `proposal`, which the controller has refused for good."""
         if self.proposal == proposal:
-            self.proposal, self._was_refused = None, True
+            self.proposal, self.refusals = None, self.refusals + 1
             self.isr_or_config_changed()
 
     def drop_lagging_joiners(self, now_ms: int) -> None:

@@ -263,7 +263,10 @@ class OfflineReplicas:
         return partition in self._found
 
     def __len__(self) -> int:
-        return len({(found.topic_id, found.index) for found in self._found.values()})
+        return len(self.keys())
+
+    def keys(self) -> set[TopicIdPartition]:
+        return {(found.topic_id, found.index) for found in self._found.values()}
 
     def add(self, topic: TopicImage, index: int, error: StorageError, *, by_start: bool, waits: bool) -> None:
         """Record why the partition is offline.

@@ -111,8 +111,8 @@ class PartitionTable:
         # Set while no controller answers, see `replication/leases.py`.
         self._has_lease: HasLease | None = None
         self._is_provisional = False
-        # Why the partitions refuse writes. Empty while the journal works.
-        self._failure = ""
+        # The hot path's copy of `StorageFailures.refusal`.
+        self.refusal = ""
         # The leaders that need periodic checks, as an ordered set. Idle partitions cost nothing.
         self.unsettled: dict[Partition, None] = {}
         # Grows whenever this node starts or stops leading a partition.
@@ -385,6 +385,10 @@ class PartitionTable:
     def offline_count(self) -> int:
         return len(self._logs.offline)
 
+    @property
+    def offline_keys(self) -> set[TopicIdPartition]:
+        return self._logs.offline.keys()
+
     def reopen_offline(self) -> None:
         """Try to open offline partitions again, if their error may be temporary."""
         for topic_id, index in self._logs.offline.retriable():
@@ -462,8 +466,6 @@ class PartitionTable:
         # belongs to the directory that the node used while the original was missing.
         high_watermark = None if key in self._put_back else self._high_watermarks.get(key)
         partition = Partition(log, self, high_watermark=high_watermark)
-        if self._failure:
-            partition.fail(self._failure)
         partitions = self._by_name.setdefault(topic.name, {})
         partitions[index] = partition
         self._by_id[topic.topic_id] = partitions
@@ -550,20 +552,15 @@ class PartitionTable:
     def commit_waiter_count(self) -> int:
         return self._group_commit.waiter_count
 
-    def fail_all(self, reason: str) -> None:
-        """Make all partitions stop acknowledging, because the journal has failed or hangs. Reads continue."""
-        if reason != self._failure:
-            self._failure = reason
-            for partition in self:
-                partition.fail(reason)
+    def refuse_writes(self, reason: str) -> None:
+        """Make all partitions stop acknowledging, because the journal has failed or hangs. "" ends that."""
+        former, self.refusal = self.refusal, reason
+        if not reason:
+            return
+        # After the first call, no producer waits. A coordinator may, to load as soon as the disk answers.
+        for partition in self if reason != former else ():
+            partition.fail_waiters(reason)
         self._group_commit.end_all()
-
-    def recover_all(self, reason: str) -> None:
-        """Undo `fail_all`, if its last call had this reason."""
-        if reason == self._failure:
-            self._failure = ""
-            for partition in self:
-                partition.recover()
 
 
 def _keep_proposal(partition: Partition) -> None:

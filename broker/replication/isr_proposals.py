@@ -174,8 +174,9 @@ class IsrProposals:
             )
             partition.isr_change_answered(proposal, assigned)
         elif error in _REFUSED:
-            refusal = f"the controller refused {sorted(proposal.isr)} as the isr: {error.name}"
-            self._to_log.setdefault(refusal, []).append(str(partition))
+            if not role.refusals:
+                refusal = f"the controller refused {sorted(proposal.isr)} as the isr: {error.name}"
+                self._to_log.setdefault(refusal, []).append(str(partition))
             partition.isr_change_answered(proposal, None)
         elif error not in _OUTDATED:
             self._retry_later(partition)

@@ -82,6 +82,10 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "The node has lost its leaderships and left the ISRs because of its disk.",
         "Repair the disk. The node returns by itself.",
     ),
+    Kind.REPLICAS_FAILED: (
+        "The node cannot write some of its replicas.",
+        f"[Repair the disk]({DISKS}#a-write-or-fsync-has-failed).",
+    ),
     Kind.REPLICAS_OFFLINE: (
         "The node cannot open some of its replicas.",
         f"Its log names the [missing or corrupt files]({DISKS}#a-replica-is-offline).",

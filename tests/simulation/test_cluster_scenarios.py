@@ -6,6 +6,7 @@ import errno
 import logging
 from random import Random
 
+from millstream.broker.cluster import Cause
 from millstream.protocol.errors import ErrorCode
 from millstream.wal import StorageError
 from simulation.clients import ClientContext, IdempotentProducer, admin_create_topic, admin_move_replicas
@@ -236,7 +237,7 @@ def test_node_stops_after_a_storage_failure_when_no_other_broker_is_active() -> 
     stopping.ask_to_stop()
     world.run_until(lambda: not survivor.image.brokers[stopping.node_id].is_active, within_s=20)
     assert survivor.process is not None and survivor.node is not None
-    survivor.process.loop.call_soon(survivor.node._storage_failed, StorageError("no space"))
+    survivor.process.loop.call_soon(survivor.node._commit_failed, Cause.METADATA_LOG, StorageError("no space"))
     world.run_until(lambda: not survivor.is_running, within_s=5, what="the broker stops")
     assert "no space" in survivor.failure
     world.close()

@@ -128,7 +128,6 @@ def prepare_checkpoint(log: PartitionLog) -> Iterator[None]:
 def check_in_place(log: PartitionLog) -> None:
     """Fail the log if a start would not find the files to which it writes, although they may still be open."""
     if log.is_open and (problem := _misplaced_file(log)):
-        log.has_lost_files = True
         log.fail(f"{problem}: put it back if possible", has_lost_files=True)
 
 

@@ -86,7 +86,6 @@ class PartitionLog:
         "creation_id",
         "directory",
         "disk",
-        "has_lost_files",
         "is_dirty",
         "log_start_offset",
         "new_files",
@@ -138,8 +137,6 @@ class PartitionLog:
         # Number of compactions since the log was opened.
         self.compaction_count = 0
         self.is_dirty = False
-        # Whether the log has failed because another program removed or replaced its files.
-        self.has_lost_files = False
         self.state = LogState.OPEN
         # Called when the log fails, with `has_lost_files` of `fail`. The log manager sets it.
         self.on_failed: Callable[[PartitionLog, bool], None] | None = None

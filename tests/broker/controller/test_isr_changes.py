@@ -7,7 +7,10 @@ from typing import Any
 import pytest
 from support.processes.images import TOPIC_ID, change_of, cluster_of, epoch_of
 
+from millstream.broker.config import BrokerConfig
+from millstream.broker.controller.failed_replicas import FailedReplicas, Unwritable
 from millstream.broker.controller.isr_changes import decide_isr_changes
+from millstream.broker.controller.leadership import ANY_BROKER
 from millstream.broker.metadata import MetadataImage, MetadataRecord
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.controller import (
@@ -47,7 +50,8 @@ def change(*isr: int, topic_id: bytes = TOPIC_ID, by: int = 1, **rest: Any) -> A
 def decide(
     image: MetadataImage, request: AlterPartitionRequest
 ) -> tuple[list[MetadataRecord], AlterPartitionResponsePartitionData]:
-    records, response = decide_isr_changes(image, request)
+    failed = FailedReplicas(image, BrokerConfig.from_properties({}), Unwritable(), ANY_BROKER)
+    records, response = decide_isr_changes(image, request, failed)
     ((result,),) = [topic.partitions for topic in response.topics]
     return records, result
 

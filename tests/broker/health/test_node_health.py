@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 from simulation.simulated_filesystem import SimulatedFilesystem
 
-from millstream.broker.cluster import Observation
+from millstream.broker.cluster import Cause, Observation
 from millstream.broker.durability.commit_threads import CommitThreads
 from millstream.broker.durability.commit_way import CommitWay
 from millstream.broker.health.disk import FULL_BYTES, Disk
@@ -98,7 +98,7 @@ def test_full_disk_refuses_writes_until_there_is_space_again():
 
 def test_restart_is_only_needed_when_the_disk_has_space_again():
     node = Node()
-    node.state.storage_failure = "the journal failed"
+    node.state.failures.failed(Cause.JOURNAL, "the journal failed")
     assert node.why_not_live() == "the journal failed"
 
     node.filesystem.capacity_bytes = 0

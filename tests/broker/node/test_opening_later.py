@@ -11,6 +11,7 @@ from support.log import batch, records_of
 from support.log.batches import NOW_MS
 from support.processes.data_node import data_node
 
+from millstream.broker.cluster import StorageFailures
 from millstream.broker.log import LogManager, PartitionLog, journal_entries
 from millstream.broker.node.housekeeping import Housekeeping
 from millstream.wal import Journal
@@ -62,6 +63,7 @@ def test_journal_names_a_directory_that_was_put_back_and_opened_later() -> None:
             partitions=node.partitions,
             logs=logs,
             journal=journal,
+            failures=StorageFailures(),
             journal_caught_up=node.committer.catch_up,
             filesystem=disk,
             slices=node.services.slices,

@@ -53,7 +53,8 @@ class Bench:
         self.committer.wake()
 
     def _storage_failed(self, error: StorageError) -> None:
-        self.partition.fail(str(error))
+        self.host.refusal = str(error)
+        self.partition.fail_waiters(str(error))
 
     async def produce(self, value: bytes) -> int:
         """Append and wait until the record is durable. Returns the offset. Raises KafkaError."""

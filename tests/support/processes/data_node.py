@@ -16,6 +16,7 @@ from typing import Any
 
 from simulation import SimulatedFilesystem
 
+from millstream.broker.cluster import StorageFailures
 from millstream.broker.durability import Committer, PageCache
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.fetching import FetchSessions, WaitingFetches
@@ -80,7 +81,7 @@ class DataNode:
 
     def _storage_failed(self, error: StorageError) -> None:
         self.metadata.failures.append(error)
-        self.partitions.fail_all(str(error))
+        self.partitions.refuse_writes(str(error))
 
     def create(self, topic: str) -> Partition:
         self.metadata.run(self.metadata.controller.auto_create_topic(topic))
@@ -111,6 +112,7 @@ class DataNode:
             partitions=self.partitions,
             logs=self.services.logs,
             journal=journal,
+            failures=StorageFailures(),
             journal_caught_up=self.committer.catch_up,
             filesystem=self.disk,
             slices=self.services.slices,

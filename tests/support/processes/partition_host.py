@@ -25,6 +25,7 @@ class StandaloneHost:
     clock: Clock = field(default_factory=SystemClock)
     node_id: int = NODE_ID
     lag_time_max_ms: int = 30_000
+    refusal: str = ""
     may_lose_records: bool = False
     # By node. The others have a machine of their own.
     machines: Mapping[int, str] = field(default_factory=dict)

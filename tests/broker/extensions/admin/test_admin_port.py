@@ -13,6 +13,7 @@ from typing import Any
 from simulation.simulated_filesystem import SimulatedFilesystem
 from support.network.http_exchange import exchange, get
 
+from millstream.broker.cluster import Cause
 from millstream.broker.config import BrokerConfig
 from millstream.broker.extensions.admin.admin_port import AdminPort
 from millstream.broker.extensions.admin.sources import MetricsSources
@@ -55,7 +56,9 @@ def test_node_is_live_and_not_ready_while_it_waits_for_a_controller() -> None:
 
 def test_node_is_neither_live_nor_ready_when_its_disk_failed() -> None:
     async def run() -> None:
-        async with admin_port(NodeState(storage_failure="the disk failed")) as port:
+        state = NodeState()
+        state.failures.failed(Cause.JOURNAL, "the disk failed")
+        async with admin_port(state) as port:
             assert (await get(port, "/health/live"))[0] == 503
             assert (await get(port, "/health/ready"))[0] == 503
             assert (await get(port, "/health/ready?writes=false"))[0] == 503

@@ -44,7 +44,7 @@ def test_connection_is_closed_when_a_request_with_acks_0_cannot_be_written(path_
         if path_part == "journal":
             node.commit()
             node.run_loop()
-            node.partitions.fail_all("the journal failed")
+            node.partitions.refuse_writes("the journal failed")
         (answer,) = node.answers
         assert isinstance(answer, CloseConnection)
         assert "KAFKA_STORAGE_ERROR" in str(answer)

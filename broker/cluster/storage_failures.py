@@ -1,0 +1,175 @@
+"""What follows from a failure of storage: a table without a clock or I/O. `node/storage_watch.py` drives it.
+
+Failures, recoveries and ticks go in. Health, the report to the controller, the refusal of writes and the stop come out.
+
+| cause | cannot be written | ends with | the node stops |
+|---|---|---|---|
+| CHECKPOINT | nothing | the next checkpoint | never |
+| SEGMENT_WRITE | the replica, or all if many fail | the next write | never |
+| OFFLINE_LOG | the replica | its opening | never |
+| FAILED_LOG | the replica | a restart | if the controller confirms it |
+| REMOVED_FILES | the replica | a restart | the same, after it has saved them |
+| REFUSING_DISK | all | a test write | never |
+| HANGING_DISK | all | an answer | never |
+| JOURNAL | all | a restart | if the controller confirms it |
+| METADATA_LOG | all | a restart | at once, unless it is the only broker |
+
+The controller moves what cannot be written to other replicas (`controller/failed_replicas.py`). A node without its
+metadata log cannot wait for that: it has lost its vote, finds no new controller, and would name outdated leaders.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+
+from millstream.broker.cluster.disk_watch import DiskReport
+from millstream.protocol import TopicIdPartition
+
+# A failed write counts if no retry succeeds within the first time. It is forgotten if none fails within the second.
+WRITE_RETRY_MS = 400
+WRITE_FORGOTTEN_MS = 10_000
+# If this many replicas cannot be written, the others would follow one by one, and each would hold up the producers.
+FAILED_WRITES_OF_A_DISK = 4
+# With more failed replicas than this, the node reports its whole disk.
+REPORTED_REPLICAS_MAX = 5000
+# How long a node waits before it asks to stop, so that other nodes can report the same failure. One that still writes
+# most of its replicas is in no hurry, and the search for removed files takes longer.
+JOURNAL_STOP_MS = 1000
+LOG_STOP_MS = 20_000
+
+
+class Cause(Enum):
+    CHECKPOINT = auto()
+    SEGMENT_WRITE = auto()
+    OFFLINE_LOG = auto()
+    FAILED_LOG = auto()
+    REMOVED_FILES = auto()
+    REFUSING_DISK = auto()
+    HANGING_DISK = auto()
+    JOURNAL = auto()
+    METADATA_LOG = auto()
+
+
+# The causes that only a restart ends, of the whole node and of one replica.
+_FINAL = (Cause.METADATA_LOG, Cause.JOURNAL)
+FINAL_FOR_A_LOG = (Cause.REMOVED_FILES, Cause.FAILED_LOG)
+
+
+@dataclass(slots=True)
+class Failure:
+    reason: str
+    first_ms: int
+    last_ms: int
+    # SEGMENT_WRITE: where the log ended.
+    end_offset: int = 0
+    # REMOVED_FILES: the node has copied what it still had open, or could not.
+    is_saved: bool = False
+
+
+class StorageFailures:
+    """The present failures of a node. Its time is the sum of its ticks."""
+
+    def __init__(self) -> None:
+        self._of_node: dict[Cause, Failure] = {}
+        self._of_replicas: dict[Cause, dict[TopicIdPartition, Failure]] = {
+            cause: {} for cause in (Cause.SEGMENT_WRITE, Cause.OFFLINE_LOG, *FINAL_FOR_A_LOG)
+        }
+        self._now_ms = 0
+
+    # --- observations ----------------------------------------------------------------------------------------------
+
+    def failed(self, cause: Cause, reason: str) -> None:
+        """The first reason stays, because later errors are its results."""
+        assert cause not in self._of_replicas, cause
+        self._of_node.setdefault(cause, Failure(reason, self._now_ms, self._now_ms))
+
+    def recovered(self, cause: Cause) -> None:
+        assert cause not in _FINAL, cause
+        if self._of_node.pop(cause, None) and cause is Cause.REFUSING_DISK:
+            self._of_replicas[Cause.SEGMENT_WRITE].clear()
+
+    def replica_failed(self, cause: Cause, key: TopicIdPartition, reason: str, end_offset: int = 0) -> None:
+        failure = self._of_replicas[cause].setdefault(key, Failure(reason, self._now_ms, self._now_ms))
+        failure.last_ms, failure.end_offset = self._now_ms, end_offset
+
+    def replica_recovered(self, cause: Cause, key: TopicIdPartition) -> None:
+        """The replica works again, or was deleted."""
+        del self._of_replicas[cause][key]
+
+    def files_saved(self, key: TopicIdPartition) -> None:
+        if failure := self._of_replicas[Cause.REMOVED_FILES].get(key):
+            failure.is_saved = True
+
+    def tick(self, passed_ms: int) -> None:
+        self._now_ms += passed_ms
+        writes = self._of_replicas[Cause.SEGMENT_WRITE]
+        for key in [key for key, each in writes.items() if self._now_ms - each.last_ms >= WRITE_FORGOTTEN_MS]:
+            del writes[key]
+
+    # --- what has failed -------------------------------------------------------------------------------------------
+
+    def reason(self, *causes: Cause) -> str:
+        """The reason of the first of these failures that the node has, or ""."""
+        return next((self._of_node[cause].reason for cause in causes if cause in self._of_node), "")
+
+    def replicas(self, cause: Cause) -> Mapping[TopicIdPartition, Failure]:
+        return self._of_replicas[cause]
+
+    @property
+    def final_reason(self) -> str:
+        """Why the node acknowledges nothing until it is restarted, or ""."""
+        return self.reason(*_FINAL)
+
+    @property
+    def failed_writes(self) -> list[TopicIdPartition]:
+        """The replicas whose writes keep failing, unless a failure of the whole node explains that."""
+        writes = {} if self._has_failed_disk else self._of_replicas[Cause.SEGMENT_WRITE]
+        return [key for key, each in writes.items() if self._now_ms - each.first_ms >= WRITE_RETRY_MS]
+
+    @property
+    def unsaved(self) -> list[TopicIdPartition]:
+        return [key for key, each in self._of_replicas[Cause.REMOVED_FILES].items() if not each.is_saved]
+
+    # --- what follows ----------------------------------------------------------------------------------------------
+
+    @property
+    def refusal(self) -> str:
+        """Why no partition may even try to append, or "". No commit would end, so the request would wait forever."""
+        return self.reason(*_FINAL, Cause.HANGING_DISK)
+
+    def report(self, disk: DiskReport, is_replicated: Callable[[TopicIdPartition], bool]) -> DiskReport:
+        """Add to `disk` what the controller must know. It can do nothing for a partition with one replica."""
+        writes = frozenset(filter(is_replicated, self.failed_writes))
+        logs = (key for cause in (Cause.OFFLINE_LOG, *FINAL_FOR_A_LOG) for key in self._of_replicas[cause])
+        replicas = writes.union(filter(is_replicated, logs))
+        if self._has_failed_disk or len(writes) >= FAILED_WRITES_OF_A_DISK or len(replicas) > REPORTED_REPLICAS_MAX:
+            # For a failed log alone, the node waits until it can write: the restart would not help before.
+            return replace(disk, refuses_writes=True, asks_to_stop=bool(self.final_reason and self.wish_to_stop))
+        return replace(disk, failed_replicas=replicas, asks_to_stop=bool(self.wish_to_stop))
+
+    @property
+    def wish_to_stop(self) -> str:
+        """Why the node asks to stop, so that its service manager restarts it. Empty if it does not."""
+        due = (each.reason for each, wait_ms in self._awaiting_restart() if self._now_ms - each.first_ms >= wait_ms)
+        return "" if self.unsaved else next(due, "")
+
+    def reason_to_stop(self, *, is_registered: bool, has_other_brokers: bool, is_confirmed: bool) -> str:
+        """Why the node stops now, or "".
+
+        `is_registered`: it is a broker that has joined its cluster. Any other node has no clients to serve.
+        `is_confirmed`: the controller has answered its wish: other brokers have taken over."""
+        if not is_registered or (has_other_brokers and Cause.METADATA_LOG in self._of_node):
+            return self.final_reason
+        return self.wish_to_stop if is_confirmed else ""
+
+    @property
+    def _has_failed_disk(self) -> bool:
+        return bool(self.reason(*_FINAL, Cause.REFUSING_DISK))
+
+    def _awaiting_restart(self) -> Iterator[tuple[Failure, int]]:
+        if Cause.JOURNAL in self._of_node:
+            yield self._of_node[Cause.JOURNAL], JOURNAL_STOP_MS
+        for cause in FINAL_FOR_A_LOG:
+            yield from ((each, LOG_STOP_MS) for each in self._of_replicas[cause].values())

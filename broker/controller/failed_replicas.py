@@ -1,0 +1,97 @@
+"""Replicas that their broker cannot write: pure rules about who takes over, and whether that broker may stop.
+
+Such a replica gives up its leadership and leaves the in-sync set, if the members that can write are enough for
+`min.insync.replicas`. Otherwise producers would gain nothing, and consumers would lose: a successor that cannot commit
+does not know where the committed records end. The same condition keeps it out of the set until it can write again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from millstream.broker.config import BrokerConfig
+from millstream.broker.controller.leadership import (
+    Successors,
+    is_active,
+    is_enough,
+    may_lead,
+    min_isr,
+    partitions_in_sync,
+)
+from millstream.broker.metadata import NO_LEADER, MetadataImage, PartitionChangeRecord, PartitionImage
+from millstream.protocol import TopicIdPartition
+
+
+@dataclass(frozen=True, slots=True)
+class Unwritable:
+    """The `brokers` that can write no replica, and by broker the single `replicas` that others cannot write."""
+
+    brokers: Collection[int] = frozenset()
+    replicas: Mapping[int, Collection[TopicIdPartition]] = field(default_factory=dict)
+
+    def has(self, node_id: int, topic_id: bytes, index: int) -> bool:
+        return node_id in self.brokers or (topic_id, index) in self.replicas.get(node_id, ())
+
+
+@dataclass(frozen=True, slots=True)
+class FailedReplicas:
+    """The rules, for one state of the cluster."""
+
+    image: MetadataImage
+    config: BrokerConfig
+    unwritable: Unwritable
+    successors: Successors
+
+    def decide_leaving(self, node_id: int) -> list[PartitionChangeRecord]:
+        """Take the replicas that this broker cannot write out of their in-sync sets."""
+        records = []
+        for topic_id, partition, topic in partitions_in_sync(self.image, node_id):
+            if partition.leader == NO_LEADER or not self.unwritable.has(node_id, topic_id, partition.partition):
+                continue
+            writers = self._writers(topic_id, partition, partition.isr)
+            if self._are_enough(writers, topic, partition):
+                isr = [each for each in partition.isr if each != node_id]
+                leader = self.successors.choose(partition.replicas, writers) if partition.leader == node_id else None
+                records.append(PartitionChangeRecord(topic_id, partition.partition, isr=isr, leader=leader))
+        return records
+
+    def admitted(self, topic_id: bytes, partition: PartitionImage, isr: list[int]) -> list[int]:
+        """The in-sync set that a leader proposes, without the new members that would have to leave again."""
+        new = {each for each in isr if self.unwritable.has(each, topic_id, partition.partition)} - set(partition.isr)
+        topic = self.image.topics_by_id[topic_id].name
+        if new and self._are_enough(self._writers(topic_id, partition, isr), topic, partition):
+            return [each for each in isr if each not in new]
+        return isr
+
+    def is_replaceable(self, node_id: int) -> bool:
+        """Whether the partitions can do without this broker, which needs a restart."""
+        if not any(each != node_id and is_active(self.image, each) for each in self.image.brokers):
+            return False
+        return all(
+            self._can_do_without(node_id, topic.topic_id, topic.name, partition)
+            for topic in self.image.topics_by_id.values()
+            for partition in topic.partitions
+            if node_id in partition.replicas
+        )
+
+    def _can_do_without(self, node_id: int, topic_id: bytes, topic: str, partition: PartitionImage) -> bool:
+        others = [each for each in self._writers(topic_id, partition, partition.isr) if each != node_id]
+        if node_id in self.unwritable.brokers:
+            # The stop ends no writes. A partition without other replicas gets none before the restart.
+            return bool(others) or len(partition.replicas) == 1
+        # The broker still writes most of its replicas, so it stays if anything else is wrong with one of them.
+        if not others or len(others) < len(partition.replicas) - 1:
+            return False
+        return self.unwritable.has(node_id, topic_id, partition.partition) or self._are_enough(others, topic, partition)
+
+    def _writers(self, topic_id: bytes, partition: PartitionImage, isr: Sequence[int]) -> list[int]:
+        return [
+            each
+            for each in isr
+            if each not in self.successors.excluded and may_lead(self.image, partition, each, isr)
+            if not self.unwritable.has(each, topic_id, partition.partition)
+        ]
+
+    def _are_enough(self, writers: Sequence[int], topic: str, partition: PartitionImage) -> bool:
+        return is_enough(self.image, writers, partition.replicas, min_isr(self.image, topic, self.config))
