@@ -358,6 +358,7 @@ class Collector:
                 isolation=limits.isolation,
                 keeps_blanks=limits.has_batches,
                 max_wait_ms=limits.remote_wait_ms,
+                bytes_max=limits.copied_bytes_max,
             )
         )
         size_bytes = 0

@@ -19,9 +19,6 @@ from millstream.protocol.messages.fetch import AbortedTransaction, FetchPartitio
 
 logger = logging.getLogger(__name__)
 
-# The most bytes from object storage in one response. Unlike records in segment files, they stay in memory until the
-# client has read the response.
-REMOTE_BYTES_MAX = 4 * 1024 * 1024
 # The most partitions that one fetch reads from object storage. Further partitions get their records in a later fetch.
 REMOTE_READS_MAX = 50
 
@@ -49,12 +46,13 @@ async def read_remote(
     isolation: IsolationLevel,
     keeps_blanks: bool,
     max_wait_ms: int,
+    bytes_max: int,
 ) -> None:
-    """Complete the `data` of the reads, as far as the limits allow."""
+    """Complete the `data` of the reads, as far as the limits allow. `bytes_max` is the memory for their records."""
     reading: dict[asyncio.Task[None], RemoteRead] = {}
     planned_bytes = 0
     for read in reads[:REMOTE_READS_MAX]:
-        size = max(0, min(min(read.free_bytes, REMOTE_BYTES_MAX) - planned_bytes, read.request.partition_max_bytes))
+        size = max(0, min(min(read.free_bytes, bytes_max) - planned_bytes, read.request.partition_max_bytes))
         if size or read.is_first:
             reading[asyncio.ensure_future(_read(read, records, isolation, size, keeps_blanks))] = read
         planned_bytes += size

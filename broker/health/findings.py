@@ -64,6 +64,8 @@ class Kind(StrEnum):
     CLOCK_JUMPED = "clock_jumped"
     CLOCK_WRONG = "clock_wrong"
     MIRROR_FAILED = "mirror_failed"
+    REMOTE_UPLOADS_FAIL = "remote_uploads_fail"
+    REMOTE_READS_FAIL = "remote_reads_fail"
     SHARE_GROUPS_PAUSED = "share_groups_paused"
     SHARE_LOCKS_EXPIRED = "share_locks_expired"
 

@@ -217,6 +217,12 @@ class OptionalParts:
         return "" if self._registry_port is None else self._registry_port.url
 
 
+def memory_shares_of_extensions(config: BrokerConfig) -> int:
+    """One share each for tiered reads, uploads, the schema registry, telemetry and the admin port."""
+    others = config.schema_registry_enable, bool(config.telemetry_otlp_endpoint), config.admin_port >= 0
+    return 2 * config.remote_log_storage_system_enable + sum(others)
+
+
 async def check_http_addresses(config: BrokerConfig) -> None:
     """Check the addresses of the HTTP servers.
 
@@ -353,6 +359,7 @@ def build_tiering(core: NodeCore, partitions: PartitionTable, metadata: Metadata
         rng=core.platform.rng,
         publisher=core.publisher,
         partitions=partitions,
+        memory=core.platform.memory,
     )
 
 

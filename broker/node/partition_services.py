@@ -12,6 +12,7 @@ from millstream.broker.durability import Committer, IntervalCommitter, PageCache
 from millstream.broker.event_loop.background import BackgroundTasks, WorkerQueue
 from millstream.broker.health.findings import Finding
 from millstream.broker.health.replicas import damage_findings, stalled_findings
+from millstream.broker.health.tiering import tiering_findings
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.storage import Storage
@@ -120,9 +121,10 @@ class PartitionServices:
         return None if self.tiering is None else self.tiering.remote_end_offset(partition)
 
     def findings(self) -> Iterator[Finding]:
-        """The health findings about this node's replicas: damaged segments, and followers that make no progress."""
+        """The health findings about this node's replicas: damaged segments, stalled followers, and the object store."""
         yield from damage_findings(self.table.node_id, self.log_checks.problems())
         yield from stalled_findings(self.table.node_id, self.replication.stalled)
+        yield from tiering_findings(self.table.node_id, self.tiering)
 
     def start_replication(self, background: BackgroundTasks) -> None:
         """Copy records to other brokers, and to the object store if there is one."""

@@ -20,6 +20,7 @@ from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.metadata import UnknownMetadata
 from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.node.node import Node
+from millstream.broker.node.optional_parts import memory_shares_of_extensions
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.platform.descriptors import ignore_failed_accepts
@@ -38,7 +39,7 @@ STDERR = 2
 REFUSALS = (DirectoryInUse, UnknownMetadata, WrongDirectory)
 
 # Parameter numbers for mallopt(3), from glibc's <malloc.h>.
-_M_TRIM_THRESHOLD, _M_TOP_PAD, _M_MMAP_THRESHOLD = -1, -2, -3
+_M_TRIM_THRESHOLD, _M_TOP_PAD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -2, -3, -8
 # How much freed memory the process keeps.
 FREED_BYTES_KEPT = 64 * 1024 * 1024
 HEAP_GROWS_BY_BYTES = 4 * 1024 * 1024
@@ -74,7 +75,7 @@ def run_node(
 
     Raises the exceptions of `Node.start` and `Node.set_up`.
     """
-    memory = MemoryShares.of_process(process_count)
+    memory = MemoryShares(MemoryShares.of_process(process_count).limit_bytes, memory_shares_of_extensions(config))
     _keep_freed_memory(memory.share(FREED_BYTES_KEPT))
     _tune_garbage_collector()
     allows_mincore()  # now, so that the event loop does not wait for the answer
@@ -237,3 +238,5 @@ def _keep_freed_memory(kept_bytes: int) -> None:
     mallopt(_M_TRIM_THRESHOLD, kept_bytes)
     mallopt(_M_TOP_PAD, HEAP_GROWS_BY_BYTES)
     mallopt(_M_MMAP_THRESHOLD, min(LARGEST_BLOCK_KEPT_BYTES, kept_bytes // 2))
+    if kept_bytes < FREED_BYTES_KEPT:
+        mallopt(_M_ARENA_MAX, 1)  # otherwise the heap of each thread keeps that much

@@ -72,6 +72,14 @@ class TieredStorage(Protocol):
 
     async def stop(self) -> None: ...
 
+    def failed_uploads(self) -> list[Partition]:
+        """The partitions whose segments the object store keeps refusing."""
+        ...
+
+    def failed_reads(self) -> list[Partition]:
+        """The partitions whose remote records clients keep asking for in vain."""
+        ...
+
     def remote_end_offset(self, partition: Partition) -> int | None:
         """Retention may delete local segments up to this offset. None if the partition is not tiered."""
         ...

@@ -1,7 +1,7 @@
 """How much memory a node may use, and how it divides that.
 
 The limit is that of the control group: `docker run --memory`, `limits.memory` in Kubernetes, or `MemoryMax` and
-`MemoryHigh` of systemd.
+`MemoryHigh` of systemd. docs/reference/resources.md lists what takes a share.
 """
 
 from __future__ import annotations
@@ -31,9 +31,12 @@ _UNLIMITED_BYTES_MIN = 2**60
 
 @dataclass(frozen=True, slots=True)
 class MemoryShares:
-    """Divides `limit_bytes`, the memory of one node. None means that there is no limit."""
+    """Divides `limit_bytes`, the memory of one node. None means that there is no limit.
+
+    `extension_shares` is the number of further shares, for the extensions that are on."""
 
     limit_bytes: int | None = None
+    extension_shares: int = 0
 
     @classmethod
     def of_process(cls, process_count: int = 1, root: Path = Path("/")) -> MemoryShares:
@@ -46,10 +49,11 @@ class MemoryShares:
         """What one use of memory gets at most."""
         if self.limit_bytes is None:
             return None
-        return max(SHARE_BYTES_MIN, (self.limit_bytes - IDLE_BYTES) // SHARE_COUNT)
+        return max(SHARE_BYTES_MIN, (self.limit_bytes - IDLE_BYTES) // (SHARE_COUNT + self.extension_shares))
 
-    def share(self, wanted_bytes: int) -> int:
-        return min(wanted_bytes, self.share_bytes or wanted_bytes)
+    def share(self, wanted_bytes: int, part: float = 1) -> int:
+        """The size of a buffer that gets this part of a share."""
+        return wanted_bytes if self.share_bytes is None else min(wanted_bytes, int(self.share_bytes * part))
 
     def request_bytes(self, configured_bytes: int) -> int:
         """The budget for requests. `configured_bytes` is queued.max.request.bytes."""
@@ -62,6 +66,9 @@ class MemoryShares:
     @property
     def growing_sockets(self) -> int | None:
         return None if self.share_bytes is None else self.share_bytes // GROWN_SOCKET_BYTES
+
+
+UNLIMITED = MemoryShares()
 
 
 def _limits(root: Path) -> Iterator[int]:

@@ -106,11 +106,16 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations: *finding
+      - alert: KafkaObjectStoreFails
+        expr: max by (namespace, job, node, problem, advice) (millstream_problems{kind=~"remote_uploads_fail|remote_reads_fail"})
+        for: 2m
+        labels: {severity: warning}
+        annotations: *finding
       - alert: KafkaOtherProblem
         # Everything without a rule of its own, also what later versions find.
         expr: |
           max by (namespace, job, node, problem, advice)
-            (millstream_problems{kind!~"partitions_.*|no_spare_controller|disk_(.*full|hangs)|storage_failed|certificate_.*"})
+            (millstream_problems{kind!~"partitions_.*|no_spare_controller|disk_(.*full|hangs)|storage_failed|certificate_.*|remote_.*_fail"})
         for: 10m
         labels: {severity: warning}
         annotations: *finding

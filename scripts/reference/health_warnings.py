@@ -119,6 +119,8 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "A mirror has stopped copying some partitions.",
         "[`millstream mirrors status`](mirrors.md#states) says why, and what to do.",
     ),
+    Kind.REMOTE_UPLOADS_FAIL: ("Tiered segments stay on the disk, which fills up.", "The node's log has the reason."),
+    Kind.REMOTE_READS_FAIL: ("Consumers of tiered records wait.", "The node's log has the reason."),
     Kind.SHARE_GROUPS_PAUSED: ("These share groups get no records.", "`millstream groups resume NAME`"),
     Kind.SHARE_LOCKS_EXPIRED: (
         "Workers of a share group did not acknowledge in time, so records may be processed twice.",

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -39,6 +40,7 @@ class SimulatedObjectStore:
         self.world = world
         self.rng = random.Random(world.rng.getrandbits(64))
         self.objects: dict[str, bytes] = {}
+        self.requests: Counter[str] = Counter()
         # The names of the methods that fail.
         self.refused: set[str] = set()
         # The names of the methods whose requests wait for ever.
@@ -109,6 +111,7 @@ class ObjectStoreClient:
 
     async def _request(self, name: str, act: Callable[[], T]) -> T:
         store, rng = self._store, self._store.rng
+        store.requests[name] += 1
         answer: asyncio.Future[Any] = self._process.loop.create_future()
         is_carried_out, is_answered = rng.random() >= LOST_SHARE, rng.random() >= LOST_SHARE
 

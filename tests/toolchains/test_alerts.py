@@ -35,6 +35,8 @@ HISTORIES = {
     "crash every minute": ({UNCLEAN + OLD: "0x50 3000+60x10"}, ["KafkaNodeCrashes"]),
     "crashes in two pods": ({UNCLEAN + OLD: "1x9 600x9 stale", UNCLEAN + NEW: "_x21 1200x40"}, ["KafkaNodeCrashes"]),
     "one crash and clean restarts": ({UNCLEAN + OLD: "0x20 stale 1300x9 stale 0x9 stale 0x20"}, []),
+    "uploads fail": ({'millstream_problems{kind="remote_uploads_fail"}': "1x60"}, ["KafkaObjectStoreFails"]),
+    "remote reads fail": ({'millstream_problems{kind="remote_reads_fail"}': "1x60"}, ["KafkaObjectStoreFails"]),
     "mirror stops": ({f"kafka_mirror_behind_seconds{OLD}": "0+60x60"}, ["KafkaMirrorBehind"]),
 }
 

@@ -156,4 +156,9 @@ def test_every_alert_fires_when_its_fault_happens(
     expect("slow", "KafkaDiskFailed")
     slow.purge()
     # test_alerts.py fires the others.
-    assert rules - fired == {"KafkaCertificateExpires", "KafkaMirrorBehind", "KafkaNodeCrashes"}
+    assert rules - fired == {
+        "KafkaCertificateExpires",
+        "KafkaMirrorBehind",
+        "KafkaNodeCrashes",
+        "KafkaObjectStoreFails",
+    }

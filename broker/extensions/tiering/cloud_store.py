@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
 from millstream.broker.config import ConfigError
+from millstream.broker.event_loop.load_limit import LoadLimit
 from millstream.broker.extensions.tiering.cloud_options import (
     CLIENT_OPTIONS,
     UPLOAD_PART_BYTES,
@@ -17,7 +18,6 @@ from millstream.broker.extensions.tiering.cloud_options import (
     open_stores,
 )
 from millstream.broker.extensions.tiering.folder_store import open_folder
-from millstream.broker.extensions.tiering.loading_cache import LoadLimit
 from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectStore, ObjectStoreError
 from millstream.broker.installation import how_to_install_extra
 

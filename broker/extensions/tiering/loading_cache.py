@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable
 from functools import partial
 from typing import Generic, TypeVar
@@ -12,38 +12,6 @@ from millstream.broker.event_loop.background import shared
 
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
-
-
-class LoadLimit:
-    """Limits how many loads run at once. Waiting loads are admitted first come, first served."""
-
-    def __init__(self, at_once_max: Callable[[], int]) -> None:
-        self._at_once_max = at_once_max
-        # The number of running loads, including those that were admitted and begin in the next event-loop iteration.
-        self._running = 0
-        self._waiting: deque[asyncio.Future[None]] = deque()
-
-    async def __aenter__(self) -> None:
-        admitted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiting.append(admitted)
-        self._admit()
-        try:
-            await admitted
-        except asyncio.CancelledError:
-            if not admitted.cancelled():
-                await self.__aexit__()
-            raise
-
-    async def __aexit__(self, *_: object) -> None:
-        self._running -= 1
-        self._admit()
-
-    def _admit(self) -> None:
-        while self._waiting and self._running < self._at_once_max():
-            admitted = self._waiting.popleft()
-            if not admitted.done():
-                self._running += 1
-                admitted.set_result(None)
 
 
 class LoadingCache(Generic[Key, Value]):
@@ -69,11 +37,6 @@ class LoadingCache(Generic[Key, Value]):
         """Whether the value is here or on its way."""
         return key in self._values or key in self._loads
 
-    @property
-    def pending_count(self) -> int:
-        """How many loads have not ended."""
-        return len(self._loads)
-
     async def get(self, key: Key) -> Value:
         """Returns the value, and loads it if necessary. Raises what `load` raises."""
         value = self._values.get(key)
@@ -81,10 +44,6 @@ class LoadingCache(Generic[Key, Value]):
             self._values.move_to_end(key)
             return value
         return await shared(self._begin(key))
-
-    def prefetch(self, key: Key) -> None:
-        if key not in self:
-            self._begin(key)
 
     async def close(self) -> None:
         loads = list(self._loads.values())

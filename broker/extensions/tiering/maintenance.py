@@ -24,7 +24,7 @@ from millstream.broker.extensions.tiering.object_store import (
 )
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.extensions.tiering.uploader import Uploader
-from millstream.broker.log import LeaderEpochs, PartitionLog, awaited, dated_segment
+from millstream.broker.log import LeaderEpochs, PartitionLog, SegmentSource, awaited, dated_segment
 from millstream.broker.metadata import MetadataPublisher, RemoteChange, RemoteLog, RemoteSegment
 from millstream.broker.platform.clock import Dated, ExpiryClock
 from millstream.protocol.errors import KafkaError
@@ -78,7 +78,7 @@ class RemoteLogMaintenance:
         return await awaited(self.leadership.partition.log.without_blocking(self._choose_step))
 
     def _choose_step(self) -> Step | None:
-        """Must change nothing, because it is repeated after each wait for the disk."""
+        """Must be idempotent, because it is repeated after each wait for the disk."""
         leadership, remote_log, requests = self.leadership, self._remote_log(), self._requests
         partition = leadership.partition
         log = partition.log
@@ -104,9 +104,21 @@ class RemoteLogMaintenance:
             return self._remove_leftovers
         source = self._uploader.next_segment(leadership, remote_log)
         if source is None:
+            self._uploader.failures.forget(partition)
+        if source is None or self._uploader.is_pausing(partition):
             return None
         _ = source.segment.max_timestamp  # the upload needs it, and would block while it is read
-        return partial(self._uploader.upload, leadership, remote_log, source)
+        return partial(self._upload, remote_log, source)
+
+    async def _upload(self, remote_log: RemoteLog, source: SegmentSource) -> None:
+        if self._uploader.failures:
+            is_deleted = False
+            try:
+                is_deleted = await self._uploader.probe(self.leadership)
+            finally:
+                if not is_deleted:
+                    self._next_search_ms = min(self._next_search_ms, self._after(LEFTOVERS_AGAIN_CHECKS))
+        await self._uploader.upload(self.leadership, remote_log, source)
 
     async def _delete(self, segments: tuple[RemoteSegment, ...]) -> None:
         partition = self.leadership.partition

@@ -117,10 +117,16 @@ def partition_prefix(topic_id: bytes, partition: int) -> str:
 
 
 def object_key(topic_id: bytes, partition: int, segment: RemoteSegment, suffix: str) -> str:
-    return (
-        f"{partition_prefix(topic_id, partition)}/{segment.leader_epoch:010d}-{segment.base_offset:020d}-"
-        f"{segment.segment_id.hex()}{suffix}"
-    )
+    return _stem(topic_id, partition, segment.leader_epoch, segment.base_offset, segment.segment_id) + suffix
+
+
+def probe_key(topic_id: bytes, partition: int, leader_epoch: int, probe_id: bytes) -> str:
+    """The key of an object that only tests the store. If it stays, a leader deletes it as a leftover."""
+    return _stem(topic_id, partition, leader_epoch, 0, probe_id) + INDEXES
+
+
+def _stem(topic_id: bytes, partition: int, leader_epoch: int, base_offset: int, segment_id: bytes) -> str:
+    return f"{partition_prefix(topic_id, partition)}/{leader_epoch:010d}-{base_offset:020d}-{segment_id.hex()}"
 
 
 def object_keys(topic_id: bytes, partition: int, segment: RemoteSegment) -> list[str]:
@@ -130,6 +136,12 @@ def object_keys(topic_id: bytes, partition: int, segment: RemoteSegment) -> list
 async def list_own(store: ObjectStore, prefix: str) -> list[str]:
     """The keys below `prefix` that brokers have written. Other tools add objects, such as markers of folders."""
     return [key for key in await store.list(prefix) if _OWN_KEY.fullmatch(key)]
+
+
+def partition_of_key(key: str) -> tuple[bytes, int]:
+    """Returns the topic id and the partition in the name of an object."""
+    topic_id, partition, _ = key.split("/")
+    return bytes.fromhex(topic_id), int(partition)
 
 
 def epoch_of_key(key: str) -> int:

@@ -14,7 +14,12 @@ from functools import partial
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import in_worker
-from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectStore, ObjectStoreError
+from millstream.broker.extensions.tiering.object_store import (
+    ObjectMissing,
+    ObjectStore,
+    ObjectStoreError,
+    partition_of_key,
+)
 from millstream.broker.extensions.tiering.segment_objects import CHUNK_BYTES, SegmentObjectReader, SegmentObjects
 from millstream.broker.log import (
     AbortedTransaction,
@@ -27,13 +32,17 @@ from millstream.broker.log import (
 )
 from millstream.broker.metadata import RemoteLog, RemoteSegment
 from millstream.broker.partition import IsolationLevel, Partition
+from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.records import read_records
+from millstream.protocol.records import iterate_batches, read_records
 from millstream.wal import CorruptionError
 
 logger = logging.getLogger(__name__)
 
 DECOMPRESSED_BYTES_MAX = 256 * 1024 * 1024
+CACHE_BYTES_MAX = 64 * 1024 * 1024
+# How much a search for a timestamp reads at once.
+SEARCH_BYTES = 64 * 1024
 
 
 @dataclass(slots=True)
@@ -54,6 +63,7 @@ class RemoteReader:
         *,
         config: Callable[[], BrokerConfig],
         remote_log_of: Callable[[Partition], RemoteLog],
+        memory: MemoryShares = UNLIMITED,
         chunk_bytes: int = CHUNK_BYTES,
     ) -> None:
         """`remote_log_of` returns a partition's remote segments from the metadata. `chunk_bytes` is the read size."""
@@ -61,7 +71,8 @@ class RemoteReader:
         self._objects = SegmentObjectReader(
             store,
             at_once_max=lambda: config().remote_log_reader_threads,
-            index_bytes_max=lambda: config().remote_log_index_file_cache_total_size_bytes,
+            index_bytes_max=lambda: memory.share(config().remote_log_index_file_cache_total_size_bytes, 1 / 4),
+            cache_bytes=memory.share(CACHE_BYTES_MAX, 3 / 4),
             chunk_bytes=chunk_bytes,
         )
         # The message about the last damaged or missing remote segment, kept so that it is logged only once.
@@ -69,6 +80,10 @@ class RemoteReader:
 
     async def close(self) -> None:
         await self._objects.close()
+
+    def unreadable(self) -> set[tuple[bytes, int]]:
+        """The topic ids and partitions whose reads keep failing."""
+        return set(map(partition_of_key, self._objects.unreadable()))
 
     def covers(self, partition: Partition, offset: int) -> bool:
         """Whether the record at `offset` must be read from object storage: this disk does not have it any more."""
@@ -108,17 +123,16 @@ class RemoteReader:
             segment = log.find(offset)
             while segment is not None:
                 remote = self._segment_objects(partition, segment)
+                following = log.find(segment.end_offset)
                 records, next_offset = await self._objects.read(
                     remote,
                     offset,
                     max_bytes,
                     min(end_offset, segment.end_offset),
                     at_least_one_batch=at_least_one_batch,
+                    following=None if following is None else self._segment_objects(partition, following),
                 )
-                following = log.find(segment.end_offset)
                 if records or next_offset == offset:
-                    if following is not None and next_offset == segment.end_offset:
-                        self._objects.prefetch(self._segment_objects(partition, following))
                     read = RemoteRead(records, next_offset)
                     if records and isolation is IsolationLevel.READ_COMMITTED:
                         read.aborted = await self._aborted_transactions(partition, log, offset, next_offset)
@@ -156,11 +170,11 @@ class RemoteReader:
         after `end_offset` may have to be searched, too."""
         found: list[AbortedTransaction] = []
         while segment := log.find(start_offset) or self._log_of(partition).find(start_offset):
-            indexes = await self._objects.indexes(self._segment_objects(partition, segment))
+            transactions = await self._objects.transactions(self._segment_objects(partition, segment))
             first = max(start_offset, segment.start_offset)
             found += [
                 entry
-                for entry in indexes.aborted
+                for entry in transactions.aborted
                 if first <= entry.last_offset < segment.end_offset and entry.first_offset < end_offset
             ]
             following = log.find(segment.end_offset)
@@ -170,7 +184,7 @@ class RemoteReader:
             # has the same leader epoch: after an unclean election, this segment may have been cut before a marker that
             # its index lists.
             is_complete = next_leader_epoch == segment.leader_epoch
-            if is_complete and (indexes.open_since is None or indexes.open_since >= end_offset):
+            if is_complete and (transactions.open_since is None or transactions.open_since >= end_offset):
                 break
             start_offset = segment.end_offset
         else:
@@ -214,16 +228,16 @@ class RemoteReader:
         self, remote: SegmentObjects, timestamp: int, start_offset: int
     ) -> TimestampOffset | None:
         older_until = (await self._objects.indexes(remote)).offset_before(timestamp)
-        position = await self._objects.position_of(remote, max(older_until, start_offset))
-        while position < remote.segment.size_bytes:
-            header, batch = await self._objects.batch_at(remote, position)
-            if header.base_offset >= remote.segment.end_offset:
-                return None
-            if header.max_timestamp >= timestamp and header.record_count:
-                for record in read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX):
-                    if record.timestamp >= timestamp and record.offset >= start_offset:
-                        return TimestampOffset(record.offset, record.timestamp, header.partition_leader_epoch)
-            position += header.size_bytes
+        offset, end_offset = max(older_until, start_offset), remote.segment.end_offset
+        while offset < end_offset:
+            data, offset = await self._objects.read(remote, offset, SEARCH_BYTES, end_offset, at_least_one_batch=True)
+            if not data:
+                break
+            for position, header in iterate_batches(data):
+                if header.max_timestamp >= timestamp and header.record_count:
+                    for record in read_records(data, position, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX):
+                        if record.timestamp >= timestamp and record.offset >= start_offset:
+                            return TimestampOffset(record.offset, record.timestamp, header.partition_leader_epoch)
         return None
 
     # --- replicas ------------------------------------------------------------------------------------------------

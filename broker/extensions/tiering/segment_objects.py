@@ -1,20 +1,24 @@
 """Reads batches of one remote segment from object storage.
 
-A segment file is read in chunks with fixed boundaries. The chunks are cached, so readers of the same records share
-them. After a read, the following chunks are loaded in advance for the consumer's next request.
+`read_ahead.py` decides how much is downloaded, and `range_cache.py` keeps it for all readers of the same records.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from bisect import bisect_right
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from struct import Struct
+from typing import TypeVar
 
 from millstream.broker.event_loop.background import in_worker
-from millstream.broker.extensions.tiering.loading_cache import LoadingCache, LoadLimit
+from millstream.broker.event_loop.load_limit import LoadLimit
+from millstream.broker.extensions.tiering.failures import Failures
+from millstream.broker.extensions.tiering.loading_cache import LoadingCache
 from millstream.broker.extensions.tiering.object_store import (
     INDEXES,
     LOG,
@@ -27,6 +31,8 @@ from millstream.broker.extensions.tiering.object_store import (
     get_object,
     object_key,
 )
+from millstream.broker.extensions.tiering.range_cache import RangeCache
+from millstream.broker.extensions.tiering.read_ahead import Cursor, ReadAhead
 from millstream.broker.log import (
     OFFSET_ENTRY,
     TIME_ENTRY,
@@ -40,21 +46,20 @@ from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, peek_batch_header
 from millstream.wal import CorruptionError
 
+T = TypeVar("T")
+
 logger = logging.getLogger(__name__)
 
+# Longer ranges are downloaded with several requests at once.
 CHUNK_BYTES = 1024 * 1024
-# How many chunks after a read are loaded in advance.
-CHUNKS_AHEAD = 4
-# No chunk is prefetched while this many chunks are already loading.
-LOADS_MAX = 16
-CHUNK_CACHE_BYTES = 64 * CHUNK_BYTES
 # How many bytes are scanned at once to find a batch. This usually covers the distance between two index entries.
 SCAN_BYTES = 8 * 1024
-# How many file positions at which reads ended are cached, so that a consumer's next fetch needs no index lookup.
+# How many file positions of recent reads are kept, so that a repeated read needs no index.
 POSITIONS_KEPT = 10_000
-
-# A chunk of an object: its path, start position and end position.
-Chunk = tuple[str, int, int]
+# The longest pause between two requests for objects that have failed.
+PAUSE_S_MAX = 10.0
+# A failure is forgotten when no client has asked for its segment for this long.
+UNWANTED_S = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,144 +96,177 @@ class SegmentObjectReader:
         *,
         at_once_max: Callable[[], int],
         index_bytes_max: Callable[[], int],
+        cache_bytes: int,
         chunk_bytes: int,
     ) -> None:
         self._store = store
-        self._chunk_bytes = chunk_bytes
         self._limit = LoadLimit(at_once_max)
         # Whether the last request failed, so that an outage is logged once.
         self._is_down = False
-        self._indexes = LoadingCache(self._load_indexes, size_of=_size_of_indexes, bytes_max=index_bytes_max)
-        self._chunks = LoadingCache(self._load_chunk, size_of=len, bytes_max=lambda: CHUNK_CACHE_BYTES)
-        # The file positions at which recent reads ended, by (log path, next offset). A read that continues at such an
-        # offset needs no index lookup.
+        # By the path of the segment's log file.
+        self._failures = Failures[str](PAUSE_S_MAX)
+        self._indexes = LoadingCache(self._load_indexes, size_of=_size_of, bytes_max=lambda: index_bytes_max() // 2)
+        # Every fetch with read_committed needs these. They are small, so the large indexes must not displace them.
+        self._transactions = LoadingCache(
+            self._load_transactions, size_of=_size_of, bytes_max=lambda: index_bytes_max() // 2
+        )
+        self._ranges = RangeCache(self._download, bytes_max=cache_bytes, chunk_bytes=chunk_bytes)
+        self._ahead = ReadAhead(self._ranges)
+        # By log path and offset: the position of a batch at or shortly before that offset.
         self._positions: OrderedDict[tuple[str, int], int] = OrderedDict()
 
     async def close(self) -> None:
+        await self._transactions.close()
         await self._indexes.close()
-        await self._chunks.close()
+        await self._ranges.close()
+
+    def unreadable(self) -> list[str]:
+        """The log paths of the segments that clients ask for in vain."""
+        self._failures.keep_only(lambda _, failure: _now_s() - failure.wanted_s < UNWANTED_S)
+        return self._failures.lasting()
 
     async def indexes(self, remote: SegmentObjects) -> RemoteIndexes:
-        return await self._indexes.get((remote.indexes_path, remote.base_offset))
+        return await self._indexes.get(remote)
+
+    async def transactions(self, remote: SegmentObjects) -> RemoteTransactions:
+        return await self._transactions.get(remote)
 
     async def read_indexes(self, remote: SegmentObjects) -> SegmentIndexes:
         """Read all indexes of a segment from the store, bypassing the cache.
 
         The cached `RemoteIndexes` lack the leader epochs and the producer snapshot."""
-        return await self._read_indexes(remote.indexes_path)
 
-    def prefetch(self, remote: SegmentObjects) -> None:
-        """Load the first chunk of a segment that a reader will soon begin."""
-        self._chunks.prefetch(self._chunk(remote, 0))
+        async def download() -> SegmentIndexes:
+            return decode_indexes(await get_object(self._store, remote.indexes_path), remote.indexes_path)
+
+        return await self._request(remote.log_path, download)
 
     async def read(
-        self, remote: SegmentObjects, offset: int, max_bytes: int, end_offset: int, *, at_least_one_batch: bool
+        self,
+        remote: SegmentObjects,
+        offset: int,
+        max_bytes: int,
+        end_offset: int,
+        *,
+        at_least_one_batch: bool,
+        following: SegmentObjects | None = None,
     ) -> tuple[bytes | memoryview, int]:
         """Returns whole batches from the one that contains `offset`, up to `end_offset`, and the next offset.
 
-        If there is no batch at or after `offset`, the next offset is the end of the segment."""
-        position = await self.position_of(remote, offset)
-        left = remote.segment.size_bytes - position
-        if not left:
-            return b"", remote.segment.end_offset
-        data = await self._read_bytes(remote, position, min(left, max(max_bytes, RECORD_BATCH_HEADER_SIZE)))
-        size, next_offset = whole_batches(data, end_offset, remote, position, min(len(data), max_bytes))
-        if not size:
-            header = peek_batch_header(data)
-            if not at_least_one_batch or header.next_offset > end_offset:
-                return b"", offset
-            size, next_offset = header.size_bytes, header.next_offset
-            data = await self._read_bytes(remote, position, size)
-        self._remember(remote, next_offset, position + size)
-        self._read_ahead(remote, position + size)
-        # Return a view for a large read. Copy a small one, because a view would keep its whole chunk in memory.
-        return data[:size] if size > self._chunk_bytes // 2 else bytes(data[:size]), next_offset
+        If there is no batch at or after `offset`, the next offset is the end of the segment. The read-ahead continues
+        in the segment `following`."""
+        path, segment = remote.log_path, remote.segment
+        self._failures.wanted(path, _now_s())
+        cursor = self._ahead.take(path, offset, _now_s())
+        cursor = cursor or Cursor(path, segment.size_bytes, offset, await self.position_of(remote, offset))
+        if cursor.position >= segment.size_bytes:
+            return b"", segment.end_offset
+        self._remember(remote, offset, cursor.position)
+        try:
+            records = await self._next_batches(remote, cursor, max_bytes, end_offset, at_least_one_batch)
+        except BaseException as error:
+            self._ahead.put_back(cursor, _now_s(), _read_length(cursor, max_bytes))
+            if isinstance(error, CorruptionError):
+                self._failures.failed(path, error, _now_s())
+            raise
+        if following is not None and cursor.offset == following.base_offset:
+            cursor.path, cursor.size_bytes = following.log_path, following.segment.size_bytes
+            cursor.position = cursor.batch_bytes = 0
+        if cursor.position < cursor.size_bytes:
+            self._ahead.prefetch(cursor, _read_length(cursor, max_bytes))
+            self._ahead.put_back(cursor, _now_s())
+        else:
+            self._ahead.drop(cursor)
+        return records, cursor.offset
+
+    async def _next_batches(
+        self, remote: SegmentObjects, cursor: Cursor, max_bytes: int, end_offset: int, at_least_one_batch: bool
+    ) -> bytes | memoryview:
+        """Read batches, and advance the cursor. Each download includes the header of the next batch."""
+        if not cursor.batch_bytes:
+            length = self._ahead.length_to_read(cursor, max_bytes)
+            data = await self._ahead.read(cursor, length + RECORD_BATCH_HEADER_SIZE)
+            cursor.found_batch(next(_headers(data, remote, cursor.position))[1].size_bytes)
+        else:
+            data = memoryview(b"")
+        if cursor.batch_bytes > max_bytes and not at_least_one_batch:
+            return b""
+        if len(data) < max(cursor.batch_bytes, cursor.after(max_bytes) - cursor.position):
+            length = max(cursor.batch_bytes, self._ahead.length_to_read(cursor, max_bytes))
+            data = await self._ahead.read(cursor, length + RECORD_BATCH_HEADER_SIZE)
+        length = min(len(data), max(cursor.batch_bytes, max_bytes))
+        size, next_offset = whole_batches(data, end_offset, remote, cursor.position, length)
+        if size:
+            cursor.advance(next_offset, size)
+            with suppress(CorruptionError):  # the header is incomplete, or the next read reports its damage
+                cursor.found_batch(next(_headers(data[size:], remote, cursor.position))[1].size_bytes)
+        return bytes(data[:size])  # a view would keep its whole chunk in memory
 
     async def position_of(self, remote: SegmentObjects, offset: int) -> int:
         """Returns the position of the first batch that ends at or after `offset`, or the size of the file."""
-        known = self._positions.get((remote.log_path, offset))
-        if known is not None:
-            return known
         if offset <= remote.base_offset:
             return 0  # a consumer that comes from the segment before needs no index
-        position = (await self.indexes(remote)).position_before(offset)
-        while position < remote.segment.size_bytes:
-            window = await self._read_bytes(remote, position, min(SCAN_BYTES, remote.segment.size_bytes - position))
+        path, size_bytes = remote.log_path, remote.segment.size_bytes
+        position, length = self._positions.get((path, offset)), RECORD_BATCH_HEADER_SIZE
+        if position is None:
+            position, length = (await self.indexes(remote)).position_before(offset), SCAN_BYTES
+        while position < size_bytes:
+            self._remember(remote, offset, position)
+            window = await self._ranges.read(path, position, min(position + length, size_bytes))
             for at, header in _headers(window, remote, position):
                 if header.last_offset >= offset:
                     return position + at
                 end = at + header.size_bytes
-            position += end
+            # The scan takes long with a large index.interval.bytes, so its windows grow.
+            position, length = position + end, min(max(SCAN_BYTES, 2 * length), CHUNK_BYTES)
         return position
-
-    async def batch_at(self, remote: SegmentObjects, position: int) -> tuple[BatchHeader, memoryview]:
-        """Returns the whole batch that begins at `position`."""
-        window = await self._read_bytes(remote, position, min(SCAN_BYTES, remote.segment.size_bytes - position))
-        _, header = next(_headers(window, remote, position))
-        return header, await self._read_bytes(remote, position, header.size_bytes)
-
-    async def _read_bytes(self, remote: SegmentObjects, position: int, length: int) -> memoryview:
-        end = position + length
-        if not length or end > remote.segment.size_bytes:
-            raise CorruptionError(f"{remote.log_path} is damaged: a batch at byte {position} has {length} bytes")
-        first, last = position // self._chunk_bytes, (end - 1) // self._chunk_bytes
-        wanted = [self._chunk(remote, number) for number in range(first, last + 1)]
-        for chunk in wanted[1:]:
-            self._chunks.prefetch(chunk)
-        parts = []
-        for chunk in wanted:
-            start = chunk[1]
-            parts.append(memoryview(await self._chunks.get(chunk))[max(position - start, 0) : end - start])
-        return parts[0] if len(parts) == 1 else memoryview(b"".join(parts))
 
     def _remember(self, remote: SegmentObjects, offset: int, position: int) -> None:
         self._positions[remote.log_path, offset] = position
         if len(self._positions) > POSITIONS_KEPT:
             self._positions.popitem(last=False)
 
-    def _read_ahead(self, remote: SegmentObjects, position: int) -> None:
-        if self._chunks.pending_count >= LOADS_MAX:
-            return
-        first = position // self._chunk_bytes
-        last = (remote.segment.size_bytes - 1) // self._chunk_bytes
-        for number in range(first, min(first + CHUNKS_AHEAD, last + 1)):
-            self._chunks.prefetch(self._chunk(remote, number))
+    async def _download(self, path: str, start: int, end: int) -> bytes:
+        return await self._request(path, lambda: get_complete_range(self._store, path, start, end))
 
-    def _chunk(self, remote: SegmentObjects, number: int) -> Chunk:
-        start = number * self._chunk_bytes
-        return remote.log_path, start, min(start + self._chunk_bytes, remote.segment.size_bytes)
-
-    async def _load_chunk(self, chunk: Chunk) -> bytes:
-        path, start, end = chunk
-        return await self._request(lambda: get_complete_range(self._store, path, start, end))
-
-    async def _load_indexes(self, key: tuple[str, int]) -> RemoteIndexes:
-        path, base_offset = key
+    async def _load_indexes(self, remote: SegmentObjects) -> RemoteIndexes:
         # Decode on a worker thread: the indexes include a producer snapshot, which can be large.
-        return await in_worker(RemoteIndexes, base_offset, await self._read_indexes(path), path)
+        return await in_worker(RemoteIndexes, remote.base_offset, await self.read_indexes(remote), remote.indexes_path)
 
-    async def _read_indexes(self, path: str) -> SegmentIndexes:
-        return decode_indexes(await self._request(lambda: get_object(self._store, path)), path)
+    async def _load_transactions(self, remote: SegmentObjects) -> RemoteTransactions:
+        return (await self.indexes(remote)).transactions
 
-    async def _request(self, request: Callable[[], Awaitable[bytes]]) -> bytes:
+    async def _request(self, log_path: str, request: Callable[[], Awaitable[T]]) -> T:
         async with self._limit:
+            self._failures.wanted(log_path, _now_s())
+            if failure := self._failures.pausing(log_path, _now_s()):
+                raise failure.kind(failure.message)
+            self._failures.began(log_path, _now_s())
             try:
-                data = await request()
-            except ObjectMissing:
-                raise
-            except ObjectStoreError as error:
-                if not self._is_down:
+                result = await request()
+            except (ObjectStoreError, CorruptionError) as error:
+                self._failures.failed(log_path, error, _now_s())
+                if not self._is_down and not isinstance(error, (ObjectMissing, CorruptionError)):
                     self._is_down = True
                     logger.error("the object store does not respond, so clients wait for old records: %s", error)
                 raise
+        self._failures.succeeded(log_path, _now_s())
         if self._is_down:
             self._is_down = False
             logger.warning("the object store responds again")
-        return data
+        return result
 
 
-def _size_of_indexes(indexes: RemoteIndexes) -> int:
-    return indexes.size_bytes
+def _now_s() -> float:
+    return asyncio.get_running_loop().time()
+
+
+def _read_length(cursor: Cursor, max_bytes: int) -> int:
+    return max(cursor.batch_bytes, max_bytes) + RECORD_BATCH_HEADER_SIZE
+
+
+def _size_of(value: RemoteIndexes | RemoteTransactions) -> int:
+    return value.size_bytes
 
 
 def _headers(window: memoryview, remote: SegmentObjects, position: int) -> Iterator[tuple[int, BatchHeader]]:
@@ -240,32 +278,47 @@ def _headers(window: memoryview, remote: SegmentObjects, position: int) -> Itera
     try:
         while not at or at + RECORD_BATCH_HEADER_SIZE <= len(window):
             header = peek_batch_header(window, at)
+            if position + at + header.size_bytes > remote.segment.size_bytes:
+                raise CorruptionError(
+                    f"{remote.log_path} is damaged: a batch at byte {position + at} has {header.size_bytes} bytes"
+                )
             yield at, header
             at += header.size_bytes
     except KafkaError as error:
         raise CorruptionError(f"{remote.log_path} is damaged at byte {position + at}: {error.message}") from error
 
 
-class RemoteIndexes:
-    """The indexes of a remote segment, in memory.
+@dataclass(frozen=True, slots=True)
+class RemoteTransactions:
+    """The transactions that were aborted in a remote segment.
 
     `open_since` is the first offset of the oldest transaction that was open at the end of the segment, if any."""
 
-    __slots__ = ("_offsets", "_times", "aborted", "base_offset", "open_since")
+    aborted: list[AbortedTransaction]
+    open_since: int | None
+
+    @property
+    def size_bytes(self) -> int:
+        return 200 * len(self.aborted) + 600
+
+
+class RemoteIndexes:
+    """The indexes of a remote segment, in memory."""
+
+    __slots__ = ("_offsets", "_times", "base_offset", "transactions")
 
     def __init__(self, base_offset: int, stored: SegmentIndexes, name: str) -> None:
         """Decode the stored indexes. Raises CorruptionError."""
         self.base_offset = base_offset
         self._offsets = stored.offset_index
         self._times = stored.time_index
-        self.aborted: list[AbortedTransaction] = decode_aborted(stored.transaction_index)
-        self.open_since: int | None = None
-        if stored.producer_snapshot:
-            self.open_since = ProducerStates.decode(stored.producer_snapshot, name).first_ongoing_offset
+        snapshot = stored.producer_snapshot
+        open_since = ProducerStates.decode(snapshot, name).first_ongoing_offset if snapshot else None
+        self.transactions = RemoteTransactions(decode_aborted(stored.transaction_index), open_since)
 
     @property
     def size_bytes(self) -> int:
-        return len(self._offsets) + len(self._times) + 100 * len(self.aborted) + 1000
+        return len(self._offsets) + len(self._times) + self.transactions.size_bytes
 
     def position_before(self, offset: int) -> int:
         """Returns the position of a batch that ends at or before `offset`, or 0."""

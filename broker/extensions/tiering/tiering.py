@@ -14,7 +14,7 @@ from random import Random
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
-from millstream.broker.extensions.tiering.loading_cache import LoadLimit
+from millstream.broker.event_loop.load_limit import LoadLimit
 from millstream.broker.extensions.tiering.maintenance import DeletedTopics, RemoteLogMaintenance, shared_end_offset
 from millstream.broker.extensions.tiering.object_store import LOG, ObjectStore, ObjectStoreError, object_key
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
@@ -33,6 +33,7 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.platform.clock import ExpiryClock
+from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.protocol.errors import KafkaError
 from millstream.wal import StorageError
 
@@ -57,6 +58,7 @@ class Tiering:
         rng: Random,
         publisher: MetadataPublisher,
         partitions: PartitionTable,
+        memory: MemoryShares = UNLIMITED,
     ) -> None:
         self._store = store
         self._requests = requests
@@ -64,9 +66,9 @@ class Tiering:
         self._clock = clock
         self._publisher = publisher
         self._partitions = partitions
-        self._uploader = Uploader(store, requests, config=config, clock=clock, rng=rng)
+        self._uploader = Uploader(store, requests, config=config, clock=clock, rng=rng, memory=memory)
         self.counts = self._uploader.counts
-        self.reader = RemoteReader(store, config=config, remote_log_of=self.remote_log_of)
+        self.reader = RemoteReader(store, config=config, remote_log_of=self.remote_log_of, memory=memory)
         self._limit = LoadLimit(lambda: config().remote_log_manager_copier_thread_pool_size)
         self._deleted_topics = DeletedTopics(store, requests, node_id=node_id, publisher=publisher)
         # The partitions that this broker leads, and their running tasks.
@@ -129,6 +131,15 @@ class Tiering:
         await self._requests.send(Leadership(partition, partition.leader_epoch), RemoteChange.MOVE_START, offset=offset)
         return True
 
+    def failed_uploads(self) -> list[Partition]:
+        if not self._has_remote_segments and self._problem:
+            return list(filter(_uploads, self._partitions))
+        return list(filter(_uploads, self._uploader.failures.lasting()))
+
+    def failed_reads(self) -> list[Partition]:
+        found = [self._partitions.find_by_id(*key) for key in self.reader.unreadable()]
+        return [partition for partition in found if partition is not None]
+
     def _role_changed(self, partition: Partition) -> None:
         self._led.pop(partition, None)
         self._apply(partition, self.remote_log_of(partition))
@@ -149,6 +160,7 @@ class Tiering:
         """Start a task for each led partition that has remote segments to upload or delete. Runs periodically."""
         if not self._has_remote_segments:
             self._has_remote_segments = await self._find_remote_segments()
+        self._uploader.failures.keep_only(lambda partition, _: _uploads(partition))
         for count, partition in enumerate(list(self._partitions)):
             remote_log = self.remote_log_of(partition)
             if remote_log is not EMPTY_REMOTE_LOG or partition.log.config.remote_storage_enable:
@@ -230,6 +242,10 @@ class Tiering:
         except Exception:
             logger.exception("the copies of %s are not maintained until the next check", led.leadership.partition)
         else:
-            if self._problem:
+            if self._problem and not self._uploader.failures:
                 self._problem = ""
                 logger.warning("the object store accepts changes again")
+
+
+def _uploads(partition: Partition) -> bool:
+    return partition.is_leader and is_tiered(partition)

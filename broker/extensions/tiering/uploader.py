@@ -8,33 +8,52 @@ has these steps:
 3. The controller marks the remote segment as finished. Now readers use it, and brokers may delete their files.
 
 If a step fails, the next attempt begins again with a new id. The metadata still names the objects of the failed one,
-so that a leader deletes them.
+so that a leader deletes them. While the store refuses uploads, an attempt begins only after a tiny object has been
+written, so that an outage costs neither reads of the disk nor metadata.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from random import Random
 
 import msgspec
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.event_loop.background import in_worker
-from millstream.broker.extensions.tiering.object_store import INDEXES, LOG, ObjectStore, SegmentIndexes, object_key
+from millstream.broker.event_loop.background import in_worker, shared
+from millstream.broker.event_loop.load_limit import LoadLimit
+from millstream.broker.extensions.tiering.cloud_options import UPLOAD_PART_BYTES, UPLOAD_PARTS_MAX
+from millstream.broker.extensions.tiering.failures import Failures
+from millstream.broker.extensions.tiering.object_store import (
+    INDEXES,
+    LOG,
+    ObjectStore,
+    ObjectStoreError,
+    SegmentIndexes,
+    object_key,
+    probe_key,
+)
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.log import LogConfig, OpenSegment, SegmentSource, check_segment, closed_segments
 from millstream.broker.metadata import RemoteChange, RemoteLog, RemoteSegment, is_internal
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
+from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 
 logger = logging.getLogger(__name__)
 
 # Bytes of a segment file that are read at once.
 PART_BYTES = 1024 * 1024
+# The memory of a large upload: the parts on their way, and the next one.
+UPLOAD_BYTES = (UPLOAD_PARTS_MAX + 1) * UPLOAD_PART_BYTES
+# The longest pause between two probes of a store that refuses uploads, in periodic checks.
+PAUSE_CHECKS_MAX = 16
 
 
 @dataclass(slots=True)
@@ -72,13 +91,35 @@ class Uploader:
         config: Callable[[], BrokerConfig],
         clock: Clock,
         rng: Random,
+        memory: MemoryShares = UNLIMITED,
     ) -> None:
         self._store = store
         self._requests = requests
         self._clock = clock
         self._rng = rng
         self._rate = UploadRate(lambda: config().remote_log_manager_copy_max_bytes_per_second, clock)
+        self._memory = LoadLimit(lambda: memory.share(sys.maxsize))
         self.counts = UploadCounts()
+        self.failures = Failures[Partition](PAUSE_CHECKS_MAX * config().remote_log_manager_task_interval_ms / 1000)
+
+    def is_pausing(self, partition: Partition) -> bool:
+        return self.failures.pausing(partition, self._now_s()) is not None
+
+    async def probe(self, leadership: Leadership) -> bool:
+        """Write a tiny object, or raise ObjectStoreError. Returns whether it could be deleted again."""
+        partition = leadership.partition
+        key = probe_key(partition.topic_id, partition.index, leadership.leader_epoch, self._rng.randbytes(16))
+        self.failures.began(partition, self._now_s())
+        try:
+            await self._store.put(key, _once(b"probe"))
+        except ObjectStoreError as error:
+            self.counts.attempts[partition.topic] += 1
+            self._failed(partition, error)
+            raise
+        with suppress(ObjectStoreError):
+            await self._store.delete([key])
+            return True
+        return False
 
     def next_segment(self, leadership: Leadership, remote_log: RemoteLog) -> SegmentSource | None:
         """The segment to copy now. None if there is none."""
@@ -116,10 +157,12 @@ class Uploader:
         opened = source.open()
         try:
             await self._requests.send(leadership, RemoteChange.START_COPY, segment=segment)
-            await self._put_objects(leadership, segment, opened)
+            async with self._memory.taking(min(UPLOAD_BYTES, segment.size_bytes + PART_BYTES)):
+                await self._put_objects(leadership, segment, opened)
+            self.failures.succeeded(leadership.partition, self._now_s())
             await self._requests.send(leadership, RemoteChange.FINISH_COPY, segments=[segment])
-        except Exception:
-            self.counts.errors[topic] += 1
+        except Exception as error:
+            self._failed(leadership.partition, error)
             raise
         finally:
             opened.close()
@@ -131,12 +174,18 @@ class Uploader:
             segment.size_bytes,
         )
 
+    def _failed(self, partition: Partition, error: Exception) -> None:
+        self.counts.errors[partition.topic] += 1
+        if isinstance(error, ObjectStoreError):
+            self.failures.failed(partition, error, self._now_s())
+
+    def _now_s(self) -> float:
+        return self._clock.monotonic_ms() / 1000
+
     async def _put_objects(self, leadership: Leadership, segment: RemoteSegment, opened: OpenSegment) -> None:
         topic, topic_id = leadership.partition.topic, leadership.partition.topic_id
         partition = leadership.partition.index
-        offset_index, time_index, transaction_index, producer_snapshot = await in_worker(opened.read_indexes)
-        indexes = SegmentIndexes(offset_index, time_index, transaction_index, producer_snapshot, opened.leader_epochs)
-        await self._store.put(object_key(topic_id, partition, segment, INDEXES), _once(msgspec.msgpack.encode(indexes)))
+        await self._store.put(object_key(topic_id, partition, segment, INDEXES), _once(await _indexes(opened)))
         await self._store.put(object_key(topic_id, partition, segment, LOG), self._read(topic, opened))
 
     async def _read(self, topic: str, opened: OpenSegment) -> AsyncIterator[bytes]:
@@ -152,6 +201,17 @@ def is_tiered(partition: Partition) -> bool:
 
     Internal topics are never uploaded, because coordinators load them from the local disk."""
     return partition.log.config.is_tiered and not is_internal(partition.topic)
+
+
+async def _indexes(opened: OpenSegment) -> bytes:
+    """This reads the whole segment, so a cancellation interrupts the thread."""
+    reading = asyncio.ensure_future(in_worker(opened.read_indexes))
+    try:
+        return msgspec.msgpack.encode(SegmentIndexes(*await shared(reading), opened.leader_epochs))
+    except asyncio.CancelledError:
+        opened.interrupt()
+        await asyncio.gather(reading, return_exceptions=True)
+        raise
 
 
 async def _once(data: bytes) -> AsyncIterator[bytes]:

@@ -15,6 +15,7 @@ class MemoryStore:
         self.objects: dict[str, bytes] = {}
         self.reads: list[tuple[str, int, int]] = []
         self.error = ""
+        self.latency_s = 0.0
         self.held_back: asyncio.Event | None = None
         self.response_bytes_max: int | None = None
 
@@ -24,6 +25,8 @@ class MemoryStore:
 
     async def get_range(self, key: str, start: int, end: int) -> bytes:
         self.reads.append((key, start, end))
+        if self.latency_s:
+            await asyncio.sleep(self.latency_s)
         if self.held_back is not None:
             await self.held_back.wait()
         self._check()

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 from support.groups.loop import VirtualTimeLoop
 
-from millstream.broker.extensions.tiering.loading_cache import LoadingCache, LoadLimit
+from millstream.broker.event_loop.load_limit import LoadLimit
+from millstream.broker.extensions.tiering.loading_cache import LoadingCache
 
 
 class Source:
