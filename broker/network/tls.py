@@ -1,7 +1,8 @@
 """Accepts encrypted connections.
 
 A socket is accepted first, and counts in the limits of its listener. Then the TLS handshake begins, with the current
-context. So a new certificate takes effect without a restart, and failed handshakes are logged.
+context. So a new certificate takes effect without a restart, and failed handshakes are logged. A connection
+that ends without a byte is not: load balancers and Kubernetes check a port in that way.
 """
 
 from __future__ import annotations
@@ -145,11 +146,13 @@ class TlsAcceptor:
                         ssl_shutdown_timeout=SHUTDOWN_TIMEOUT_S,
                     )
                 except ssl.SSLError as error:
-                    self._refused(connection, _handshake_problem(error))
+                    if handshake.has_begun:
+                        self._refused(connection, _handshake_problem(error))
                     await self._send_alert(copy, handshake.alert)
                     connection.connection_lost(None)
         except OSError as error:  # includes the TimeoutError of a slow handshake
-            self._refused(connection, _handshake_problem(error))
+            if handshake.has_begun or error.errno in _NO_DESCRIPTORS:
+                self._refused(connection, _handshake_problem(error))
             connection.connection_lost(None)
         finally:
             handshake.end()
@@ -181,6 +184,9 @@ class _Handshake:
         self._context = context
         self._encrypted: ssl.SSLObject | None = None
         self._outgoing: ssl.MemoryBIO | None = None
+        self._incoming: ssl.MemoryBIO | None = None
+        # The client has sent something.
+        self.has_begun = False
         self.alert = b""
 
     @property  # type: ignore[misc]
@@ -189,12 +195,14 @@ class _Handshake:
         return ssl.SSLContext
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, **arguments: Any) -> ssl.SSLObject:
-        self._encrypted, self._outgoing = self._context.wrap_bio(incoming, outgoing, **arguments), outgoing
+        self._incoming, self._outgoing = incoming, outgoing
+        self._encrypted = self._context.wrap_bio(incoming, outgoing, **arguments)
         self._encrypted.do_handshake = self._do_handshake  # type: ignore[method-assign]
         return self._encrypted
 
     def _do_handshake(self) -> None:
-        assert self._encrypted is not None and self._outgoing is not None, "the handshake has ended"
+        assert self._encrypted and self._incoming and self._outgoing, "the handshake has ended"
+        self.has_begun |= self._incoming.pending > 0
         try:
             ssl.SSLObject.do_handshake(self._encrypted)
         except ssl.SSLWantReadError:
@@ -205,7 +213,7 @@ class _Handshake:
 
     def end(self) -> None:
         """Break the reference cycle with the encrypted connection."""
-        self._encrypted = self._outgoing = None
+        self._encrypted = self._incoming = self._outgoing = None
 
 
 class _Identification(asyncio.Protocol):

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import socket
 import ssl
+import struct
 from dataclasses import replace
 from pathlib import Path
 
@@ -102,6 +104,25 @@ def test_client_without_tls_is_refused_and_named(new_loop: NewLoop, caplog: pyte
 
     serve(Encrypted(), scenario, new_loop=new_loop)
     assert "client 127.0.0.1: the client does not use TLS, but this listener does" in caplog.text
+
+
+@LOOPS
+@pytest.mark.parametrize(("sent", "resets"), [(b"", False), (b"", True), (b"\x16\x03\x01", False)])
+def test_closed_connection_is_logged_only_if_it_has_sent_something(new_loop, sent, resets, caplog):
+    """Load balancers check a port by connecting to it. HAProxy ends with a reset."""
+
+    async def scenario(served: Encrypted) -> None:
+        for waits in (True, False):
+            with socket.create_connection(("127.0.0.1", served.listener.port)) as check:
+                check.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
+                check.sendall(sent)
+                if waits:
+                    await until(lambda: bool(served.listener.connections))
+        (await served.connect_with_tls(served.authority)).writer.close()
+        await until(lambda: not served.listener.connections)
+
+    serve(Encrypted(), scenario, new_loop=new_loop)
+    assert ["the TLS handshake failed" in line for line in caplog.messages] == [True, True] * bool(sent)
 
 
 @LOOPS
