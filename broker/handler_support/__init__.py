@@ -7,7 +7,7 @@ all resources (config_resources.py), and how handlers are called (calls.py).
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -87,6 +87,8 @@ class Services:
     tiering: TieredStorage | None = None
     # How this node logs in to the inter-broker listeners of its cluster.
     security_between_brokers: Callable[[], ClientSecurity] = ClientSecurity
+    # Why this node would refuse these settings, in which a request changes these keys. Empty if it would not.
+    tls_objection: Callable[[BrokerConfig, Collection[str]], str] = lambda config, keys: ""
     # Decides which senders are other nodes if there is no authorizer.
     node_users: NodeUsers | None = None
     # Decides which senders of Raft messages are the controllers. None on a controller.

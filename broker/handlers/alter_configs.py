@@ -10,7 +10,9 @@ from collections.abc import Mapping
 
 from millstream.broker.config.alterations import Changes, replace_all
 from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.calls import forwarded
 from millstream.broker.handler_support.config_resources import Kind, alter_each
+from millstream.broker.handler_support.tls_changes import trying_tls_changes
 from millstream.broker.request import RequestContext
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.configs import (
@@ -38,3 +40,6 @@ def _changes(kind: Kind, existing: Mapping[str, str], resource: ReplaceConfigsRe
     if kind.check is None:
         raise KafkaError(ErrorCode.INVALID_REQUEST, "log levels can only be changed with IncrementalAlterConfigs")
     return replace_all(existing, {config.name: config.value for config in resource.configs})
+
+
+handle_or_forward = trying_tls_changes(forwarded(handle, AlterConfigsResponse), _changes)

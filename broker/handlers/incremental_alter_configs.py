@@ -14,8 +14,7 @@ Unlike Kafka:
 - key and trust stores can be changed for all listeners or all brokers at once. Kafka needs a listener's prefix and one
   broker, but one certificate often serves a whole cluster.
 - limits of connections that change at run time do not apply to the controller listener, so a mistake can be undone.
-- a key or trust store that cannot be read is accepted, because the controller that decides does not have the broker's
-  files. The broker logs an error, and keeps its former certificates.
+- a key or trust store that cannot be read yet is accepted. The broker keeps its former one, with a health warning.
 """
 
 from __future__ import annotations
@@ -29,6 +28,7 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.calls import forwarded
 from millstream.broker.handler_support.config_resources import Kind, alter_each
+from millstream.broker.handler_support.tls_changes import trying_tls_changes
 from millstream.broker.request import RequestContext
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.configs import (
@@ -97,4 +97,6 @@ def _sort(
     return loggers, others
 
 
-_FORWARDED = forwarded(handle, IncrementalAlterConfigsResponse)
+_FORWARDED = trying_tls_changes(
+    forwarded(handle, IncrementalAlterConfigsResponse), partial(_changes, validate_only=True)
+)

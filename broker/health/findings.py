@@ -61,6 +61,7 @@ class Kind(StrEnum):
     ISOLATED = "isolated"
     CERTIFICATE_INVALID = "certificate_invalid"
     CERTIFICATE_EXPIRES = "certificate_expires"
+    CERTIFICATE_REFUSED = "certificate_refused"
     CLOCK_JUMPED = "clock_jumped"
     CLOCK_WRONG = "clock_wrong"
     MIRROR_FAILED = "mirror_failed"

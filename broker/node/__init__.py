@@ -6,6 +6,6 @@
 | `optional_parts.py` | adds the extensions to these steps |
 | `failover.py`, `storage_watch.py` | act on the status of this node, and on failures of its storage |
 | `internal_replicas.py` | asks for the replicas that internal topics lack |
-| `security.py`, `token_keys.py` | follow changes of certificates, users and the keys of an OAuth provider |
+| `security.py`, `certificates.py`, `token_keys.py` | follow changes of certificates, users and OAuth keys |
 | `file_watch.py` | notices open files that another program has removed |
 """

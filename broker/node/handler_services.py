@@ -93,6 +93,7 @@ def build_services(
         health=health,
         log_checks=partitions.log_checks,
         security_between_brokers=security.security_of_brokers,
+        tls_objection=security.certificates.objection_to,
         state=state,
         authorizer=authorizer,
         node_users=security.node_users,

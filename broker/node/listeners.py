@@ -60,7 +60,6 @@ class NodeListeners:
         setting = replace(between_brokers, name=LEGACY_LISTENER, port=0)
         listener = await self._bind(setting, self._metadata_dispatcher, config.security_of_controllers())
         self.for_metadata.append(listener)
-        self._security.reload()  # certificates may have changed since the start
         await listener.start()
         return listener.port
 
@@ -83,7 +82,7 @@ class NodeListeners:
     async def _bind(
         self, setting: ListenerSetting, dispatcher: Dispatcher, security: ListenerSecurity | None
     ) -> Listener:
-        login_rules, tls_rules = (None, None) if security is None else self._security.loaded_rules_of(security)
+        login_rules, tls_rules = (None, None) if security is None else self._security.rules_of(security.name)
         listener = Listener(
             setting.name,
             "" if setting.is_wildcard else setting.host,

@@ -1,7 +1,8 @@
 """Certificates and logins of a node: those of its listeners, and those with which it connects to other nodes.
 
 They follow the settings, and the files of the key and trust stores. An invalid change is logged, and the former state
-stays in effect. Loading is repeated until it succeeds."""
+stays in effect. Loading is repeated until it succeeds. `certificates.py` decides about TLS. Logins change apart from
+that, so a refused certificate does not keep a removed user."""
 
 from __future__ import annotations
 
@@ -10,16 +11,17 @@ import hashlib
 import logging
 import os
 import re
+import ssl
 from collections.abc import Callable, Mapping, Sequence, Set
 from functools import partial
-from itertools import chain
 from typing import TYPE_CHECKING
 
 from millstream.broker.config import BrokerConfig, ConfigError, ListenerSecurity, check_logins, parse_super_users
 from millstream.broker.event_loop.background import BackgroundTasks, in_worker
 from millstream.broker.metadata import MetadataImage, MetadataPublisher
 from millstream.broker.network import Listener, LoginRules, NodeUsers, TlsRules
-from millstream.broker.platform.clock import Clock
+from millstream.broker.node.certificates import NodeCertificates, securities_of
+from millstream.broker.platform.clock import Clock, SystemClock
 from millstream.broker.security import (
     ITERATIONS_MIN,
     SCRAM_MECHANISMS,
@@ -41,13 +43,6 @@ from millstream.broker.security.client import (
 )
 from millstream.broker.security.der import subject_of
 from millstream.broker.security.scram import TokenLogin
-from millstream.broker.security.tls import (
-    UsedCertificate,
-    check_renewal,
-    client_context,
-    server_context,
-    used_certificates,
-)
 
 if TYPE_CHECKING:
     from millstream.broker.node.token_keys import TokenKeySource
@@ -69,7 +64,7 @@ class NodeSecurity:
     """The current certificates and login rules of a node, for its listeners and for its connections to other nodes."""
 
     def __init__(self, config: Callable[[], BrokerConfig], publisher: MetadataPublisher, clock: Clock) -> None:
-        """Raises ConfigError if this node could not connect to the others."""
+        """Call `load` next."""
         self._config = config
         self._publisher = publisher
         self._listeners: dict[Listener, str] = {}
@@ -82,36 +77,30 @@ class NodeSecurity:
         self._token_logins = (
             TokenLogins(token_secret, lambda: publisher.image.delegation_tokens, clock.now_ms) if token_secret else None
         )
-        # The certificate of each listener, as DER.
-        self._certificates: dict[str, bytes] = {}
-        # The certificates in use, by listener name. If a change of the files is invalid, the former ones stay here.
-        self._used_certificates: dict[str, tuple[UsedCertificate, ...]] = {}
+        # OpenSSL judges dates by the clock of the machine.
+        self.certificates = NodeCertificates(config, publisher, SystemClock().now_ms, self._publish)
+        # The settings of the logins in effect, and their rules, by listener name.
+        self._accepted: dict[str, tuple[ListenerSecurity, LoginRules | None]] = {}
         self._to_brokers = self._to_controllers = ClientSecurity()
         self.node_users = NodeUsers(
             AuditLog(clock), lambda: [each.incarnation_id for each in publisher.image.brokers.values()]
         )
-        self._loaded: Mapping[str, tuple[LoginRules | None, TlsRules | None]] = {}
-        self._connect()
-        self._files = _file_states(self._securities())
-        # Why the last `reload` failed. Each problem is logged once.
+        self._files = _file_states(securities_of(config()))
+        # Why listeners keep their former logins. Each problem is logged once.
         self._problems: list[str] = []
         self._logins = publisher.image.scram_credentials, publisher.image.delegation_tokens
         publisher.subscribe(self._close_revoked)
 
     def load(self) -> None:
         """Load the certificates and login rules of all listeners. Raises ConfigError if one of them is unusable."""
-        self._loaded = {security.name: self.rules_of(security) for security in self._securities()}
+        self._accepted = {each.name: (each, self._login_rules(each)) for each in securities_of(self._config())}
+        self.certificates.load()
+        self._connect()
 
-    def loaded_rules_of(self, security: ListenerSecurity) -> tuple[LoginRules | None, TlsRules | None]:
-        """The rules of the listener, as of the last `load`."""
-        return self._loaded[security.name]
-
-    def rules_of(self, security: ListenerSecurity) -> tuple[LoginRules | None, TlsRules | None]:
-        """The login and TLS rules for new connections to a listener.
-
-        Raises ConfigError if its settings would let no client log in, or if a certificate cannot be read."""
-        check_logins(security)
-        return self._login_rules(security), self._tls_rules(security)
+    def rules_of(self, name: str) -> tuple[LoginRules | None, TlsRules | None]:
+        """The login and TLS rules for new connections to a listener."""
+        security, login_rules = self._accepted[name]
+        return login_rules, self._tls_rules(security)
 
     def _tls_rules(self, security: ListenerSecurity) -> TlsRules | None:
         """The TLS rules of a listener, or None if it does not encrypt."""
@@ -124,15 +113,11 @@ class NodeSecurity:
                 return ANONYMOUS_NAME
             return security.principal_rules.user_of(subject_of(certificate))
 
-        context, certificate = server_context(security.settings)
-        if former := self._certificates.get(security.name):
-            check_renewal(former, certificate, security.settings)
-        self._certificates[security.name] = certificate
-        self._used_certificates[security.name] = used_certificates(security.settings)
-        return TlsRules(context, user_of)
+        return TlsRules(self.certificates.in_use[security.name].server, user_of)
 
     def _login_rules(self, security: ListenerSecurity) -> LoginRules | None:
-        """The login rules of a listener, or None if it has no logins."""
+        """The login rules of a listener, or None if it has no logins. Raises ConfigError if nobody could log in."""
+        check_logins(security)
         if not security.uses_sasl:
             return None
         settings = security.settings
@@ -208,11 +193,8 @@ class NodeSecurity:
             return _own_users(security, security.settings.sasl_mechanism_controller_protocol)
         return set() if security is not None and security.uses_tls else {f"User:{ANONYMOUS_NAME}"}
 
-    def used_certificates(self) -> list[UsedCertificate]:
-        """The certificates of all listeners, and those with which this node connects to the controllers."""
-        return list(dict.fromkeys(chain.from_iterable(self._used_certificates.values())))
-
     def close(self) -> None:
+        self.certificates.close()
         for source in self._token_keys.values():
             source.close()
 
@@ -232,85 +214,66 @@ class NodeSecurity:
     def watch_files(self, background: BackgroundTasks) -> None:
         """Call this at the end of the node's start."""
         self._is_starting = False
-        if any(security.uses_tls or security.uses_sasl for security in self._securities()):
+        if any(security.uses_tls or security.uses_sasl for security in securities_of(self._config())):
             background.every(FILES_CHECK_S, "certificates", self.check_files)
 
     async def check_files(self) -> None:
-        files = await in_worker(_file_states, self._securities())
-        if files != self._files:
+        files = await in_worker(_file_states, securities_of(self._config()))
+        # The cause of a problem may be outside of the files: their permissions, the time, too many open files.
+        if files != self._files or self._problems or self.certificates.refusals:
             self._files = files
-            logger.info("a key or trust store has changed: loading all of them again")
             self.reload()
-        elif self._problems:
-            # The cause may be outside of the files: their permissions, a failing disk, too many open files.
-            self._apply(known_problems=self._problems)
-            if not self._problems:
-                logger.info("all key and trust stores are loaded now")
 
     def reload(self) -> None:
         """Apply the current settings and files to new connections."""
-        self._apply(known_problems=())
-
-    def _apply(self, known_problems: Sequence[str]) -> None:
-        self._problems = []
-        for listener, name in self._listeners.items():
+        known, self._problems = self._problems, []
+        for security in securities_of(self._config()):
+            keeps = f"the listener {security.name} keeps its former users"
             try:
-                listener.set_security(*self.rules_of(self._config().security_of(name)))
+                self._accepted[security.name] = security, self._login_rules(security)
             except _KeysPending:
-                logger.warning(
-                    "the listener %s keeps its former certificates and users until it has the keys for OAUTHBEARER",
-                    listener.name,
-                )
+                logger.warning("%s until it has the keys for OAUTHBEARER", keeps)
             except ConfigError as error:
-                self._problems.append(f"the listener {listener.name} keeps its former certificates and users: {error}")
+                self._problems.append(f"{keeps}: {error}")
+        for problem in self._problems:
+            if problem not in known:
+                logger.error("%s", problem)
+        self._publish()
+        self.certificates.reload()
+
+    def _publish(self) -> None:
+        for listener, name in self._listeners.items():
+            listener.set_security(*self.rules_of(name))
         try:
             self._connect()
         except ConfigError as error:
-            self._problems.append(f"connections to other nodes keep their former certificates: {error}")
-        for problem in self._problems:
-            if problem not in known_problems:
-                logger.error("%s", problem)
+            logger.error("connections to other nodes keep their former security: %s", error)
 
     def _connect(self) -> None:
         config = self._config()
+        securities = {name: security for name, (security, _) in self._accepted.items()}
+        contexts = {name: each.client for name, each in self.certificates.in_use.items()}
         super_users = frozenset(parse_super_users(config.super_users))
-        node_users = {
-            security.name: super_users
-            for listener in config.listeners
-            if (security := config.security_of(listener.name)).uses_sasl
-        }
-        if config.inter_broker_listener_name is not None:
-            security = config.security_of(config.inter_broker_listener_name)
-            mechanism = security.settings.sasl_mechanism_inter_broker_protocol
-            self._to_brokers = peer_security(security, mechanism)
-            if security.uses_sasl:
-                node_users[security.name] = super_users | _own_users(security, mechanism)
-        controllers = config.security_of_controllers()
-        if controllers is not None:
-            mechanism = controllers.settings.sasl_mechanism_controller_protocol
-            self._to_controllers = peer_security(controllers, mechanism, "sasl.mechanism.controller.protocol")
-            if controllers.uses_tls and controllers.name not in self._certificates:
-                self._used_certificates[controllers.name] = used_certificates(controllers.settings)
-            if controllers.uses_sasl:
-                node_users[controllers.name] = super_users | _own_users(controllers, mechanism)
-        for security in self._further_controller_listeners():
-            if security.uses_sasl:
-                # Other nodes may already use this listener, with a mechanism that this node has not chosen yet.
+        node_users = {name: super_users for name, security in securities.items() if security.uses_sasl}
+        for listener in config.controller_listeners:
+            if (security := securities[listener.name]).uses_sasl:
+                # Other nodes may already use a further listener, with a mechanism that this node has not chosen yet.
                 own_users = [_own_users(security, mechanism) for mechanism in security.login_modules]
                 node_users[security.name] = super_users.union(*own_users)
+        if config.inter_broker_listener_name is not None:
+            security = securities[config.inter_broker_listener_name]
+            mechanism = security.settings.sasl_mechanism_inter_broker_protocol
+            self._to_brokers = peer_security(security, contexts.get(security.name), mechanism)
+            if security.uses_sasl:
+                node_users[security.name] = super_users | _own_users(security, mechanism)
+        if config.controller_listener_names:
+            security = securities[config.controller_listener_names[0].upper()]
+            mechanism = security.settings.sasl_mechanism_controller_protocol
+            key = "sasl.mechanism.controller.protocol"
+            self._to_controllers = peer_security(security, contexts.get(security.name), mechanism, key)
+            if security.uses_sasl:
+                node_users[security.name] = super_users | _own_users(security, mechanism)
         self.node_users.by_listener = node_users
-
-    def _securities(self) -> list[ListenerSecurity]:
-        config = self._config()
-        securities = [config.security_of(listener.name) for listener in config.listeners]
-        controllers = config.security_of_controllers()
-        return securities if controllers is None else [*securities, controllers, *self._further_controller_listeners()]
-
-    def _further_controller_listeners(self) -> list[ListenerSecurity]:
-        """Those after the first of `controller.listener.names`, which is the one that this node connects to."""
-        config = self._config()
-        names = [listener.name for listener in config.controller_listeners]
-        return [config.security_of(name) for name in names if name != config.controller_listener_names[0].upper()]
 
 
 def _kerberos_exchange(security: ListenerSecurity) -> Callable[[], ServerExchange]:
@@ -325,10 +288,12 @@ def _kerberos_exchange(security: ListenerSecurity) -> Callable[[], ServerExchang
 
 
 def peer_security(
-    security: ListenerSecurity, mechanism: str, key_of_mechanism: str = "sasl.mechanism.inter.broker.protocol"
+    security: ListenerSecurity,
+    context: ssl.SSLContext | None,
+    mechanism: str,
+    key_of_mechanism: str = "sasl.mechanism.inter.broker.protocol",
 ) -> ClientSecurity:
-    """How this node connects to the listener of another node. Raises ConfigError if a certificate cannot be read."""
-    context = client_context(security.settings) if security.uses_tls else None
+    """How this node connects to the listener of another node. Raises ConfigError if Kerberos is not installed."""
     if not security.uses_sasl:
         return ClientSecurity(context)
     if mechanism == "OAUTHBEARER":

@@ -11,7 +11,7 @@ import ssl
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from millstream.broker.config import ConfigError
+from millstream.broker.config import ConfigError, SecuritySettings
 from millstream.broker.config.jaas import KERBEROS, OAUTHBEARER, LoginModule, parse_jaas
 from millstream.broker.config.listener_security import security_of
 from millstream.broker.config.listeners import SECURITY_PROTOCOLS
@@ -51,7 +51,7 @@ def client_security(given: Mapping[str, str], origin: str) -> ClientSecurity:
     `origin` names the source of the settings in errors. Raises ConfigError."""
     settings = dict(given)
     protocol = settings.get("security.protocol", "PLAINTEXT")
-    context = _context(protocol, settings) if protocol.endswith("SSL") else None
+    context = client_context(_tls_settings(settings)) if protocol.endswith("SSL") else None
     if not protocol.startswith("SASL_"):
         return ClientSecurity(context)
     mechanism = settings.get("sasl.mechanism", "GSSAPI")
@@ -74,14 +74,15 @@ def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext | None:
     """A TLS context for servers other than brokers, which trusts the same certificate authorities as `settings`.
 
     Returns None if the settings have no trust store. Raises ConfigError."""
-    return _context("SSL", settings) if any(key.startswith("ssl.truststore.") for key in settings) else None
+    has_trust_store = any(key.startswith("ssl.truststore.") for key in settings)
+    return client_context(_tls_settings(settings)) if has_trust_store else None
 
 
-def _context(protocol: str, settings: Mapping[str, str]) -> ssl.SSLContext:
+def _tls_settings(settings: Mapping[str, str]) -> SecuritySettings:
     ours = {key: value for key, value in settings.items() if key.startswith("ssl.")}
     if ours.get("ssl.endpoint.identification.algorithm") == "none":
         ours["ssl.endpoint.identification.algorithm"] = ""
-    return client_context(security_of("CLIENT", protocol, ours).settings)
+    return security_of("CLIENT", "SSL", ours).settings
 
 
 def _login_with_token(settings: dict[str, str]) -> Callable[[str], ClientExchange]:
@@ -102,8 +103,8 @@ def portable_settings(path: str) -> dict[str, str]:
         for key, value in client_settings(path).items()
         if key.startswith(("security.protocol", "sasl.", "ssl."))
     }
-    stores = security_of("CLIENT", "SSL", {key: value for key, value in settings.items() if key.startswith("ssl.")})
-    own, trusted = read_key_store(stores.settings), read_trust_store(stores.settings)
+    stores = _tls_settings(settings)
+    own, trusted = read_key_store(stores), read_trust_store(stores)
     settings = {
         key: value for key, value in settings.items() if not key.startswith(("ssl.keystore.", "ssl.truststore."))
     }
@@ -118,8 +119,8 @@ def librdkafka_settings(path: str) -> dict[str, str]:
     """The connection settings of a `client.properties` file, with librdkafka's keys. Raises ConfigError."""
     settings = client_settings(path)
     wanted = {"security.protocol": settings["security.protocol"]}
-    if "ssl.truststore.location" in settings:
-        wanted["ssl.ca.location"] = settings["ssl.truststore.location"]
+    if settings["security.protocol"].endswith("SSL"):
+        wanted |= _librdkafka_tls(_tls_settings(settings))
     if settings["security.protocol"].startswith("SASL_"):
         mechanism = settings.get("sasl.mechanism", "GSSAPI")
         if mechanism not in PASSWORD_MECHANISMS:
@@ -129,6 +130,18 @@ def librdkafka_settings(path: str) -> dict[str, str]:
         user, password = _user_and_password(path, settings)
         wanted |= {"sasl.mechanism": mechanism, "sasl.username": user, "sasl.password": password}
     return wanted
+
+
+def _librdkafka_tls(settings: SecuritySettings) -> dict[str, str]:
+    """The stores are passed as PEM text, because librdkafka cannot read those of Java."""
+    own = read_key_store(settings)
+    wanted = {
+        "ssl.endpoint.identification.algorithm": "https" if settings.ssl_endpoint_identification_algorithm else "none",
+        "ssl.ca.pem": read_trust_store(settings),
+    }
+    if own is not None:
+        wanted |= {"ssl.key.pem": own.key, "ssl.certificate.pem": own.chain, "ssl.key.password": own.password or ""}
+    return {key: value for key, value in wanted.items() if value}
 
 
 def client_settings(path: str) -> dict[str, str]:

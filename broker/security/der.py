@@ -103,9 +103,17 @@ def _time_ms(time: Element) -> int:
 
 def subject_of(certificate: bytes) -> str:
     """The subject of a certificate, such as `CN=alice,OU=Sales,O=Example`. The last part of the name comes first."""
-    fields = _fields(certificate)
-    names = ["+".join(_attribute(*pair.children()) for pair in name.children()) for name in fields[4].children()]
-    return ",".join(reversed(names))
+    return _name(_fields(certificate)[4])
+
+
+def issuer_of(certificate: bytes) -> str:
+    """The subject of the certificate that has signed this one."""
+    return _name(_fields(certificate)[2])
+
+
+def _name(name: Element) -> str:
+    parts = ["+".join(_attribute(*pair.children()) for pair in part.children()) for part in name.children()]
+    return ",".join(reversed(parts))
 
 
 def _attribute(type: Element, value: Element) -> str:

@@ -3,6 +3,9 @@
 PEM may be in one line, as in an environment variable, with any text between the certificates. OpenSSL refuses both, so
 `pem_text` rewrites such text.
 
+As in Java, one file can be both stores. A key store is a key with its own chain, without the other certificates. A
+trust store includes the certificate of each key, and needs no password of a key.
+
 JKS, all numbers big-endian:
 
     FEEDFEED, version 2, number of entries
@@ -19,13 +22,16 @@ import hashlib
 import hmac
 import re
 import struct
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from millstream.broker.security.der import read_element
+from millstream.broker.security.der import issuer_of, read_element, subject_of
 from millstream.broker.text import marked_encoding
 
-_JKS_MAGIC = 0xFEEDFEED
-_DER_SEQUENCE = 0x30
+_JKS_MAGIC = bytes.fromhex("FEEDFEED")
+_DER_SEQUENCE = b"\x30"
+# What `der` raises for a certificate that lacks some of its parts.
+_MALFORMED = (ValueError, IndexError, TypeError, StopIteration)
 _KEY_TAG, _CERTIFICATE_TAG = 1, 2
 _DIGEST_BYTES = 20
 _WHITENER = b"Mighty Aphrodite"
@@ -42,28 +48,104 @@ class StoreError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class KeyStore:
-    """The contents of a key or trust store, as PEM.
-
-    `key` and its `chain` are empty in a trust store. `password` is that of the key, if it has one."""
+    """A key and its certificates as PEM, the key's own first. `password` is that of the key, if it has one."""
 
     key: str = field(default="", repr=False)
     chain: str = ""
-    trusted: str = ""
     password: str | None = field(default=None, repr=False)
 
 
-def read_store(data: bytes, *, password: str | None, key_password: str | None) -> KeyStore:
-    """Read a key or trust store in PEM, PKCS12 or JKS. Raises StoreError."""
-    if data[:4] == _JKS_MAGIC.to_bytes(4, "big"):
-        return _read_jks(data, password, key_password)
-    if data[:1] == bytes([_DER_SEQUENCE]):
-        return _read_pkcs12(data, password)
+def key_store_in(data: bytes, *, password: str | None, key_password: str | None) -> KeyStore:
+    """Read a key store. Its fields are empty if the file lacks them. Raises StoreError."""
+    if data.startswith(_JKS_MAGIC):
+        keys = [(key, chain) for key, chain in _read_jks(data, password) if key]
+        if not keys:
+            return KeyStore()
+        encrypted, chain = keys[-1]
+        return KeyStore(_pem("PRIVATE KEY", _decrypt_key(encrypted, key_password or password or "")), pem_of(chain))
+    if data.startswith(_DER_SEQUENCE):
+        key, certificates = _read_pkcs12(data, password)
+        return KeyStore(key, pem_of(_signing_chain(certificates))) if key else KeyStore()
+    text = _read_pem(data)
+    return pem_key_store(text, text, key_password)
+
+
+def pem_key_store(key: str, certificates: str, password: str | None) -> KeyStore:
+    """The key in one text, and the chain of the first certificate in another. Both may be the same."""
+    keys = "".join(_block(label, body) for label, body in _PEM_BLOCK.findall(key) if "CERTIFICATE" not in label)
+    try:
+        chain = pem_of(_named_chain(certificates_in(pem_text(key + certificates))))
+    except _MALFORMED:
+        chain = pem_text(certificates)  # OpenSSL decides whether they can be used
+    return KeyStore(keys, chain, password)
+
+
+def trust_store_in(data: bytes, *, password: str | None) -> str:
+    """The trusted certificates as PEM. Raises StoreError."""
+    if data.startswith(_JKS_MAGIC):
+        return pem_of(chain[0] for _, chain in _read_jks(data, password) if chain)
+    if data.startswith(_DER_SEQUENCE):
+        return pem_of(_read_pkcs12(data, password)[1])
+    return "".join(_block(label, body) for label, body in _PEM_BLOCK.findall(_read_pem(data)) if "CERTIFICATE" in label)
+
+
+def certificates_in(pem: str) -> list[bytes]:
+    """The certificates as DER. Raises ValueError if one is damaged."""
+    bodies = [body for label, body in _PEM_BLOCK.findall(pem) if label.endswith("CERTIFICATE")]
+    return [read_element(base64.b64decode(body)).raw for body in bodies]  # OpenSSL may append its trust settings
+
+
+def pem_of(certificates: Iterable[bytes]) -> str:
+    return "".join(_pem("CERTIFICATE", each) for each in certificates)
+
+
+def _named_chain(certificates: Sequence[bytes]) -> list[bytes]:
+    """The first certificate, and all that it leads to by the names of issuers. That includes cross-signed ones."""
+    subjects = {each: _comparable(subject_of(each)) for each in certificates}
+    chain = list(certificates[:1])
+    for certificate in chain:
+        issuer = _comparable(issuer_of(certificate))
+        chain += [each for each, subject in subjects.items() if subject == issuer and each not in chain]
+    return chain
+
+
+def _signing_chain(certificates: Sequence[bytes]) -> list[bytes]:
+    """The first certificate, the one that has signed it, and so on. A PKCS12 store does not record the chain."""
+    chain: list[bytes] = []
+    certificate: bytes | None = certificates[0]
+    while certificate is not None and certificate not in chain:
+        chain.append(certificate)
+        certificate = next((each for each in certificates if _has_signed(each, certificate)), None)
+    return chain
+
+
+def _has_signed(authority: bytes, certificate: bytes) -> bool:
+    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+    from cryptography.x509 import load_der_x509_certificate
+
+    if _comparable(subject_of(authority)) != _comparable(issuer_of(certificate)):
+        return False
+    try:
+        load_der_x509_certificate(certificate).verify_directly_issued_by(load_der_x509_certificate(authority))
+    except InvalidSignature:
+        return False
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        pass  # `cryptography` cannot check this signature, so the name decides
+    return True
+
+
+def _comparable(name: str) -> str:
+    """RFC 5280, 7.1: names are equal whatever their case and their spaces."""
+    return name.replace("\\ ", "").replace(" ", "").casefold()
+
+
+def _read_pem(data: bytes) -> str:
     encoding, _ = marked_encoding(data)
     # Only comments can have characters that are not ASCII, so any encoding that contains ASCII will do.
     text = pem_text(data.decode("latin-1" if encoding == "utf-8" else encoding, "replace"))
     if not text:
         raise StoreError("it is neither PEM, PKCS12 nor JKS")
-    return KeyStore(text, text, text, key_password)
+    return text
 
 
 def pem_text(text: str) -> str:
@@ -80,32 +162,33 @@ def _block(label: str, body: str) -> str:
     return "\n".join([f"-----BEGIN {label}-----", *lines, f"-----END {label}-----", ""])
 
 
-def _der_certificate(data: bytes) -> str:
-    """A .cer or .crt file of Windows as PEM. Empty if `data` is something else."""
-    from cryptography.hazmat.primitives.serialization import Encoding
+def _is_certificate(data: bytes) -> bool:
+    """Whether it is a .cer or .crt file of Windows."""
     from cryptography.x509 import load_der_x509_certificate
 
     try:
-        return load_der_x509_certificate(data).public_bytes(Encoding.PEM).decode()
+        load_der_x509_certificate(data)
     except ValueError:
-        return ""
+        return False
+    return True
 
 
-def _read_pkcs12(data: bytes, password: str | None) -> KeyStore:
+def _read_pkcs12(data: bytes, password: str | None) -> tuple[str, list[bytes]]:
+    """The first key as PEM, or "", and all certificates. That of the key comes first."""
     # Imported late: this import takes longer than the rest of the node's start, and PEM files do not need it.
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
 
     try:
         store = pkcs12.load_pkcs12(data, None if password is None else password.encode())
     except ValueError:
-        if certificate := _der_certificate(data):
-            return KeyStore(trusted=certificate)
+        if _is_certificate(data):
+            return "", [data]
         raise StoreError("the password of this PKCS12 store is wrong, or the file is damaged") from None
-    others = "".join([each.certificate.public_bytes(Encoding.PEM).decode() for each in store.additional_certs])
+    others = [each.certificate.public_bytes(Encoding.DER) for each in store.additional_certs]
     if store.key is None or store.cert is None:
-        return KeyStore(trusted=others)
+        return "", others
     key = store.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
-    return KeyStore(key, store.cert.certificate.public_bytes(Encoding.PEM).decode() + others, others)
+    return key, [store.cert.certificate.public_bytes(Encoding.DER), *others]
 
 
 class _JksReader:
@@ -124,17 +207,18 @@ class _JksReader:
             raise struct.error("truncated")
         return self._data[self._position - size : self._position]
 
-    def certificate(self) -> str:
+    def certificate(self) -> bytes:
         self.take(self.number(">H"))  # its type
-        return _pem("CERTIFICATE", self.take(self.number()))
+        return self.take(self.number())
 
 
-def _read_jks(data: bytes, password: str | None, key_password: str | None) -> KeyStore:
+def _read_jks(data: bytes, password: str | None) -> list[tuple[bytes, list[bytes]]]:
+    """The entries: an encrypted key with its chain, or b"" with one trusted certificate."""
     content, digest = data[:-_DIGEST_BYTES], data[-_DIGEST_BYTES:]
     secret = (password or "").encode("utf-16-be")
     if password and not hmac.compare_digest(hashlib.sha1(secret + _WHITENER + content).digest(), digest):
         raise StoreError("the password of this JKS store is wrong, or the file is damaged")
-    key = chain = trusted = ""
+    entries = []
     reader = _JksReader(content)
     try:
         reader.take(8)  # magic and version
@@ -143,22 +227,25 @@ def _read_jks(data: bytes, password: str | None, key_password: str | None) -> Ke
             reader.take(reader.number(">H"))  # alias
             reader.take(8)  # time
             if tag == _KEY_TAG:
-                key = _pem("PRIVATE KEY", _decrypt_key(reader.take(reader.number()), key_password or password or ""))
-                chain = "".join([reader.certificate() for _ in range(reader.number())])
+                key = reader.take(reader.number())
+                entries.append((key, [reader.certificate() for _ in range(reader.number())]))
             elif tag == _CERTIFICATE_TAG:
-                trusted += reader.certificate()
+                entries.append((b"", [reader.certificate()]))
             else:
                 raise StoreError("this JKS store has an entry that is neither a key nor a certificate")
-    except (struct.error, ValueError):
+    except struct.error:
         raise StoreError("this JKS store is damaged") from None
-    return KeyStore(key, chain, trusted)
+    return entries
 
 
 def _decrypt_key(encrypted: bytes, password: str) -> bytes:
     """Decrypt the private key of a JKS store.
 
     Sun's own algorithm: the key is XORed with a chain of SHA-1 digests that starts with a salt."""
-    _, protected = read_element(encrypted).children()
+    try:
+        _, protected = read_element(encrypted).children()
+    except ValueError:
+        raise StoreError("this JKS store is damaged") from None
     salt, check = protected.content[:_DIGEST_BYTES], protected.content[-_DIGEST_BYTES:]
     body = protected.content[_DIGEST_BYTES:-_DIGEST_BYTES]
     secret = password.encode("utf-16-be")
@@ -173,4 +260,4 @@ def _decrypt_key(encrypted: bytes, password: str) -> bytes:
 
 
 def _pem(label: str, der: bytes) -> str:
-    return f"-----BEGIN {label}-----\n{base64.encodebytes(der).decode()}-----END {label}-----\n"
+    return _block(label, base64.b64encode(der).decode())

@@ -3,19 +3,28 @@
 from __future__ import annotations
 
 import os
-import re
 import ssl
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, TypeVar
 
 from millstream.broker.config import ConfigError, SecuritySettings
 from millstream.broker.config.security_settings import suites_by_version
-from millstream.broker.security.der import alternative_names_of, subject_of, validity_of
-from millstream.broker.security.key_stores import KeyStore, StoreError, pem_text, read_store
+from millstream.broker.security.der import subject_of, validity_of
+from millstream.broker.security.key_stores import (
+    KeyStore,
+    StoreError,
+    certificates_in,
+    key_store_in,
+    pem_key_store,
+    pem_text,
+    trust_store_in,
+)
 
-CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
+T = TypeVar("T")
+
 _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 # A value of ssl.cipher.suites that also accepts certificates with SHA-1 and short keys.
 WEAK_CERTIFICATES = "DEFAULT@SECLEVEL=0"
@@ -28,10 +37,8 @@ _TOO_WEAK = {
 _CLIENT_AUTH = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
 
 
-def server_context(settings: SecuritySettings) -> tuple[ssl.SSLContext, bytes]:
-    """The TLS context of a listener, and its certificate as DER.
-
-    Raises ConfigError if a file cannot be read or has no certificate."""
+def server_context(settings: SecuritySettings) -> ssl.SSLContext:
+    """The TLS context of a listener. Raises ConfigError if a file cannot be read or has no certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _set_versions(context, settings)
     chain = _load_certificate(context, settings)
@@ -51,7 +58,7 @@ def server_context(settings: SecuritySettings) -> tuple[ssl.SSLContext, bytes]:
                 key="ssl.truststore.location",
             )
         _load_trusted(context, settings)
-    return context, ssl.PEM_cert_to_DER_cert(CERTIFICATE.findall(chain)[0])
+    return context
 
 
 def following_context(current: Callable[[], ssl.SSLContext]) -> ssl.SSLContext:
@@ -69,26 +76,6 @@ def following_context(current: Callable[[], ssl.SSLContext]) -> ssl.SSLContext:
     context = Following(ssl.PROTOCOL_TLS_SERVER)
     context.sni_callback = choose
     return context
-
-
-def check_renewal(former: bytes, certificate: bytes, settings: SecuritySettings) -> None:
-    """Raises ConfigError if a renewed certificate has another subject, or lacks alternative names of the former one.
-
-    Such a certificate was probably installed by mistake."""
-    former_subject, subject = subject_of(former), subject_of(certificate)
-    if subject != former_subject and not settings.ssl_allow_dn_changes:
-        raise ConfigError(
-            f"the new certificate is for {subject}, and the former one for {former_subject}: if this is intended, set "
-            "ssl.allow.dn.changes=true",
-            key="ssl.keystore.location",
-        )
-    missing = alternative_names_of(former) - alternative_names_of(certificate)
-    if missing and not settings.ssl_allow_san_changes:
-        raise ConfigError(
-            f"the new certificate lacks the alternative names {', '.join(sorted(missing))} of the former one: if this "
-            "is intended, set ssl.allow.san.changes=true",
-            key="ssl.keystore.location",
-        )
 
 
 def client_context(settings: SecuritySettings) -> ssl.SSLContext:
@@ -144,12 +131,16 @@ def _load_certificate(context: ssl.SSLContext, settings: SecuritySettings) -> st
                 )
             elif reason == "KEY_VALUES_MISMATCH":
                 reason = "the key belongs to another certificate"
-            location = settings.ssl_keystore_location or "the PEM text"
-            raise ConfigError(
-                f"ssl.keystore.location: {location} has no usable key with its certificate: {reason}",
-                key="ssl.keystore.location",
-            ) from None
+            raise _unusable_key(settings, reason) from None
     return store.chain
+
+
+def _unusable_key(settings: SecuritySettings, reason: str) -> ConfigError:
+    location = settings.ssl_keystore_location or "the PEM text"
+    return ConfigError(
+        f"ssl.keystore.location: {location} has no usable key with its certificate: {reason}",
+        key="ssl.keystore.location",
+    )
 
 
 def _missing(store: KeyStore) -> str:
@@ -158,9 +149,20 @@ def _missing(store: KeyStore) -> str:
         return "there is no private key"
     if "OPENSSH PRIVATE KEY" in store.key:
         return "the key is in the format of OpenSSH: convert it with ssh-keygen -p -m PEM"
-    if not CERTIFICATE.search(store.chain):
+    if not store.chain:
         return "there is no certificate"
     return "the password is wrong (ssl.key.password), or the key is damaged"
+
+
+def with_stores_read(settings: SecuritySettings) -> SecuritySettings:
+    """The settings with the present content of their files, which later changes do not affect. Raises ConfigError."""
+    own = read_key_store(settings) or KeyStore()
+    return replace(
+        settings,
+        ssl_keystore_key=own.key,
+        ssl_keystore_certificate_chain=own.chain,
+        ssl_truststore_certificates=read_trust_store(settings),
+    )
 
 
 def read_key_store(settings: SecuritySettings) -> KeyStore | None:
@@ -168,10 +170,15 @@ def read_key_store(settings: SecuritySettings) -> KeyStore | None:
     key, chain = settings.ssl_keystore_key, settings.ssl_keystore_certificate_chain
     location = settings.ssl_keystore_location
     if key and chain:
-        return KeyStore(pem_text(key), pem_text(chain), password=settings.ssl_key_password)
-    if location:
-        return _read("ssl.keystore.location", location, settings.ssl_keystore_password, settings.ssl_key_password)
-    return None
+        store = pem_key_store(key, chain, settings.ssl_key_password)
+    elif location:
+        parse = partial(key_store_in, password=settings.ssl_keystore_password, key_password=settings.ssl_key_password)
+        store = _read("ssl.keystore.location", location, parse)
+    else:
+        return None
+    if not store.key or not store.chain:
+        raise _unusable_key(settings, _missing(store))
+    return store
 
 
 def _load_trusted(context: ssl.SSLContext, settings: SecuritySettings) -> None:
@@ -194,17 +201,20 @@ def _load_trusted(context: ssl.SSLContext, settings: SecuritySettings) -> None:
 def read_trust_store(settings: SecuritySettings) -> str:
     """The configured authorities as PEM. Empty if there are none. Raises ConfigError if the file cannot be read."""
     if settings.ssl_truststore_certificates:
-        return pem_text(settings.ssl_truststore_certificates)
+        # Text without a certificate must not become "", which stands for the authorities of the system.
+        return pem_text(settings.ssl_truststore_certificates) or settings.ssl_truststore_certificates
     location = settings.ssl_truststore_location
     if not location:
         return ""
-    return _read("ssl.truststore.location", location, settings.ssl_truststore_password, None).trusted
+    return _read(
+        "ssl.truststore.location", location, partial(trust_store_in, password=settings.ssl_truststore_password)
+    )
 
 
-def _read(key: str, location: str, password: str | None, key_password: str | None) -> KeyStore:
+def _read(key: str, location: str, parse: Callable[[bytes], T]) -> T:
     try:
         with open(location, "rb") as file:
-            return read_store(file.read(), password=password, key_password=key_password)
+            return parse(file.read())
     except OSError as error:
         raise ConfigError(f"{key}: {location} cannot be read: {error.strerror}", key=key) from None
     except StoreError as error:
@@ -259,8 +269,11 @@ def used_certificates(settings: SecuritySettings) -> tuple[UsedCertificate, ...]
 
 def _certificates(pem: str, path: str | None, *, is_presented: bool) -> Iterator[UsedCertificate]:
     store = "key store" if is_presented else "trust store"
-    for text in CERTIFICATE.findall(pem):
-        certificate = ssl.PEM_cert_to_DER_cert(text)
+    try:
+        certificates = certificates_in(pem)
+    except ValueError:
+        return  # a listener that does not use its trust store has not refused it
+    for certificate in certificates:
         try:
             yield UsedCertificate(
                 subject_of(certificate),

@@ -107,6 +107,10 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "Replace the key store or trust store. The node reloads it within seconds.",
     ),
     Kind.CERTIFICATE_EXPIRES: ("A certificate expires within 30 days.", "Replace the key store or trust store."),
+    Kind.CERTIFICATE_REFUSED: (
+        "A changed store or TLS setting is unusable, so the node keeps the former one.",
+        "Correct it before a restart, which loads a file untried.",
+    ),
     Kind.CLOCK_JUMPED: (
         "The clock jumped forward by more than a day. Retention and expiry ignore the jump for a day.",
         "Correct the clock if it is wrong. If it is right, wait, or restart the node.",

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from millstream.broker.config import BrokerConfig, ConfigError
-from millstream.broker.security.key_stores import StoreError, read_store
+from millstream.broker.security.key_stores import StoreError, key_store_in, trust_store_in
 from millstream.broker.security.tls import client_context, server_context
 
 STORE_PASSWORD, KEY_PASSWORD = "of-the-store", "of-the-key"
@@ -35,7 +35,8 @@ def test_stores_of_keytool_can_be_used(kind: str, tmp_path: Path) -> None:
     store = make_store(tmp_path / "keystore.jks", kind)
     certificate, trusted = tmp_path / "broker.pem", tmp_path / "truststore.jks"
     content = store.read_bytes()
-    certificate.write_text(read_store(content, password=STORE_PASSWORD, key_password=KEY_PASSWORD).chain)
+    certificate.write_text(key_store_in(content, password=STORE_PASSWORD, key_password=KEY_PASSWORD).chain)
+    assert trust_store_in(content, password=STORE_PASSWORD) == certificate.read_text(), "it is a trust store, too"
     options = ["-storetype", kind, "-keystore", str(trusted), "-storepass", STORE_PASSWORD]
     keytool("-importcert", "-noprompt", "-alias", "ca", "-file", str(certificate), *options)
     settings = {
@@ -47,11 +48,11 @@ def test_stores_of_keytool_can_be_used(kind: str, tmp_path: Path) -> None:
         "ssl.client.auth": "required",
     }
     security = BrokerConfig.from_properties(settings).security_of("SSL").settings
-    for context in (server_context(security)[0], client_context(security)):
+    for context in (server_context(security), client_context(security)):
         assert context.cert_store_stats()["x509"] == 1
     wrong = BrokerConfig.from_properties(settings | {"ssl.keystore.password": "wrong"}).security_of("SSL").settings
     with pytest.raises(ConfigError, match=f"the password of this {kind} store is wrong"):
         server_context(wrong)
     for end in range(0, len(content), 100):
         with pytest.raises(StoreError):
-            read_store(content[:end], password=None, key_password=KEY_PASSWORD)
+            key_store_in(content[:end], password=None, key_password=KEY_PASSWORD)

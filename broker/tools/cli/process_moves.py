@@ -66,7 +66,8 @@ def _run(task: Mapping[str, Any]) -> None:
     config = BrokerConfig.from_properties(task["settings"])
     assert config.inter_broker_listener_name is not None, "process 0 is a broker"
     listener = config.security_of(config.inter_broker_listener_name)
-    security = peer_security(listener, listener.settings.sasl_mechanism_inter_broker_protocol)
+    # The listener between processes has no TLS.
+    security = peer_security(listener, None, listener.settings.sasl_mechanism_inter_broker_protocol)
     host, port = task["address"]
     client = Client(Bootstrap([(host, port)], TIMEOUT_S, security))
     if task["removes"]:

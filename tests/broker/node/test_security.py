@@ -28,11 +28,12 @@ from millstream.protocol.messages.sasl import SaslAuthenticateRequest, SaslHands
 SCRAM = "SCRAM-SHA-512"
 
 
-async def started(security: NodeSecurity, config: BrokerConfig) -> Listener:
+async def started(security: NodeSecurity) -> Listener:
     loop, clock = asyncio.get_running_loop(), SystemClock()
     slices = Slices(loop, now_ms=clock.monotonic_ms)
     dispatcher = Dispatcher({}, None, clock=clock, loop=loop, end_of_iteration=EndOfIteration(loop), slices=slices)
-    _, tls_rules = security.rules_of(config.security_of("SSL"))
+    security.load()
+    _, tls_rules = security.rules_of("SSL")
     listener = Listener("SSL", "127.0.0.1", 0, dispatcher=dispatcher, limits=LIMITS, loop=loop, tls_rules=tls_rules)
     security.keep_current(listener, "SSL")
     await listener.bind()
@@ -69,7 +70,7 @@ def test_changed_certificate_is_used_and_a_broken_one_ignored(tmp_path: Path, ca
         settings = {"listeners": "SSL://127.0.0.1:0", "ssl.keystore.location": str(store)}
         config = DynamicConfig(BrokerConfig.from_properties(settings))
         security = NodeSecurity(config.current, MetadataPublisher(), SystemClock())
-        listener = await started(security, config.static)
+        listener = await started(security)
         assert await trusts(listener, former)
 
         store.write_bytes(issue(newer, "127.0.0.1"))
@@ -88,7 +89,7 @@ def test_changed_certificate_is_used_and_a_broken_one_ignored(tmp_path: Path, ca
         await listener.stop()
 
     asyncio.run(scenario())
-    assert "the listener SSL keeps its former certificates and users" in caplog.text
+    assert "the listener SSL keeps its former certificates" in caplog.text
 
 
 def test_certificate_is_tried_again_although_its_file_looks_unchanged(tmp_path, caplog):
@@ -100,7 +101,7 @@ def test_certificate_is_tried_again_although_its_file_looks_unchanged(tmp_path, 
 
     async def scenario():
         security = NodeSecurity(lambda: config, MetadataPublisher(), SystemClock())
-        listener = await started(security, config)
+        listener = await started(security)
         for content, authority in [(b"-" * len(renewed), former)] * 2 + [(renewed, newer)]:
             store.write_bytes(content)
             os.utime(store, (0, 0))
@@ -120,14 +121,17 @@ def test_certificates_in_use_are_those_before_a_refused_renewal(tmp_path: Path) 
 
     async def scenario() -> None:
         security = NodeSecurity(lambda: config, MetadataPublisher(), SystemClock())
-        listener = await started(security, config)
+        listener = await started(security)
+        outgoing = security.security_of_brokers().context
         store.write_bytes(issue(authority, "127.0.0.1", name="other"))
         await security.check_files()
-        assert [each.subject[:9] for each in security.used_certificates()] == ["CN=broker"]
+        assert security.security_of_brokers().context is outgoing
+        assert [each.subject[:9] for each in security.certificates.used()] == ["CN=broker"]
 
         store.write_bytes(issue(authority, "127.0.0.1", "localhost"))
         await security.check_files()
-        assert len(security.used_certificates()) == 1
+        assert len(security.certificates.used()) == 1
+        assert security.security_of_brokers().context is not outgoing
         await listener.stop()
 
     asyncio.run(scenario())
@@ -152,7 +156,7 @@ def test_certificate_for_other_names_is_only_used_if_that_is_allowed(
         settings = {"listeners": "SSL://127.0.0.1:0", "ssl.keystore.location": str(store), setting: allowed}
         config = BrokerConfig.from_properties(settings)
         security = NodeSecurity(lambda: config, MetadataPublisher(), SystemClock())
-        listener = await started(security, config)
+        listener = await started(security)
         store.write_bytes(issue(newer, *hosts, name=name))
         security.reload()
         used = await trusts(listener, newer)
@@ -184,7 +188,8 @@ def test_iterations_do_not_show_whether_the_user_exists() -> None:
 
     async def iterations(user: str) -> bytes:
         security = NodeSecurity(lambda: config, MetadataPublisher(image), SystemClock())
-        rules, _ = security.rules_of(config.security_of("SASL_PLAINTEXT"))
+        security.load()
+        rules, _ = security.rules_of("SASL_PLAINTEXT")
         assert rules is not None
         return rules.mechanisms[SCRAM]().respond(ScramClient(SCRAM, user, "x", nonce="n").first()).split(b",")[2]
 

@@ -85,7 +85,7 @@ def handshake(tmp_path, host, properties):
     settings = settings_of({"ssl.keystore.location": keys, "ssl.truststore.location": trusted, **properties})
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = client_context(settings).wrap_bio(back, there, server_hostname=host)
-    server = server_context(settings)[0].wrap_bio(there, back, server_side=True)
+    server = server_context(settings).wrap_bio(there, back, server_side=True)
     for side in (client, server) * 3:
         with suppress(ssl.SSLWantReadError):
             side.do_handshake()
@@ -108,7 +108,7 @@ NEWER, GCM, CBC = "TLS_AES_256_GCM_SHA384", "ECDHE-ECDSA-AES256-GCM-SHA384", "EC
 
 def listener_with(tmp_path, suites):
     trustme.CA().issue_cert("node").private_key_and_cert_chain_pem.write_to_path(keys := str(tmp_path / "node.pem"))
-    return server_context(settings_of({"ssl.keystore.location": keys, "ssl.cipher.suites": suites}))[0]
+    return server_context(settings_of({"ssl.keystore.location": keys, "ssl.cipher.suites": suites}))
 
 
 def accepted_suites(listener, offered=(CBC, GCM, NEWER)):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from support.network.certificates import Identity, write_key_store
 
 from millstream.broker.config import ConfigError
 from millstream.broker.security.client_config import librdkafka_settings, read_client_config
@@ -12,14 +13,19 @@ from millstream.broker.security.client_config import librdkafka_settings, read_c
 
 def test_settings_of_kafka_are_translated_for_librdkafka(tmp_path: Path) -> None:
     file = tmp_path / "client.properties"
+    store = write_key_store(tmp_path / "store.pem", own := Identity())
     file.write_text(
-        "security.protocol=sasl_ssl\nssl.truststore.location=/ca.pem\nsasl.mechanism=PLAIN\n"
+        f"ssl.truststore.location={store}\nssl.keystore.location={store}\nssl.endpoint.identification.algorithm=\n"
+        "security.protocol=sasl_ssl\nsasl.mechanism=PLAIN\n"
         'sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="b";\n'
     )
 
     assert librdkafka_settings(str(file)) == {
         "security.protocol": "SASL_SSL",
-        "ssl.ca.location": "/ca.pem",
+        "ssl.ca.pem": own.pem,
+        "ssl.certificate.pem": own.pem,
+        "ssl.key.pem": own.key_pem,
+        "ssl.endpoint.identification.algorithm": "none",
         "sasl.mechanism": "PLAIN",
         "sasl.username": "a",
         "sasl.password": "b",

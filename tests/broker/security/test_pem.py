@@ -7,7 +7,7 @@ import ssl
 import pytest
 
 from millstream.broker.config import BrokerConfig, ConfigError
-from millstream.broker.security.tls import client_context, server_context
+from millstream.broker.security.tls import client_context, server_context, used_certificates
 from millstream.broker.tools.cli.local_security import LocalSecurity
 
 
@@ -41,7 +41,7 @@ def test_certificates_are_found_in_every_form(files, saved, tmp_path):
     }
     security = BrokerConfig.from_properties(settings).security_of("SSL").settings
 
-    assert server_context(security)[0].cert_store_stats()["x509"] == 1
+    assert server_context(security).cert_store_stats()["x509"] == 1
     assert client_context(security).cert_store_stats()["x509"] == 1
 
 
@@ -49,9 +49,10 @@ def test_one_line_can_be_a_setting(files):
     text = (files / "node.pem").read_text().replace("\n", " ")
     settings = {"ssl.keystore.key": text, "ssl.keystore.certificate.chain": text}
 
-    _, certificate = server_context(BrokerConfig.from_properties(settings).security_of("SSL").settings)
+    security = BrokerConfig.from_properties(settings).security_of("SSL").settings
 
-    assert certificate
+    assert server_context(security)
+    assert used_certificates(security)
 
 
 def test_authority_can_be_a_binary_certificate(files, tmp_path):

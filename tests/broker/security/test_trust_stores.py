@@ -4,13 +4,9 @@ from __future__ import annotations
 
 import ssl
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from support.network.certificates import Identity
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.security.tls import client_context, server_context
@@ -18,39 +14,22 @@ from millstream.broker.security.tls import client_context, server_context
 HANDSHAKE_STEPS = 3
 
 
-class Identity:
-    """A key and its certificate. Without `issuer`, it is self-signed."""
-
-    def __init__(self, name="localhost", issuer=None, *, is_authority=False):
-        self.key = ec.generate_private_key(ec.SECP256R1())
-        self.name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
-        issuer, now = issuer or self, datetime.now(UTC)
-        certificate = (
-            x509.CertificateBuilder(issuer.name, self.name, self.key.public_key(), x509.random_serial_number())
-            .not_valid_before(now - timedelta(days=1))
-            .not_valid_after(now + timedelta(days=1))
-            .add_extension(x509.BasicConstraints(is_authority, None), critical=True)
-            .sign(issuer.key, SHA256())
-        )
-        self.pem = certificate.public_bytes(Encoding.PEM).decode()
-
-    def settings(self, trusted):
-        key = self.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
-        properties = {
-            "ssl.keystore.key": key,
-            "ssl.keystore.certificate.chain": self.pem,
-            "ssl.truststore.certificates": "".join(each.pem for each in trusted),
-            "ssl.client.auth": "required",
-        }
-        return BrokerConfig.from_properties(properties).security_of("SSL").settings
+def settings_of(own, trusted):
+    properties = {
+        "ssl.keystore.key": own.key_pem,
+        "ssl.keystore.certificate.chain": own.pem,
+        "ssl.truststore.certificates": "".join(each.pem for each in trusted),
+        "ssl.client.auth": "required",
+    }
+    return BrokerConfig.from_properties(properties).security_of("SSL").settings
 
 
 def connect(client, server, *, trusted):
     """A handshake in which both sides check each other. Raises SSLError."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     sides = [
-        client_context(client.settings(trusted)).wrap_bio(to_client, to_server, server_hostname="localhost"),
-        server_context(server.settings(trusted))[0].wrap_bio(to_server, to_client, server_side=True),
+        client_context(settings_of(client, trusted)).wrap_bio(to_client, to_server, server_hostname="localhost"),
+        server_context(settings_of(server, trusted)).wrap_bio(to_server, to_client, server_side=True),
     ]
     for side in sides * HANDSHAKE_STEPS:
         with suppress(ssl.SSLWantReadError):
