@@ -60,7 +60,7 @@ class BrokerProcess:
 
     def start(self) -> BrokerProcess:
         ready = self._wait_until_ready(self.begin())
-        self.port = int(ready["bootstrap"].partition(",")[0].rpartition(":")[2])
+        self.port = int(ready["bootstrap"].partition(",")[0].rpartition(":")[2] or self.port)  # a controller has none
         return self
 
     def _run(self, log: IO[bytes]) -> RunningProcess:
