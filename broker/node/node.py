@@ -351,10 +351,10 @@ class Node:
             self._metadata_services,
             on_commit=self._optional.add_meter(),
             on_failure=partial(self._commit_failed, Cause.JOURNAL),
+            changing_files=self._lock.changing_files,
             build_tiering=partial(self._optional.add_tiering, self._core, self._metadata_services),
         )
         self._partitions = self._partition_services.table
-        self._partitions.write_large_once(self._lock.changing_files)
         self._upgrade_log = UpgradeLog()
         self._internal_replicas = InternalReplicas(
             self._dynamic_config.current, self._publisher, self._metadata_services.forwarder, self._core.loop

@@ -6,6 +6,7 @@ These services are built after the metadata services, and stopped before them.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
 
 from millstream.broker import replication
 from millstream.broker.durability import Committer, IntervalCommitter, PageCache, durability_of
@@ -42,6 +43,7 @@ class PartitionServices:
         *,
         on_commit: Callable[[float], None] | None,
         on_failure: Callable[[Exception], None],
+        changing_files: Callable[[], AbstractContextManager[bool]],
         build_tiering: Callable[[PartitionTable], TieredStorage | None],
     ) -> None:
         self._core = core
@@ -56,6 +58,9 @@ class PartitionServices:
             volume=storage.logs.disk.volume,
             on_timed=on_commit,
         )
+        self._directory_sync = LogDirectorySync(core.platform.filesystem, loop=loop)
+        self._checkpoint_writes = WorkerQueue("checkpoint-files", loop=loop)
+        self._truncation_queue = TruncationQueue(core.platform.filesystem, loop=loop)
         self.table = PartitionTable(
             storage.logs,
             node_id=dynamic_config.static.node_id,
@@ -71,13 +76,12 @@ class PartitionServices:
             lag_time_max_ms=lambda: dynamic_config.current().replica_lag_time_max_ms,
             high_watermarks=storage.high_watermarks.read(),
             may_lose_records=storage.flush != "commit",
+            directory_sync=self._directory_sync,
+            checkpoint_writes=self._checkpoint_writes,
+            truncations=self._truncation_queue,
+            changing_files=changing_files,
+            report_replicas=metadata.lifecycle.report_now,
         )
-        self.table.on_report(metadata.lifecycle.report_now)
-        self._directory_sync = LogDirectorySync(core.platform.filesystem, loop=loop)
-        self._checkpoint_writes = WorkerQueue("checkpoint-files", loop=loop)
-        self.table.sync_with(self._directory_sync, self._checkpoint_writes)
-        self._truncation_queue = TruncationQueue(core.platform.filesystem, loop=loop)
-        self.table.truncate_with(self._truncation_queue.add)
         self.large_batches = LargeBatches(self._directory_sync, clock=core.clock, slices=core.slices, loop=loop)
         self.log_checks = LogChecks(
             config=dynamic_config.current,
@@ -96,7 +100,6 @@ class PartitionServices:
             loop=loop,
             throttle=self.new_throttle(replication.FOLLOWER),
             on_damage=self.log_checks.leader_sent_damage,
-            directory_sync=self._directory_sync,
         )
         self.tiering = build_tiering(self.table)
         if self.tiering is not None:

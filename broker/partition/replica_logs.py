@@ -43,20 +43,23 @@ class ReplicaLogs:
         node_id: int,
         durability: Durability,
         end_of_iteration: EndOfIteration,
+        checkpoint_writes: WorkerQueue,
+        on_opened: Callable[[PartitionLog], None],
+        on_named: Callable[[TopicIdPartition], None],
     ) -> None:
+        """`on_opened` is called with each log that was created or opened.
+
+        `on_named` is called for a replica that returns to this node, once the journal entry that names its new
+        directory is durable. `open` can then create the log."""
         self._logs = logs
         self._files = files
         self._node_id = node_id
         self._durability = durability
         self._end_of_iteration = end_of_iteration
         self.offline = OfflineReplicas()
-        # Writes the checkpoint files. Without it, the event loop does.
-        self.worker: WorkerQueue | None = None
-        # Called with each log that was created or opened.
-        self.on_opened: Callable[[PartitionLog], None] = _sync_at_first_write
-        # Called for a replica that returns to this node, once the journal entry that names its new directory is
-        # durable. `open` can then create the log.
-        self.on_named: Callable[[TopicIdPartition], None] = _open_later
+        self._checkpoint_writes = checkpoint_writes
+        self._on_opened = on_opened
+        self._on_named = on_named
         # The random ids of the directories that will be created for replicas that were on this node before. An id is in
         # `_announced` until its journal entry is durable, and in `_named` during the call of `on_named`.
         self._announced: dict[TopicIdPartition, int] = {}
@@ -112,7 +115,7 @@ class ReplicaLogs:
             return None
         self._unfinished.discard(key)
         self.offline.opened(topic, index)
-        self.on_opened(log)
+        self._on_opened(log)
         if is_missing:
             self._files.missing.discard(key)
             _log_missing_directory(log, assigned.replicas)
@@ -126,7 +129,7 @@ class ReplicaLogs:
 
     def _prepare_files(self, topic: str, index: int) -> asyncio.Future[None] | None:
         work = self._logs.blocking_part(topic, index)
-        return None if work is None or self.worker is None else self.worker.submit(work)
+        return None if work is None else self._checkpoint_writes.submit(work)
 
     def set_aside_former(self, topics: Iterable[TopicImage]) -> Steps[None]:
         """Make room for new topics that have the names of those which were deleted while this node was down."""
@@ -169,7 +172,7 @@ class ReplicaLogs:
             return  # the replica was elected meanwhile, and got another directory
         self._named[key] = self._announced.pop(key)
         try:
-            self.on_named(key)
+            self._on_named(key)
         finally:
             self._named.pop(key, None)
 
@@ -198,10 +201,7 @@ class ReplicaLogs:
 
     def _name_directories(self) -> None:
         keys, self._to_name = self._to_name, []
-        if self.worker is None:
-            self._logs.name_directories(keys)
-        else:
-            self.worker.submit(self._logs.prepare_naming(keys))
+        self._checkpoint_writes.submit(self._logs.prepare_naming(keys))
 
     def delete(self, log: PartitionLog, now_ms: int) -> None:
         """Delete the log of a replica.
@@ -313,14 +313,6 @@ def _log_missing_directory(log: PartitionLog, replicas: Sequence[int]) -> None:
             "directory back",
             log,
         )
-
-
-def _sync_at_first_write(log: PartitionLog) -> None:
-    """The default of `on_opened`: does nothing. The log's first write then syncs its new directory entries itself."""
-
-
-def _open_later(key: TopicIdPartition) -> None:
-    """The default of `on_named`: does nothing."""
 
 
 def _ignore_durable() -> None:

@@ -37,7 +37,7 @@ from millstream.broker.partition.log_directory_sync import LogDirectorySync
 from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.replica_logs import ReplicaLogs
-from millstream.broker.partition.truncation_queue import truncate_now
+from millstream.broker.partition.truncation_queue import TruncationQueue
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode
 from millstream.wal import StorageError
@@ -63,27 +63,46 @@ class PartitionTable:
         clock: Clock,
         end_of_iteration: EndOfIteration,
         log_config_of: Callable[[str], LogConfig],
-        lag_time_max_ms: Callable[[], int] = lambda: 30_000,
-        high_watermarks: Mapping[TopicIdPartition, int] | None = None,
-        may_lose_records: bool = False,
+        lag_time_max_ms: Callable[[], int],
+        high_watermarks: Mapping[TopicIdPartition, int],
+        may_lose_records: bool,
+        directory_sync: LogDirectorySync,
+        checkpoint_writes: WorkerQueue,
+        truncations: TruncationQueue,
+        changing_files: Callable[[], AbstractContextManager[bool]],
+        report_replicas: Callable[[], None],
     ) -> None:
         """`high_watermarks` are the values from the checkpoint file.
 
-        `may_lose_records`: acknowledged records may be lost in a power failure, see the setting `flush`."""
+        `may_lose_records`: acknowledged records may be lost in a power failure, see the setting `flush`.
+        `checkpoint_writes` writes the checkpoint files for logs that come and go.
+        `changing_files` yields False while a backup reads the files. A backup reads the journal after the segments, so
+        the journal must get copies of all records meanwhile.
+        `report_replicas` is called when a follower is ahead of its leader, which the controller must learn."""
+        self.directory_sync = directory_sync
+        self._truncations = truncations
+        self._changing_files = changing_files
+        self._report_replicas = report_replicas
         self.may_lose_records = may_lose_records
         self.node_id = node_id
         self.durability = durability
         self.clock = clock
         self._log_config_of = log_config_of
         self._lag_time_max_ms = lag_time_max_ms
-        self._high_watermarks = high_watermarks or {}
+        self._high_watermarks = high_watermarks
         self.files = ReplicaFiles(logs, node_id, self._high_watermarks)
         self.first_batches = FirstBatches()
         self._put_back = logs.put_back
         self._logs = ReplicaLogs(
-            logs, self.files, node_id=node_id, durability=durability, end_of_iteration=end_of_iteration
+            logs,
+            self.files,
+            node_id=node_id,
+            durability=durability,
+            end_of_iteration=end_of_iteration,
+            checkpoint_writes=checkpoint_writes,
+            on_opened=directory_sync.add,
+            on_named=self._open_named,
         )
-        self._logs.on_named = self._open_named
         self._group_commit = GroupCommit(durability, end_of_iteration, clock.monotonic_ms)
         # These are the bound methods of `GroupCommit`, which saves produce requests a call.
         self.schedule_write = self._group_commit.schedule_write
@@ -98,13 +117,8 @@ class PartitionTable:
         self.by_encoded_topic: dict[bytes, dict[int, Partition]] = {}
         self._on_leadership: list[OnLeadership] = []
         self._on_role: list[OnRole] = []
-        self._run_truncation: Callable[[Partition, Truncation], None] = truncate_now
-        self._directory_sync: LogDirectorySync | None = None
         self._on_write_failed: list[Callable[[Partition, StorageError], None]] = []
-        self._on_report: Callable[[], None] = _report_later
-        # Set by `write_large_once`. While it is None, large appends go to the journal too.
-        self._changing_files: Callable[[], AbstractContextManager[bool]] | None = None
-        self._on_isr_change: Callable[[Partition], None] = _keep_proposal
+        self._on_isr_change: list[Callable[[Partition], None]] = []
         # Whether this node has given up all leadership, for example because it has failed. It then leads nothing,
         # whatever its image says.
         self._has_resigned_all = False
@@ -170,31 +184,12 @@ class PartitionTable:
     def on_role(self, callback: OnRole) -> None:
         self._on_role.append(callback)
 
-    def sync_with(self, directory_sync: LogDirectorySync, worker: WorkerQueue) -> None:
-        """Let worker threads sync new directories, and write the checkpoint files for logs that come and go."""
-        self._directory_sync = directory_sync
-        self._logs.on_opened, self._logs.worker = directory_sync.add, worker
-
-    def truncate_with(self, run_truncation: Callable[[Partition, Truncation], None]) -> None:
-        self._run_truncation = run_truncation
-
-    def write_large_once(self, changing_files: Callable[[], AbstractContextManager[bool]]) -> None:
-        """Write large appends only to their segments, without a copy in the journal, if metadata.version allows it.
-
-        `changing_files` yields False while a backup reads the files. A backup reads the journal after the segments, so
-        the journal must get copies of all records meanwhile."""
-        self._changing_files = changing_files
-
     def on_write_failed(self, callback: Callable[[Partition, StorageError], None]) -> None:
         self._on_write_failed.append(callback)
 
-    def on_report(self, callback: Callable[[], None]) -> None:
-        """Set the `callback` that is called when a follower is ahead of its leader, which the controller must learn."""
-        self._on_report = callback
-
     def on_isr_change(self, callback: Callable[[Partition], None]) -> None:
         """`callback` sends a leader's proposal (`partition.leading.proposal`) to the controller."""
-        self._on_isr_change = callback
+        self._on_isr_change.append(callback)
 
     def on_metadata_update(self, delta: MetadataDelta, image: MetadataImage) -> Steps[None]:
         """Apply a new image, one partition per step. The first delta after a start contains every topic.
@@ -400,15 +395,14 @@ class PartitionTable:
             callback(partition, error)
 
     def run_truncation(self, partition: Partition, steps: Truncation) -> None:
-        self._run_truncation(partition, steps)
+        self._truncations.add(partition, steps)
 
     def after_directory_sync(self, log: PartitionLog, callback: Callable[[], None]) -> None:
-        if self._directory_sync is not None:
-            self._directory_sync.add(log)
-            if self._directory_sync.is_pending(log):
-                self._directory_sync.when_synced(log, callback)
-                return
-        callback()
+        self.directory_sync.add(log)
+        if self.directory_sync.is_pending(log):
+            self.directory_sync.when_synced(log, callback)
+        else:
+            callback()
 
     def truncation_finished(self, partition: Partition) -> None:
         topic = self._image.topics_by_id.get(partition.topic_id)
@@ -530,16 +524,15 @@ class PartitionTable:
     def follower_is_ahead(self, partition: Partition) -> None:
         key = (partition.topic_id, partition.index)
         if self.files.follower_is_ahead(key, partition.leader_epoch):
-            self._on_report()
+            self._report_replicas()
 
     def isr_change_proposed(self, partition: Partition) -> None:
-        self._on_isr_change(partition)
+        for callback in self._on_isr_change:
+            callback(partition)
 
     def references(self) -> Committer | None:
         committer = self.durability.references
-        if committer is None or self._changing_files is None:
-            return None
-        if finalized(self._image)[METADATA_VERSION] < SEGMENT_ONLY_MIN_LEVEL:
+        if committer is None or finalized(self._image)[METADATA_VERSION] < SEGMENT_ONLY_MIN_LEVEL:
             return None
         # A backup that begins after this check finds the records in the segments, where they are already written.
         try:
@@ -561,11 +554,3 @@ class PartitionTable:
         for partition in self if reason != former else ():
             partition.fail_waiters(reason)
         self._group_commit.end_all()
-
-
-def _keep_proposal(partition: Partition) -> None:
-    """The callback until `on_isr_change` sets one. Ignoring a proposal is safe: the in-sync set stays as it is."""
-
-
-def _report_later() -> None:
-    """The default callback of `on_report`. Does nothing: the next heartbeat reports the replicas anyway."""

@@ -12,7 +12,6 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher, name_some
 from millstream.broker.partition import (
     HighWatermarkCheckpoint,
-    LogDirectorySync,
     Partition,
     PartitionTable,
     high_watermarks_of,
@@ -61,7 +60,6 @@ class Replication:
         loop: asyncio.AbstractEventLoop,
         throttle: ReplicationThrottle | None = None,
         on_damage: OnDamage | None = None,
-        directory_sync: LogDirectorySync | None = None,
     ) -> None:
         """`connect(leader_id, client_id)` opens a connection to the leader's inter-broker listener."""
         self._config = config
@@ -72,7 +70,6 @@ class Replication:
         self._loop = loop
         self._throttle = throttle
         self._on_damage = on_damage
-        self._directory_sync = directory_sync
         self._node_id = partitions.node_id
         self._bulk_appends = BulkAppends(partitions, loop)
         self._lanes = Lanes(config, self._bulk_appends, self._is_in_sync)
@@ -161,7 +158,7 @@ class Replication:
                 append=lane.append,
                 throttle=self._throttle,
                 earlier_records=self._earlier_records,
-                directory_sync=self._directory_sync,
+                directory_sync=self._partitions.directory_sync,
                 on_damage=self._on_damage,
                 on_lag_changed=self._check_lane,
             )

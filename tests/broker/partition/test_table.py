@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import itertools
-from contextlib import nullcontext
 
 import pytest
 from simulation import SimulatedFilesystem
@@ -13,10 +12,9 @@ from support.log.batches import NOW_MS, batch, records_of
 from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
 from support.processes.data_node import DataNode, data_node
 from support.processes.metadata_node import NODE_ID, MetadataNode, registration
+from support.processes.partition_table import partition_table
 
 from millstream.broker.controller import NewTopic
-from millstream.broker.durability import PageCache
-from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import SLICE_MS, finish
 from millstream.broker.log import LogConfig, LogManager
 from millstream.broker.metadata import (
@@ -39,7 +37,6 @@ from millstream.broker.metadata import (
 from millstream.broker.metadata.features import NEWEST_LEVEL
 from millstream.broker.metadata.records import FeatureLevelRecord
 from millstream.broker.partition import Partition, PartitionTable
-from millstream.broker.platform.clock import SystemClock
 from millstream.protocol.errors import ErrorCode
 
 
@@ -47,15 +44,8 @@ def table_of(node: MetadataNode, logs: LogManager | None = None, *, min_insync_r
     if logs is None:
         logs = LogManager(SimulatedFilesystem(seed=1), "data/logs")
         logs.load_all()
-    table = PartitionTable(
-        logs,
-        node_id=NODE_ID,
-        durability=PageCache(loop=node.loop),
-        clock=SystemClock(),
-        end_of_iteration=EndOfIteration(node.loop),
-        log_config_of=lambda topic: LogConfig(min_insync_replicas=min_insync_replicas),
-    )
-    finish(table.on_metadata_update(MetadataDelta.between(EMPTY_IMAGE, node.image), node.image))
+    table = partition_table(node, logs, log_config_of=lambda topic: LogConfig(min_insync_replicas=min_insync_replicas))
+    node.run(node.slices.run(table.on_metadata_update(MetadataDelta.between(EMPTY_IMAGE, node.image), node.image)))
     node.publisher.subscribe(table.on_metadata_update)
     table.set_aside_strays(node.image)
     return table
@@ -368,7 +358,6 @@ def test_journal_gets_the_records_when_the_lock_against_backups_is_not_available
 
     with data_node() as node:
         node.metadata.propose(FeatureLevelRecord(METADATA_VERSION, NEWEST_LEVEL))
-        node.partitions.write_large_once(lambda: nullcontext(True))
         assert node.partitions.references() is node.committer
-        node.partitions.write_large_once(refuse)
+        node.changing_files = refuse
         assert node.partitions.references() is None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import closing, contextmanager
 from functools import partial
 from typing import Any
 
@@ -63,7 +63,6 @@ def node_with_copy() -> Iterator[tuple[DataNode, Partition]]:
         node.metadata.propose(FeatureLevelRecord(METADATA_VERSION, NEWEST_LEVEL))  # as in every new cluster
         node.services.logs.new_creation_id = lambda: 1  # large records are then written once, as in every node
         copied = node.create("copied")
-        node.partitions.write_large_once(lambda: nullcontext(True))
         yield node, copied
 
 

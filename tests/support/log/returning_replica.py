@@ -8,6 +8,7 @@ from __future__ import annotations
 import random
 from collections import deque
 from collections.abc import Callable
+from types import SimpleNamespace
 
 from simulation import SimulatedCrash, SimulatedFilesystem
 
@@ -27,7 +28,7 @@ TOPIC = TopicImage("t", TOPIC_ID, (ASSIGNED,))
 
 
 class SlowCommitter:
-    """The journal and the event loop of a node. Nothing happens before `commit`."""
+    """The journal, the event loop and a worker thread of a node. Nothing happens before `commit` and `notify`."""
 
     def __init__(self, journal: Journal) -> None:
         self.journal = journal
@@ -45,6 +46,10 @@ class SlowCommitter:
 
     def add(self, callback: Callable[[], None]) -> None:
         self._later.append(callback)
+
+    def submit(self, work: Callable[[], None]) -> SimpleNamespace:
+        self.add(work)
+        return SimpleNamespace(add_done_callback=lambda callback: self.add(lambda: callback(None)))
 
     def commit(self) -> None:
         while self.journal.commit() < self.journal.next_sequence - 1:
@@ -107,8 +112,10 @@ class ReturningReplica:
             node_id=NODE_ID,
             durability=self.committer,
             end_of_iteration=self.committer,
+            checkpoint_writes=self.committer,
+            on_opened=lambda log: None,
+            on_named=lambda key: self.open(),
         )
-        self.replicas.on_named = lambda key: self.open()
         self.log = None
         if self.is_assigned:
             self.open()

@@ -20,15 +20,16 @@ from millstream.broker.cluster import StorageFailures
 from millstream.broker.durability import Committer, PageCache
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.fetching import FetchSessions, WaitingFetches
-from millstream.broker.log import LogConfig, LogManager
+from millstream.broker.log import LogManager
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta
 from millstream.broker.node.housekeeping import Housekeeping
-from millstream.broker.partition import LargeBatches, LogDirectorySync, Partition, PartitionTable
+from millstream.broker.partition import LargeBatches, Partition
 from millstream.broker.request import Deferred, RequestContext, Session
 from millstream.protocol.messages import REQUESTS
 from millstream.wal import Journal, StorageError
 from support.processes.handler_call import services_of
-from support.processes.metadata_node import LISTENER, NODE_ID, MetadataNode
+from support.processes.metadata_node import LISTENER, MetadataNode
+from support.processes.partition_table import partition_table
 
 _KEY_OF = {message: key for key, message in REQUESTS.items()}
 
@@ -52,17 +53,18 @@ class DataNode:
             end_of_iteration=self.end_of_iteration,
             on_failure=self._storage_failed,
         )
-        self.partitions = PartitionTable(
+        self.changing_files = lambda: nullcontext(True)
+        self.partitions = partition_table(
+            metadata,
             logs,
-            node_id=NODE_ID,
             durability=self.committer if has_journal else PageCache(loop=metadata.loop),
             clock=self.services.clock,
             end_of_iteration=self.end_of_iteration,
-            log_config_of=lambda topic: LogConfig(),
+            changing_files=lambda: self.changing_files(),
         )
         self.services.partitions = self.partitions
         self.services.large_batches = LargeBatches(
-            LogDirectorySync(self.disk, loop=metadata.loop),
+            self.partitions.directory_sync,
             clock=self.services.clock,
             slices=metadata.slices,
             loop=metadata.loop,
@@ -85,6 +87,7 @@ class DataNode:
 
     def create(self, topic: str) -> Partition:
         self.metadata.run(self.metadata.controller.auto_create_topic(topic))
+        self.metadata.run(self.partitions.directory_sync.settled())
         partition = self.partitions.find(topic, 0)
         assert partition is not None
         return partition
@@ -93,6 +96,7 @@ class DataNode:
         """Returns the handler's result: a response, or a `Deferred` whose response is added to `answers`."""
 
         async def call() -> Any:
+            await self.partitions.directory_sync.settled()
             context = RequestContext(_KEY_OF[type(request)], version, 1, Session(LISTENER, "127.0.0.1", "client"))
             result = handle(self.services, context, request)
             if isinstance(result, GeneratorType):

@@ -9,17 +9,15 @@ from typing import Any, TypeVar, overload
 from simulation import SimulatedFilesystem
 
 from millstream.broker.cluster import Departures
-from millstream.broker.durability import PageCache
-from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.handler_support import Services
 from millstream.broker.log import LogManager
 from millstream.broker.network import ClientQuotas
-from millstream.broker.partition import PartitionTable
 from millstream.broker.platform.clock import ExpiryClock, SystemClock, read_uptime_ms
 from millstream.broker.request import RequestContext, Session
 from millstream.protocol import Message, decode, encode, response_encoder
 from millstream.protocol.messages import REQUESTS, RESPONSES
 from support.processes.metadata_node import LISTENER, NODE_ID, MetadataNode
+from support.processes.partition_table import partition_table
 
 Request = TypeVar("Request", bound=Message)
 Response = TypeVar("Response", bound=Message)
@@ -36,14 +34,7 @@ def services_of(node: MetadataNode) -> Services:
         slices=node.slices,
         metadata=node.publisher,
         controller=node.controller,
-        partitions=PartitionTable(
-            LogManager(SimulatedFilesystem(seed=1), "data/logs"),
-            node_id=NODE_ID,
-            durability=PageCache(loop=node.loop),
-            clock=SystemClock(),
-            end_of_iteration=EndOfIteration(node.loop),
-            log_config_of=absent,
-        ),
+        partitions=partition_table(node, LogManager(SimulatedFilesystem(seed=1), "data/logs")),
         large_batches=absent,
         logs=absent,
         groups=absent,

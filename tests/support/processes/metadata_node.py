@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AsyncExitStack
 from typing import TypeVar
 
 from simulation import SimulatedFilesystem
@@ -83,6 +84,8 @@ class MetadataNode:
         self.config = BrokerConfig.from_properties(settings or {})
         self.snapshot_interval_bytes = snapshot_interval_bytes
         self.failures: list[Exception] = []
+        # Stops the services that tests have built on this node, before its event loop is closed.
+        self.closing = AsyncExitStack()
         self.loop = loop or asyncio.new_event_loop()
         self.slices = Slices(self.loop, now_ms=now_ms or SystemClock().monotonic_ms)
         self._uuids = make_uuid or CountingUuids()
@@ -152,6 +155,7 @@ class MetadataNode:
 
     def close(self) -> None:
         try:
+            self.run(self.closing.aclose())
             self.stop()
         finally:
             self.loop.close()

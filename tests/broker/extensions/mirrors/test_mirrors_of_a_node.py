@@ -7,7 +7,6 @@ import errno
 import sys
 import time
 from collections.abc import Coroutine, Iterator
-from contextlib import nullcontext
 from functools import partial
 from types import FrameType
 from typing import Any
@@ -30,7 +29,6 @@ from millstream.broker.controller.mirrors import (
     SourceTopic,
     decide_mirror_change,
 )
-from millstream.broker.event_loop.background import WorkerQueue
 from millstream.broker.extensions.mirrors.attention import PARTITIONS_PER_STEP
 from millstream.broker.extensions.mirrors.link import Link
 from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
@@ -43,7 +41,6 @@ from millstream.broker.handlers import serve_here
 from millstream.broker.metadata import METADATA_VERSION, MirrorState
 from millstream.broker.metadata.features import NEWEST_LEVEL
 from millstream.broker.metadata.records import FeatureLevelRecord
-from millstream.broker.partition import LogDirectorySync
 from millstream.protocol import KafkaError
 from millstream.protocol.records import Record, build_batch
 from millstream.wal import StorageError
@@ -111,7 +108,6 @@ def test_error_of_a_mirror_is_forgotten_when_it_is_deleted(node: DataNode) -> No
 def test_commits_of_other_clients_do_not_sync_copied_records(node: DataNode) -> None:
     node.services.logs.new_creation_id = lambda: 1  # large records are then written once, as in every node
     partition = node.create("copied")
-    node.partitions.write_large_once(lambda: nullcontext(True))
     copy = MirroredPartition(partition, partition.leader_epoch, node.partitions)
     records = build_batch([Record(0, 1, None, bytes(300_000))], base_offset=0)
 
@@ -131,8 +127,8 @@ def test_commits_of_other_clients_do_not_sync_copied_records(node: DataNode) -> 
 
 
 def test_first_append_syncs_nothing_when_the_copy_has_waited_for_its_directory(node: DataNode) -> None:
-    partition, loop = node.create("copied"), node.metadata.loop
-    node.partitions.sync_with(LogDirectorySync(node.disk, loop=loop), WorkerQueue("checkpoint-files", loop=loop))
+    partition = node.create("copied")
+    partition.log.new_files.add(partition.log.active.log_path)
     copy = MirroredPartition(partition, partition.leader_epoch, node.partitions)
     assert partition.log.new_files.paths
     synced: list[str] = []

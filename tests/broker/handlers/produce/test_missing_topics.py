@@ -26,8 +26,10 @@ def produce_to(node, *topics):
     request = produce_request(topics[0], batch(b"x"))
     request.topic_data += [produce_request(topic, batch(b"x")).topic_data[0] for topic in topics[1:]]
     node.begin(produce.handle, request, version=8)
-    node.commit()
-    node.run_loop()
+    node.committer.start()
+    while not node.answers:  # a worker thread syncs the directory of a new topic first
+        node.run_loop()
+    node.committer.stop()
     return [topic.partition_responses[0].error_code for topic in node.answers.pop().responses]
 
 
