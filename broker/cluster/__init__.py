@@ -22,17 +22,21 @@ from millstream.broker.cluster.identity import ClusterIdentity
 from millstream.broker.cluster.joining import MissingVote, QuorumJoiner, find_cluster
 from millstream.broker.cluster.lifecycle import BrokerLifecycle
 from millstream.broker.cluster.node_status import NodeStatus, Observation, Status
+from millstream.broker.cluster.older_nodes import OlderNodes
 from millstream.broker.cluster.quorum_config import first_controllers, member_addresses, quorum_settings, stands_alone
 from millstream.broker.cluster.storage_failures import FINAL_FOR_A_LOG, Cause, StorageFailures
 from millstream.broker.cluster.tagged_fields import (
+    has_settings_field,
     read_directory_state,
     read_disk_report,
     read_handover,
     read_replica_reports,
+    read_settings,
     read_unreachable_leaders,
     write_handover,
     write_may_stop,
     write_probe_request,
+    write_settings,
 )
 
 __all__ = [
@@ -54,11 +58,13 @@ __all__ = [
     "MissingVote",
     "NodeStatus",
     "Observation",
+    "OlderNodes",
     "QuorumJoiner",
     "Status",
     "StorageFailures",
     "find_cluster",
     "first_controllers",
+    "has_settings_field",
     "last_write_ms",
     "member_addresses",
     "parse_first_controllers",
@@ -70,6 +76,7 @@ __all__ = [
     "read_first_users",
     "read_handover",
     "read_replica_reports",
+    "read_settings",
     "read_unreachable_leaders",
     "stands_alone",
     "was_used",
@@ -80,4 +87,5 @@ __all__ = [
     "write_handover",
     "write_may_stop",
     "write_probe_request",
+    "write_settings",
 ]

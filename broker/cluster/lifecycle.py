@@ -22,6 +22,7 @@ from millstream.broker.cluster.disk_watch import DiskReport
 from millstream.broker.cluster.node_status import Answer, NodeStatus
 from millstream.broker.cluster.tagged_fields import (
     UNKNOWN_OFFSET,
+    has_settings_field,
     read_handover,
     read_may_stop,
     read_probe_request,
@@ -29,6 +30,7 @@ from millstream.broker.cluster.tagged_fields import (
     write_disk_report,
     write_handover,
     write_replica_reports,
+    write_settings,
     write_unreachable_leaders,
 )
 from millstream.broker.cluster.wait_log import WaitLog
@@ -40,7 +42,9 @@ from millstream.broker.metadata import (
     MetadataDelta,
     MetadataImage,
     MetadataPublisher,
+    PublishedSettings,
     ReplicaReports,
+    settings_of,
     with_machine,
 )
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -124,6 +128,9 @@ class BrokerLifecycle:
         self._channel = channel
         self._publisher = publisher
         self._config = config
+        self._settings = PublishedSettings.of(config())  # no metadata are applied yet, so these are the static ones
+        # Whether the controller that answered last is of a release that publishes settings.
+        self.controller_publishes = True
         self._incarnation_id = incarnation_id
         self._directory_id = directory_id
         self._on_joined = on_joined
@@ -306,6 +313,7 @@ class BrokerLifecycle:
                 await self._pause(REGISTRATION_RETRY_S)
 
     def _controller_answered(self, sent_s: float, response: BrokerHeartbeatResponse) -> None:
+        self.controller_publishes = has_settings_field(response)
         # Count the session from when the heartbeat was sent. The controller counts from when it received it, so this
         # broker notices a timeout no later than the controller fences it. A controller on this node still answers
         # when the node is cut off, so its answer counts only from its own last contact.
@@ -351,6 +359,7 @@ class BrokerLifecycle:
                 request, self._metadata_offset, () if not self._replica_files else self._replica_files.lost
             )
             request.unknown_tagged_fields = with_machine(request.unknown_tagged_fields, self._config().broker_machine)
+            write_settings(request, self._settings)
             try:
                 answer = await self._channel.send(
                     request,
@@ -401,6 +410,7 @@ class BrokerLifecycle:
         if own is not None and own.machine is None:
             request.unknown_tagged_fields = with_machine(request.unknown_tagged_fields, config.broker_machine)
         write_disk_report(request, self._status.disk if self._reporter is None else self._reporter.disk_report())
+        write_settings(request, None if settings_of(image, self._node_id) == self._settings else self._settings)
         return await self._channel.send(
             request,
             BrokerHeartbeatResponse,

@@ -18,6 +18,8 @@ know. Integers are signed and big-endian.
     BrokerHeartbeat    10005: more of the `DiskReport`: asks_to_stop (8), and failed_replicas as in 10001 of the
                               registration. With any of them, 10003 has refuses_writes, for earlier controllers
     its response       10005: whether the broker may stop (8)
+    both requests      10010: the node's `PublishedSettings` as JSON. Empty in a heartbeat if the metadata have them
+    heartbeat response 10010: empty. It shows that the controller publishes settings
 
 The first field reveals a directory that was restored from an old copy: its metadata log ends before a registration that
 the broker has made.
@@ -29,8 +31,13 @@ import struct
 from collections.abc import Collection
 from dataclasses import replace
 
+import msgspec
+
 from millstream.broker.cluster.disk_watch import DiskReport
-from millstream.broker.metadata import ReplicaReport, ReplicaReports, ReplicaState
+from millstream.broker.config import BROKER_DEFINITIONS, MIN_ISR, ConfigError
+from millstream.broker.metadata import PublishedSettings, ReplicaReport, ReplicaReports, ReplicaState
+from millstream.protocol import Message
+from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.controller import (
     BrokerHeartbeatRequest,
     BrokerHeartbeatResponse,
@@ -50,6 +57,8 @@ REPLICA_REPORTS_MAX = 5000
 DISK_TAG = 10_003
 HANDOVER_TAG = 10_004
 STORAGE_TAG = 10_005
+SETTINGS_TAG = 10_010
+SETTINGS_BYTES_MAX = 64 << 10
 
 UNKNOWN_OFFSET = -1
 
@@ -184,5 +193,27 @@ def _unpack_partitions(packed: bytes) -> frozenset[tuple[bytes, int]]:
     return frozenset(_PARTITION.iter_unpack(packed[:size]))
 
 
-def _add(message: BrokerHeartbeatRequest | BrokerHeartbeatResponse, tag: int, value: bytes) -> None:
+def write_settings(message: Message, settings: PublishedSettings | None) -> None:
+    _add(message, SETTINGS_TAG, b"" if settings is None else msgspec.json.encode(settings))
+
+
+def has_settings_field(message: Message) -> bool:
+    """False if the sender's release publishes no settings."""
+    return SETTINGS_TAG in dict(message.unknown_tagged_fields or ())
+
+
+def read_settings(request: Message) -> PublishedSettings | None:
+    """None if the request has none. Raises KafkaError INVALID_REQUEST for settings that other nodes could not read."""
+    field = dict(request.unknown_tagged_fields or ()).get(SETTINGS_TAG)
+    if not field:
+        return None
+    try:
+        settings = msgspec.json.decode(field[:SETTINGS_BYTES_MAX], type=PublishedSettings)
+        BROKER_DEFINITIONS[MIN_ISR].parse(str(settings.min_isr))
+    except (msgspec.DecodeError, ValueError, ConfigError):
+        raise KafkaError(ErrorCode.INVALID_REQUEST, "the settings of the node cannot be read") from None
+    return settings
+
+
+def _add(message: Message, tag: int, value: bytes) -> None:
     message.unknown_tagged_fields = sorted([*(message.unknown_tagged_fields or ()), (tag, value)])

@@ -1,6 +1,6 @@
 """Broker and topic settings: definitions, sources, validation and DescribeConfigs."""
 
-from millstream.broker.config.broker_config import BROKER_DEFINITIONS, BrokerConfig
+from millstream.broker.config.broker_config import BROKER_DEFINITIONS, MIN_ISR, BrokerConfig
 from millstream.broker.config.cluster_settings import parse_voters
 from millstream.broker.config.definition import ConfigError, Definition, UpdateMode
 from millstream.broker.config.describe import (
@@ -15,6 +15,7 @@ from millstream.broker.config.kafka_compat_settings import is_secret
 from millstream.broker.config.listener_security import ListenerSecurity, check_logins, clients_need_login, is_loopback
 from millstream.broker.config.listeners import Listener, host_and_port, local_host
 from millstream.broker.config.principal_rules import PrincipalRules
+from millstream.broker.config.scopes import SCOPES, Scope
 from millstream.broker.config.security_settings import SecuritySettings, parse_super_users
 from millstream.broker.config.startup_sources import load_config
 from millstream.broker.config.topic_configs import (
@@ -27,6 +28,8 @@ from millstream.broker.config.topic_configs import (
 
 __all__ = [
     "BROKER_DEFINITIONS",
+    "MIN_ISR",
+    "SCOPES",
     "TOPIC_DEFINITIONS",
     "BrokerConfig",
     "ConfigError",
@@ -36,6 +39,7 @@ __all__ = [
     "Listener",
     "ListenerSecurity",
     "PrincipalRules",
+    "Scope",
     "SecuritySettings",
     "Synonym",
     "UpdateMode",

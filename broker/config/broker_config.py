@@ -15,7 +15,15 @@ from typing import Any
 
 from millstream.broker.config.cluster_settings import ClusterSettings, ReplicationSettings, parse_servers, parse_voters
 from millstream.broker.config.controller_listeners import secured_as_first
-from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, Value, definitions_of, unknown_name
+from millstream.broker.config.definition import (
+    ConfigError,
+    Definition,
+    UpdateMode,
+    Value,
+    definitions_of,
+    render,
+    unknown_name,
+)
 from millstream.broker.config.group_settings import (
     GroupSettings,
     ShareGroupSettings,
@@ -79,6 +87,8 @@ from millstream.broker.config.transaction_settings import TransactionSettings
 from millstream.protocol.config_numbers import ConfigSource
 
 Layers = Mapping[ConfigSource, Mapping[str, str]]
+
+MIN_ISR = "min.insync.replicas"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -162,6 +172,22 @@ class BrokerConfig(
         # Listeners and directories were resolved when the broker started. Only dynamic settings may change here.
         dynamic = {definition.attribute for definition in dynamic_definitions().values()}
         return dataclasses.replace(self, layers=layers, **{name: values[name] for name in dynamic})
+
+    def with_inherited(self, inherited: Mapping[str, str]) -> BrokerConfig:
+        """This config with static settings of other nodes. It is unchanged if they contradict those of this node."""
+        if not inherited:
+            return self
+        layers = {**self.layers, ConfigSource.STATIC_BROKER: {**self.layers[ConfigSource.STATIC_BROKER], **inherited}}
+        try:
+            values = _values_of(layers)
+            _check_consistency(values)
+        except ConfigError:
+            return self
+        attributes = [BROKER_DEFINITIONS[name].attribute for name in inherited]
+        return dataclasses.replace(self, layers=layers, **{name: values[name] for name in attributes})
+
+    def has_values_of(self, other: BrokerConfig) -> bool:
+        return _merged(self.layers) == _merged(other.layers)
 
     def with_warnings(self, warnings: Sequence[str]) -> BrokerConfig:
         return dataclasses.replace(self, warnings=(*self.warnings, *warnings))
@@ -261,6 +287,12 @@ def _defaults() -> Mapping[str, Value]:
     }
 
 
+@cache
+def default_text(name: str) -> str | None:
+    """The value of a setting if neither it nor a setting that it is derived from is set."""
+    return render(_values_of({})[BROKER_DEFINITIONS[name].attribute])
+
+
 def _merged(layers: Layers) -> dict[str, str]:
     merged: dict[str, str] = {}
     for source in sorted(layers, reverse=True):
@@ -284,10 +316,9 @@ def _derive(definition: Definition, values: Mapping[str, Any]) -> Value:
 
 def _cluster_defaults(static: Mapping[str, str]) -> dict[str, str]:
     """Dynamic cluster-wide defaults that always exist. Since KIP-966 this is min.insync.replicas."""
-    name = "min.insync.replicas"
-    default = BROKER_DEFINITIONS[name].default
-    assert default is not None, name
-    return {name: static.get(name, default)}
+    default = BROKER_DEFINITIONS[MIN_ISR].default
+    assert default is not None
+    return {MIN_ISR: static.get(MIN_ISR, default)}
 
 
 def _resolve_node_id(static: Mapping[str, str], values: dict[str, Any]) -> None:

@@ -41,9 +41,13 @@ class DynamicConfig:
     def current(self) -> BrokerConfig:
         return self._current
 
-    def update(self, *, default: Mapping[str, str], broker: Mapping[str, str]) -> BrokerConfig:
-        """Apply the dynamic settings of the cluster (`default`) and of this broker. Returns the new settings."""
-        self._current = self.static.with_dynamic(default=default, broker=broker)
+    def update(
+        self, *, default: Mapping[str, str], broker: Mapping[str, str], inherited: Mapping[str, str] | None = None
+    ) -> BrokerConfig:
+        """Apply the dynamic settings of the cluster (`default`) and of this broker. Returns the new settings.
+
+        `inherited` are static settings of other nodes."""
+        self._current = self.static.with_dynamic(default=default, broker=broker).with_inherited(inherited or {})
         return self._current
 
 

@@ -34,6 +34,7 @@ from millstream.broker.metadata import (
     FeatureRange,
     MetadataImage,
     MetadataRecord,
+    PublishedSettings,
     ReplicaReports,
     UnregisterBrokerRecord,
     finalized,
@@ -60,6 +61,8 @@ class Registration:
     incomplete_partitions: frozenset[tuple[bytes, int]] = frozenset()
     # The broker's `broker.machine` setting. Brokers on the same machine can fail together.
     machine: str | None = None
+    # None if the broker's version does not send them.
+    settings: PublishedSettings | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +84,9 @@ class Heartbeat:
     disk: DiskReport | None = None
     # Whether the broker confirms the handover that it was asked for. None if its version has no handovers.
     has_handed_over: bool | None = None
+    # Whether the broker's version sends its settings. It does so only while the metadata lack them.
+    sends_settings: bool = False
+    settings: PublishedSettings | None = None
 
 
 @dataclass(frozen=True, slots=True)

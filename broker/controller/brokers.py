@@ -37,6 +37,7 @@ from millstream.broker.controller.leadership import (
     unclean_elections_allowed,
 )
 from millstream.broker.controller.lost_replicas import decide_found_replicas, missing_reports, unreadable_partitions
+from millstream.broker.controller.node_settings import decide_settings
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.controller.reassignment import Reassignment, decide_reassignments
 from millstream.broker.controller.remedies import Remedies
@@ -49,6 +50,7 @@ from millstream.broker.metadata import (
     MetadataImage,
     MetadataRecord,
     PartitionChangeRecord,
+    PublishedSettings,
     ReplicaReports,
     name_some,
 )
@@ -152,6 +154,8 @@ class BrokerManager:
             awaits_leaders=self._failures.restarts(node_id),
             offset=self._proposals.next_offset,
         )
+        absent = [other for other, each in image.brokers.items() if each.fenced or not self.health.is_alive(other)]
+        records[1:1] = decide_settings(image, node_id, registration.settings, absent=absent)
         committed = self._changes.propose(records)
         self.health.fenced(node_id)
         await shared(committed)
@@ -172,6 +176,9 @@ class BrokerManager:
         if heartbeat.wants_shut_down and self._is_active:
             await self._failures.until_known()
             await self._failures.ask_brokers(but=node_id, wait_s=ANSWER_BEFORE_STOP_MAX_S)
+        if self._is_active and (heartbeat.settings is not None or not heartbeat.sends_settings):
+            registered(self._proposals.image, node_id, heartbeat.broker_epoch)
+            self.publish_settings(node_id, heartbeat.settings)
         image = self._proposals.image
         decision = decide_heartbeat(
             image,
@@ -204,6 +211,11 @@ class BrokerManager:
     def confirms_stop(self, node_id: int) -> bool:
         """The answer to `DiskReport.asks_to_stop`."""
         return self._is_active and self._remedies.confirms_stop(node_id)
+
+    def publish_settings(self, node_id: int, settings: PublishedSettings | None) -> None:
+        """Does not wait for the commit: a node sends its settings until it finds them in the metadata."""
+        if self._is_active and (records := decide_settings(self._proposals.image, node_id, settings)):
+            self._changes.submit(records, f"could not publish the settings of node {node_id}")
 
     async def alter_partition(self, request: AlterPartitionRequest) -> AlterPartitionResponse:
         """Apply the in-sync set changes that a leader proposes.

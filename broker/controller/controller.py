@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 
 from millstream.broker.config import BrokerConfig, validate_topic_configs
@@ -26,6 +27,7 @@ from millstream.broker.controller.create_partitions import (
     partitions_added,
 )
 from millstream.broker.controller.create_topics import (
+    UNSPECIFIED,
     NewTopic,
     TopicDefaults,
     check_total_partitions,
@@ -33,8 +35,8 @@ from millstream.broker.controller.create_topics import (
     requested_partitions,
 )
 from millstream.broker.controller.delete_topics import TopicDeletions, count_items
+from millstream.broker.controller.eligible_replicas import OlderMinimums, complete_records
 from millstream.broker.controller.internal_topics import internal_topic
-from millstream.broker.controller.lost_replicas import complete_records
 from millstream.broker.controller.placement import default_replication_factor
 from millstream.broker.controller.producer_ids import ProducerIdDispenser, decide_producer_ids
 from millstream.broker.controller.proposals import Proposals
@@ -53,8 +55,12 @@ from millstream.broker.metadata import (
 from millstream.broker.metadata_log import RaftQuorum, WrongDirectory, new_uuid
 from millstream.broker.request import Session
 from millstream.broker.security import Acl
+from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.scram import AlterUserScramCredentialsRequest
+
+# The most that a CreateTopics request can carry.
+REPLICATION_FACTOR_MAX = 2**15 - 1
 
 
 class Controller:
@@ -74,6 +80,7 @@ class Controller:
         remote: RemoteController | None = None,
         cluster_id_if_new: Callable[[], str] | None = None,
         first_records: Callable[[], Sequence[MetadataRecord]] = tuple,
+        older_minimums: Callable[[], OlderMinimums] = dict,
     ) -> None:
         self._node_id = node_id
         self._config = config
@@ -85,7 +92,10 @@ class Controller:
         self._cluster_id_if_new = cluster_id_if_new
         self._first_records = first_records
         self.proposals = Proposals(
-            quorum, publisher, slices, complete=lambda image, records: complete_records(image, records, config)
+            quorum,
+            publisher,
+            slices,
+            complete=lambda image, records: complete_records(image, records, older_minimums()),
         )
         self._creating: dict[str, asyncio.Future[None]] = {}
         self._producer_ids = ProducerIdDispenser(self._allocate_producer_ids)
@@ -147,7 +157,7 @@ class Controller:
         """
         if is_internal(name):
             return await self.ensure_internal_topic(name)
-        return await self._ensure(name, lambda: NewTopic(name), client)
+        return await self._ensure(name, lambda: self._with_own_defaults(NewTopic(name)), client)
 
     async def auto_create_topics(self, names: Sequence[str], client: Session) -> dict[str, KafkaError]:
         """Like `auto_create_topic` for many names, in few proposals. Returns the errors by name.
@@ -169,6 +179,7 @@ class Controller:
 
     async def create_missing_topics(self, topics: Sequence[NewTopic], client: Session) -> dict[str, KafkaError]:
         """Create topics that `client` needs. They may exist already. Returns the errors by name. Raises KafkaError."""
+        topics = [self._with_own_defaults(topic) for topic in topics]
         if self.is_active:
             results = await self.create_topics(topics)
         else:
@@ -179,6 +190,15 @@ class Controller:
                 assert result.name is not None, "topics are created by name"
                 refused[result.name] = result.error
         return refused
+
+    def _with_own_defaults(self, topic: NewTopic) -> NewTopic:
+        """KIP-1211: the values that are set on a broker decide about the topics that it creates for clients."""
+        config = self._config()
+        if topic.num_partitions == UNSPECIFIED and "num.partitions" in config.layers[ConfigSource.STATIC_BROKER]:
+            topic = replace(topic, num_partitions=config.num_partitions)
+        if topic.replication_factor == UNSPECIFIED and config.default_replication_factor is not None:
+            topic = replace(topic, replication_factor=min(config.default_replication_factor, REPLICATION_FACTOR_MAX))
+        return topic
 
     async def ensure_internal_topic(self, name: str) -> TopicImage:
         """Returns the internal topic, and creates it with its own settings if it does not exist."""

@@ -10,11 +10,8 @@ A broker reports them before it is unfenced, so such a replica is never elected 
 | has no other member, and no replica ever had a record | any replica leads: the crash came soon after the creation |
 | has no active member, and the topic allows unclean elections | the active replica with the most records leads |
 
-**Eligible replicas (KIP-966)** may lead although they are not in sync. While the in-sync set is smaller than
-`min.insync.replicas`, the high watermark does not move. So a replica that leaves the set then, or made it that small,
-keeps all committed records. It never leads before its broker has reported what it lost. If it has lost its files, too,
-the partition must still wait for the files of the in-sync replica. `complete_records` adds the eligible replicas to
-every change of an in-sync set, unless the change sets them itself.
+An eligible replica (`eligible_replicas.py`) never leads before its broker has reported what it lost. If it has lost its
+files, too, the partition must still wait for the files of the in-sync replica.
 
 A follower also reports a leader that lacks committed records, for example because a power failure took them. If the
 leader has committed nothing since its election, the follower replaces it, and nothing is lost.
@@ -22,11 +19,8 @@ leader has committed nothing since its election, the follower replaces it, and n
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
+from collections.abc import Collection, Iterator, Mapping
 
-from msgspec.structs import replace
-
-from millstream.broker.config import BrokerConfig, topic_value
 from millstream.broker.controller.leadership import (
     ANY_BROKER,
     MayBeUnclean,
@@ -37,29 +31,19 @@ from millstream.broker.controller.leadership import (
     replaces_last_member,
 )
 from millstream.broker.metadata import (
-    ELIGIBLE_REPLICAS_MIN_LEVEL,
     FILES_LOST,
-    MACHINES_MIN_LEVEL,
-    METADATA_VERSION,
     NO_LEADER,
-    BrokerChangeRecord,
-    BrokerRegistrationRecord,
-    ConfigRecord,
-    MetadataDelta,
     MetadataImage,
-    MetadataRecord,
     PartitionChangeRecord,
     PartitionImage,
     ReplicaReport,
     ReplicaReports,
     ReplicaState,
     TopicImage,
-    finalized,
     must_report_loss,
 )
 from millstream.protocol import TopicIdPartition
 
-MIN_ISR = "min.insync.replicas"
 # The latest reports of each broker.
 ReportsByNode = Mapping[int, ReplicaReports]
 
@@ -236,77 +220,3 @@ def _known(image: MetadataImage, reports: ReplicaReports) -> Iterator[tuple[Topi
         topic = image.topics_by_id.get(topic_id)
         if topic is not None and 0 <= index < len(topic.partitions):
             yield topic, topic.partitions[index], report
-
-
-def complete_records(
-    image: MetadataImage, records: Sequence[MetadataRecord], config: Callable[[], BrokerConfig]
-) -> Sequence[MetadataRecord]:
-    """Returns `records`, extended so that they also update the eligible replicas (KIP-966) of affected partitions."""
-    kinds = {type(record) for record in records}
-    if not kinds & {PartitionChangeRecord, ConfigRecord, BrokerRegistrationRecord, BrokerChangeRecord}:
-        return records
-    level = finalized(image)[METADATA_VERSION]
-    if level < ELIGIBLE_REPLICAS_MIN_LEVEL:
-        return records
-    moved: set[int] = set()
-    if level >= MACHINES_MIN_LEVEL:
-        image, moved = _with_machines(image, records)
-    completed: list[MetadataRecord] = []
-    for record in records:
-        if isinstance(record, PartitionChangeRecord):
-            record = _completed(image, record, config())
-        completed.append(record)
-    if any(isinstance(record, ConfigRecord) and record.key == MIN_ISR for record in records):
-        # min.insync.replicas may be lower now, so leaders may commit records that the eligible replicas lack. Clear the
-        # eligible replicas of all partitions.
-        completed += [replace(each, eligible_replicas=[]) for each in _with_eligible(image)]
-    elif moved:
-        # A broker is on another machine now. That can lower the effective min.insync.replicas, which is never above the
-        # number of machines.
-        changes = [_completed(image, each, config()) for each in _with_eligible(image, moved)]
-        completed += [each for each in changes if each.eligible_replicas is not None]
-    return completed
-
-
-def _with_machines(image: MetadataImage, records: Sequence[MetadataRecord]) -> tuple[MetadataImage, set[int]]:
-    """Apply only the records about brokers to `image`.
-
-    Returns the new image, and the ids of the brokers that these records move to another machine (`broker.machine`)."""
-    delta = MetadataDelta(image)
-    delta.replay_all(each for each in records if isinstance(each, (BrokerRegistrationRecord, BrokerChangeRecord)))
-    later = delta.complete(image.metadata_offset)
-    return later, {each for each in delta.changed_broker_ids if later.machines_of([each]) != image.machines_of([each])}
-
-
-def _completed(image: MetadataImage, record: PartitionChangeRecord, config: BrokerConfig) -> PartitionChangeRecord:
-    topic = image.topics_by_id.get(record.topic_id)
-    if topic is None or record.partition >= len(topic.partitions) or record.eligible_replicas is not None:
-        return record
-    partition = topic.partitions[record.partition]
-    isr = partition.isr if record.isr is None else record.isr
-    replicas = partition.replicas if record.replicas is None else record.replicas
-    adding = partition.adding_replicas if record.adding_replicas is None else record.adding_replicas
-    if not partition.eligible_replicas and len(isr) >= len(partition.isr):
-        return record
-    minimum = topic_value(config, image.topic_configs(topic.name), MIN_ISR)
-    assert isinstance(minimum, int), f"{MIN_ISR} is a number"
-    eligible: list[int] = []
-    # Compare the in-sync set with min.insync.replicas as the partition's leader does (`LeaderRole`): replicas that a
-    # reassignment is adding do not count yet, and replicas on one machine count as one.
-    former = [each for each in replicas if each not in adding]
-    if not record.is_unclean and len(image.machines_of(isr)) < min(minimum, len(image.machines_of(former))):
-        had_all = {*partition.isr, *partition.eligible_replicas}
-        eligible = [each for each in replicas if each in had_all and each not in isr]
-    if eligible == list(partition.eligible_replicas):
-        return record
-    return replace(record, eligible_replicas=eligible)
-
-
-def _with_eligible(image: MetadataImage, brokers: Set[int] | None = None) -> Iterator[PartitionChangeRecord]:
-    """Yields an empty change record, for the caller to fill in, for each partition that has eligible replicas.
-
-    `brokers`: only partitions with a replica on one of these."""
-    for topic in image.topics_by_id.values():
-        for partition in topic.partitions:
-            if partition.eligible_replicas and (brokers is None or not brokers.isdisjoint(partition.replicas)):
-                yield PartitionChangeRecord(topic.topic_id, partition.partition)

@@ -19,14 +19,17 @@ import logging
 import msgspec
 
 from millstream.broker.cluster import (
+    has_settings_field,
     read_directory_state,
     read_disk_report,
     read_handover,
     read_replica_reports,
+    read_settings,
     read_unreachable_leaders,
     write_handover,
     write_may_stop,
     write_probe_request,
+    write_settings,
 )
 from millstream.broker.controller import Heartbeat, Registration
 from millstream.broker.event_loop.background import shared
@@ -184,6 +187,7 @@ async def broker_registration(
         metadata_offset=metadata_offset,
         incomplete_partitions=incomplete_partitions,
         machine=machine_in(request.unknown_tagged_fields),
+        settings=read_settings(request),
     )
     try:
         epoch = await services.brokers.register(registration, cluster_id=request.cluster_id)
@@ -202,6 +206,11 @@ async def broker_heartbeat(
     v1 and v2 add log directories that are offline or cordoned (KIP-858, KIP-1066). They are ignored: a broker has only
     one log directory here, and reports its failures in a tagged field."""
     require(services, context, CLUSTER_ACTION)
+    settings = read_settings(request)
+    if settings is not None and not settings.is_broker:
+        if request.broker_id in services.quorum.configuration.voters:
+            services.brokers.publish_settings(request.broker_id, settings)
+        return BrokerHeartbeatResponse()
     reports, has_more_reports = read_replica_reports(request)
     decision = await services.brokers.heartbeat(
         Heartbeat(
@@ -215,6 +224,8 @@ async def broker_heartbeat(
             has_more_reports=has_more_reports,
             disk=read_disk_report(request),
             has_handed_over=read_handover(request),
+            sends_settings=has_settings_field(request),
+            settings=settings,
             machine=machine_in(request.unknown_tagged_fields),
         )
     )
@@ -223,6 +234,7 @@ async def broker_heartbeat(
         is_fenced=decision.is_fenced,
         should_shut_down=decision.may_shut_down,
     )
+    write_settings(response, None)
     write_handover(response, services.brokers.health.wants_handover(request.broker_id))
     write_may_stop(response, services.brokers.confirms_stop(request.broker_id))
     if services.brokers.health.wants_probes:

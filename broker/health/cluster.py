@@ -16,6 +16,7 @@ import msgspec
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.health.findings import NAMED_MAX, NO_NODE, Finding, Kind, Severity
 from millstream.broker.health.quorum import QuorumState
+from millstream.broker.health.settings import settings_findings
 from millstream.broker.metadata import (
     NO_LEADER,
     RESOURCE_GROUP,
@@ -120,6 +121,7 @@ def cluster_findings(image: MetadataImage, quorum: QuorumState | None, rules: Pa
         findings.append(_marked(_of_partitions(problem, found[problem], may_run), found[problem].lacking, missing))
         yield
     findings += _paused_groups(image, rules)
+    findings += settings_findings(image)
     return findings
 
 

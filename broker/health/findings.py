@@ -64,11 +64,18 @@ class Kind(StrEnum):
     CERTIFICATE_REFUSED = "certificate_refused"
     CLOCK_JUMPED = "clock_jumped"
     CLOCK_WRONG = "clock_wrong"
+    SETTINGS_DIFFER = "settings_differ"
+    SETTING_WITHOUT_EFFECT = "setting_without_effect"
     MIRROR_FAILED = "mirror_failed"
     REMOTE_UPLOADS_FAIL = "remote_uploads_fail"
     REMOTE_READS_FAIL = "remote_reads_fail"
     SHARE_GROUPS_PAUSED = "share_groups_paused"
     SHARE_LOCKS_EXPIRED = "share_locks_expired"
+
+
+# A cluster with only these counts as healthy. They appear in every rolling change of a setting, and scripts wait for a
+# healthy cluster before they restart the next node.
+ADVISORY = frozenset({Kind.SETTINGS_DIFFER, Kind.SETTING_WITHOUT_EFFECT})
 
 
 class Finding(msgspec.Struct, frozen=True):

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
 from millstream.broker.cluster import Forwarder
-from millstream.broker.config import BrokerConfig
+from millstream.broker.config import MIN_ISR, BrokerConfig
 from millstream.broker.controller import (
     REPLICAS_MAX_BY_DEFAULT,
     full_replication_factor,
@@ -57,7 +57,6 @@ R = TypeVar("R", bound=Response)
 
 TIMEOUT_MS = 10_000
 RETRY_S = 5.0
-MIN_ISR = "min.insync.replicas"
 
 
 class InternalReplicas:

@@ -20,6 +20,7 @@ from millstream.broker.cluster import (
     Departures,
     Forwarder,
     MissingVote,
+    OlderNodes,
     QuorumJoiner,
     member_addresses,
     quorum_settings,
@@ -42,6 +43,7 @@ from millstream.broker.network import Address, PeerConnection, PeerConnector, Pe
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.security import NodeSecurity
+from millstream.broker.node.shared_settings import SharedSettings
 from millstream.broker.partition import ReplicaFiles
 from millstream.broker.platform.host_names import HostNames
 from millstream.broker.request import ANONYMOUS
@@ -94,6 +96,7 @@ class MetadataServices:
         self._broker_connector = new_connector(
             security=lambda: replace(security.security_of_brokers(), incarnation_id=self.incarnation_id)
         )
+        self._client_connector = new_connector(security=security.security_of_brokers)
         senders = ControllerSenders(
             controllers=self._controller_addresses,
             reached=self._connector.reached,
@@ -117,6 +120,16 @@ class MetadataServices:
         )
         self.quorum.watch.on_leader(self.lifecycle.controller_changed)
         self.quorum.watch.on_lost(self.lifecycle.node_lost)
+        self._older_nodes = OlderNodes(
+            config,
+            publisher,
+            self.quorum,
+            self.forwarder,
+            connect=self._connection_to_any_role,
+            is_connected=lambda node_id: self.transport.features_of(node_id) is not None,
+            controller_publishes=lambda: self.lifecycle.controller_publishes,
+        )
+        self.settings = SharedSettings(core, self.quorum, self.controller, self._heartbeat_channel, self._older_nodes)
 
     def _build_log(self) -> None:
         config, identity = self._config, self._identity
@@ -238,6 +251,7 @@ class MetadataServices:
             cluster_id_if_new=lambda: (
                 self._identity.cluster_id or self._identity.first_cluster_id or uuid_text(self._core.new_uuid())
             ),
+            older_minimums=lambda: self._older_nodes.minimums(),
             first_records=lambda: [
                 *self.features.first_records(),
                 *read_first_users(self._core.platform.filesystem, config.data_directory),
@@ -311,6 +325,7 @@ class MetadataServices:
         """Stop the metadata services.
 
         Call it after `lifecycle.shut_down`, when nothing sends requests to the controller any more."""
+        await self.settings.stop()
         await self.lifecycle.stop()
         await self.quorum.transfer_leadership()
         await self._joiner.stop()
@@ -330,6 +345,16 @@ class MetadataServices:
         return self._broker_connector.connection(
             lambda: self._publisher.image.endpoint(node_id, listener), client_id=client_id, node_id=node_id
         )
+
+    def _connection_to_any_role(self, node_id: int) -> PeerConnection:
+        """A separate controller without inter.broker.listener.name tries a broker's first listener, without a login."""
+        broker, listener = self._publisher.image.brokers.get(node_id), self._config.inter_broker_listener_name
+        if broker is None:
+            connector, address = self._connector, self.members.address_of(node_id)
+        else:
+            connector = self._client_connector
+            address = broker.endpoints.get(listener or next(iter(broker.endpoints), ""))
+        return connector.connection(lambda: address, client_id=f"settings-{self._config.node_id}", node_id=node_id)
 
     # --- addresses -----------------------------------------------------------------------------------------------
 

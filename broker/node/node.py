@@ -37,7 +37,15 @@ from millstream.broker.health.disk import Disk
 from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.health.replicas import failure_findings
 from millstream.broker.log import CREATION_ID_END
-from millstream.broker.metadata import EMPTY_IMAGE, RESOURCE_BROKER, MetadataDelta, MetadataImage, MetadataPublisher
+from millstream.broker.metadata import (
+    EMPTY_IMAGE,
+    NODE_SETTINGS,
+    RESOURCE_BROKER,
+    MetadataDelta,
+    MetadataImage,
+    MetadataPublisher,
+    update_config,
+)
 from millstream.broker.metadata_log import salt_when_allowed
 from millstream.broker.network import Dispatcher
 from millstream.broker.node.blocked_loop import BlockedLoopWatch
@@ -139,6 +147,7 @@ class Node:
         self._optional.after_joining(self._services, self._metadata_services)
         if before_clients is not None:
             await before_clients()
+        self._metadata_services.settings.start()
         if not self._optional.has_setup:
             await self._serve_clients()
 
@@ -475,11 +484,12 @@ class Node:
 
     def _reconfigure(self, delta: MetadataDelta, image: MetadataImage) -> Steps[None]:
         """Apply broker settings that were changed at run time, also to topics that use them as defaults."""
-        if not any(resource_type == RESOURCE_BROKER for resource_type, _ in delta.changed_configs):
+        changed = {resource for resource in delta.changed_configs if resource[0] == RESOURCE_BROKER}
+        if not changed and image.brokers.keys() == delta.base.brokers.keys():
             return
-        self._services.config = self._dynamic_config.update(
-            default=image.default_broker_configs(), broker=image.broker_configs(self._dynamic_config.static.node_id)
-        )
+        former, self._services.config = self._services.config, update_config(self._dynamic_config, image)
+        if changed <= {NODE_SETTINGS} and former.has_values_of(self._services.config):
+            return
         self._listeners.update_limits(self._services.config)
         self._security.reload()
         self._partition_services.reconfigure()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from millstream.broker.config import BROKER_DEFINITIONS, TOPIC_DEFINITIONS, Definition, UpdateMode
+from millstream.broker.config import BROKER_DEFINITIONS, SCOPES, TOPIC_DEFINITIONS, Definition, UpdateMode
 from millstream.broker.config.cluster_settings import ClusterSettings, ReplicationSettings
 from millstream.broker.config.definition import INT_MAX, LONG_MAX, definitions_of
 from millstream.broker.config.group_configs import ACCEPTED_GROUP_DEFINITIONS
@@ -123,8 +123,7 @@ Settings have Kafka's names. There are four places to set them. If a setting app
 2. the environment, as in Kafka's container images: `KAFKA_NUM_PARTITIONS=8` sets `num.partitions=8`
    (`.` becomes `_`, `_` becomes `__`, `-` becomes `___`). Bitnami's form `KAFKA_CFG_NUM_PARTITIONS=8` works too.
 3. the command line: `millstream serve --set num.partitions=8`
-4. a running broker, for settings that can change while it runs:
-   `millstream configs alter broker --set log.retention.ms=3600000`
+4. a running broker, for dynamic settings: `millstream configs alter broker --set log.retention.ms=3600000`
 
 The broker does not start with an unknown setting or a bad value. The error names the closest known setting, or the
 values that are allowed. Environment variables that begin with `KAFKA_` but resemble no setting are ignored with a
@@ -132,6 +131,24 @@ warning. Kubernetes creates such variables for a service named kafka.
 
 Compose files for Kafka's images work here. If `KAFKA_ADVERTISED_LISTENERS` is set and `KAFKA_LISTENERS` is not, the
 broker listens on the advertised ports on all interfaces, as these images do.
+
+## Scopes
+
+| scope | whose value counts |
+|---|---|
+| node | each node's own |
+| broker | each broker's own |
+| all brokers, all nodes | that of the node that does the work, such as the leader or coordinator. They should agree |
+| all controllers | the active controller's. They should agree |
+| cluster | set it on the brokers, the controllers or both |
+
+Nodes publish all but the first kind in the metadata log. Their logs and `cluster health` name values that should agree
+but differ, and values that the other role overrules. `super.users` and secrets are not compared.
+
+- `min.insync.replicas` is the highest value that any registered broker or voter asks for. To lower it, change all
+  files that set it, or set a dynamic default, which replaces them.
+- If `num.partitions` or `default.replication.factor` differ, the broker decides for automatic creation, and the
+  controller for CreateTopics.
 
 ## How files are read
 
@@ -166,13 +183,13 @@ def _broker_table(definitions: Iterable[Definition]) -> str:
         [
             f"`{definition.name}`",
             _default(definition),
-            definition.valid_values(),
-            "while running" if definition.update is UpdateMode.CLUSTER_WIDE else "at start",
+            _valid_values(definition),
+            SCOPES[definition.name].value + (", dynamic" if definition.update is UpdateMode.CLUSTER_WIDE else ""),
             plain(definition.doc),
         ]
         for definition in definitions
     ]
-    return table(["Setting", "Default", "Valid values", "Changes", "What it does"], rows)
+    return table(["Setting", "Default", "Valid values", "Scope", "What it does"], rows)
 
 
 def _topic_table(definitions: Iterable[Definition]) -> str:
@@ -180,13 +197,17 @@ def _topic_table(definitions: Iterable[Definition]) -> str:
         [
             f"`{definition.name}`",
             _default(definition),
-            definition.valid_values(),
+            _valid_values(definition),
             plain(definition.doc),
             f"`{definition.synonym}`" if definition.synonym else "",
         ]
         for definition in definitions
     ]
     return table(["Setting", "Default", "Valid values", "What it does", "Broker's setting"], rows)
+
+
+def _valid_values(definition: Definition) -> str:
+    return definition.valid_values().replace("a whole number of", "integer,").replace("a whole number", "integer")
 
 
 def _default(definition: Definition) -> str:

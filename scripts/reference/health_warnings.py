@@ -119,6 +119,14 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "Records and offsets do not expire where this node leads, so disks fill up.",
         "[Correct its clock](../operations/clocks.md). The node needs no restart.",
     ),
+    Kind.SETTINGS_DIFFER: (
+        "Nodes differ in a setting that [they should share](configuration.md#scopes). The exit code stays 0.",
+        "Give them one value.",
+    ),
+    Kind.SETTING_WITHOUT_EFFECT: (
+        "A node sets what the other role decides. The exit code stays 0.",
+        "Move the setting.",
+    ),
     Kind.MIRROR_FAILED: (
         "A mirror has stopped copying some partitions.",
         "[`millstream mirrors status`](mirrors.md#states) says why, and what to do.",

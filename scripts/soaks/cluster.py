@@ -13,7 +13,7 @@
     scripts/soak cluster --operator                              lose, restore and exchange files of stopped nodes
     scripts/soak cluster --availability                          require writes while one node stays sick
     scripts/soak cluster --clocks                                set the clock of one node far off, while data expires
-    scripts/soak cluster --layouts                               use separate controllers, and start nodes at once
+    scripts/soak cluster --layouts                               draw roles and settings, and start nodes at once
     scripts/soak cluster --large                                 write most appends only to the segments, as large ones
     scripts/soak cluster --scarcity                              overload a cluster in which nothing fails
     scripts/soak cluster --maintenance                           stop nodes, move leaders and restart proxies

@@ -7,7 +7,7 @@ world.run_until(cluster.is_ready, within_s=10)
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import permutations
 
 from millstream.broker.transactions import TransactionState
@@ -37,17 +37,31 @@ SETTINGS = {
 
 
 class SimulatedCluster:
-    """With `controllers`, that many further nodes are the only controllers. `nodes` has them, and the `brokers`."""
+    """With `controllers`, that many further nodes are the only controllers. `nodes` has them, and the `brokers`.
+
+    `voting_brokers` are the brokers that are controllers, too. `own_settings` are by node id, and None unsets."""
 
     def __init__(
-        self, world: World, *, nodes: int = 3, controllers: int = 0, settings: Mapping[str, str] | None = None
+        self,
+        world: World,
+        *,
+        nodes: int = 3,
+        controllers: int = 0,
+        settings: Mapping[str, str] | None = None,
+        voting_brokers: Sequence[int] | None = None,
+        own_settings: Mapping[int, Mapping[str, str | None]] | None = None,
     ) -> None:
         self.world = world
         ids, controller_ids = range(1, nodes + 1), range(nodes + 1, nodes + controllers + 1)
-        voters = ",".join(f"{node_id}@node-{node_id}:{CONTROLLER_PORT}" for node_id in controller_ids or ids)
+        if voting_brokers is None:
+            voting_brokers = () if controllers else ids
+        self._own_settings = own_settings or {}
+        voters = ",".join(
+            f"{node_id}@node-{node_id}:{CONTROLLER_PORT}" for node_id in (*voting_brokers, *controller_ids)
+        )
         common = {**SETTINGS, "controller.quorum.voters": voters, **(settings or {})}
-        roles = "broker" if controllers else "broker,controller"
-        self.brokers = {node_id: self._broker(node_id, common, roles) for node_id in ids}
+        roles = {node_id: "broker,controller" if node_id in voting_brokers else "broker" for node_id in ids}
+        self.brokers = {node_id: self._broker(node_id, common, roles[node_id]) for node_id in ids}
         self.controllers = {node_id: self._broker(node_id, common, "controller") for node_id in controller_ids}
 
     @property
@@ -67,8 +81,9 @@ class SimulatedCluster:
             "broker": f"PLAINTEXT://{host}:{CLIENT_PORT}{logins}",
             "controller": f"CONTROLLER://{host}:{CONTROLLER_PORT}",
         }
+        own = {**common, **self._own_settings.get(node_id, {})}
         settings = {
-            **common,
+            **{name: value for name, value in own.items() if value is not None},
             "process.roles": roles,
             "listeners": ",".join(listeners[role] for role in roles.split(",")),
             "controller.listener.names": "CONTROLLER",

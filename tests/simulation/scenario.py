@@ -104,12 +104,15 @@ class Scenario:
         self.world = World(seed)
         self.rng = random.Random(self.world.rng.getrandbits(64))
         self.settings = {**self._settings(), **(settings or {})}
-        self.cluster = SimulatedCluster(self.world, controllers=controllers, settings=self.settings)
+        self.cluster = self._new_cluster(controllers)
         self.faults = Faults(self.cluster, random.Random(self.rng.getrandbits(64)), kinds)
         self.faults_count = self.rng.randint(1, faults_max)
         self.history = History(lambda: self.world.now_s)
         self.checker = Checker(self.cluster, self.history)
         self.internal_errors = InternalErrors(self.world)
+
+    def _new_cluster(self, controllers: int) -> SimulatedCluster:
+        return SimulatedCluster(self.world, controllers=controllers, settings=self.settings)
 
     def _settings(self) -> dict[str, str]:
         rng = self.rng

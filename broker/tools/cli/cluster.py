@@ -101,7 +101,7 @@ def health(client: Client, as_json: Json = False) -> None:
     """Check the nodes, the controllers and the replicas of all partitions.
 
     The exit code is 0 if nothing needs attention, and 1 otherwise. Each partition is listed once, under its worst
-    problem. The command also mentions an unfinished upgrade, which does not change the exit code.
+    problem. An unfinished upgrade and conflicting settings are shown, but do not change the exit code.
 
     \b
     Examples:
@@ -111,16 +111,17 @@ def health(client: Client, as_json: Json = False) -> None:
     from millstream.broker.tools.cli.cluster_health import check_health
 
     found = check_health(client)
+    lines = [f"  {each.text}" for each in found.findings]
     if as_json:
         show_json(found.as_json())
-    elif found.findings:
-        show(f"Cluster {found.cluster_id} needs attention.", *[f"  {each.text}" for each in found.findings])
+    elif not found.is_healthy:
+        show(f"Cluster {found.cluster_id} needs attention.", *lines)
     else:
         nodes, partitions = counted(len(found.nodes), "node"), counted(found.partition_count, "partition")
-        print(f"Cluster {found.cluster_id} is healthy: {nodes}, {partitions}.")
+        show(f"Cluster {found.cluster_id} is healthy: {nodes}, {partitions}.", *lines)
     for note in () if as_json else found.notes:
         say(note)
-    if found.findings:
+    if not found.is_healthy:
         raise typer.Exit(1)
 
 

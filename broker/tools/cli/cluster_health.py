@@ -17,7 +17,7 @@ from millstream.broker.client.reassignments import running_moves
 from millstream.broker.client.releases import features_of_reachable, known_releases
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
-from millstream.broker.health.findings import CLUSTER, HEALTH_TAG, Finding, Kind, findings_in, worst_first
+from millstream.broker.health.findings import ADVISORY, CLUSTER, HEALTH_TAG, Finding, Kind, findings_in, worst_first
 from millstream.broker.health.quorum import QuorumState, quorum_state
 from millstream.broker.health.upgrade import upgrade_note
 from millstream.broker.metadata import METADATA_VERSION, BrokerRegistration, MetadataImage, PartitionImage, TopicImage
@@ -39,12 +39,16 @@ class Health:
     # What an operator should know, although it does not make the cluster unhealthy.
     notes: list[str]
 
+    @property
+    def is_healthy(self) -> bool:
+        return all(each.kind in ADVISORY for each in self.findings)
+
     def as_json(self) -> dict[str, object]:
         """The health as a JSON object.
 
         `findings` lists all problems. Lists such as `offline` repeat some, with each partition under its worst one."""
         return {
-            "healthy": not self.findings,
+            "healthy": self.is_healthy,
             "cluster_id": self.cluster_id,
             "nodes": self.nodes,
             "partition_count": self.partition_count,

@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 from support.processes.images import TOPIC_ID, after, cluster_of, epoch_of
 
-from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.broker_registry import (
     Heartbeat,
     Registration,
@@ -15,10 +14,11 @@ from millstream.broker.controller.broker_registry import (
     decide_heartbeat,
     decide_registration,
 )
-from millstream.broker.controller.lost_replicas import complete_records
+from millstream.broker.controller.eligible_replicas import complete_records
 from millstream.broker.metadata import (
     METADATA_VERSION,
     NO_LEADER,
+    RESOURCE_BROKER,
     RESOURCE_TOPIC,
     SUPPORTED,
     BrokerChangeRecord,
@@ -28,11 +28,16 @@ from millstream.broker.metadata import (
     MetadataRecord,
     PartitionChangeRecord,
     PartitionImage,
+    PublishedSettings,
     ReplicaReport,
     ReplicaState,
+    TopicRecord,
+    settings_record,
 )
 
-CONFIG = BrokerConfig.from_properties({"min.insync.replicas": "2"})
+
+def minimum_of(node_id: int, minimum: int) -> ConfigRecord:
+    return settings_record(node_id, PublishedSettings(True, True, {"min.insync.replicas": str(minimum)}))
 
 
 def never(topic: str) -> bool:
@@ -41,11 +46,11 @@ def never(topic: str) -> bool:
 
 def cluster(isr: tuple[int, ...] = (1, 2, 3), *, level: int = 30) -> MetadataImage:
     image = cluster_of(3, partitions=[((1, 2, 3), isr, 1)])
-    return after(image, [FeatureLevelRecord(METADATA_VERSION, level)])
+    return after(image, [FeatureLevelRecord(METADATA_VERSION, level), *(minimum_of(each, 2) for each in image.brokers)])
 
 
 def commit(image: MetadataImage, *records: MetadataRecord) -> MetadataImage:
-    return after(image, complete_records(image, records, lambda: CONFIG))
+    return after(image, complete_records(image, records, {}))
 
 
 def with_isr(image: MetadataImage, *isr: int) -> MetadataImage:
@@ -133,3 +138,40 @@ def test_no_replica_is_eligible_after_an_unclean_election() -> None:
 @pytest.mark.parametrize("level", [29, 30])
 def test_eligible_replicas_are_only_stored_when_all_nodes_know_them(level: int) -> None:
     assert partition_of(with_isr(cluster((1, 2), level=level), 1)).eligible_replicas == ((2,) if level == 30 else ())
+
+
+@pytest.mark.parametrize(("answer", "eligible"), [(None, ()), (1, ()), (2, (2,))])
+def test_minimum_of_an_older_leader_decides_whether_a_replica_is_eligible(answer, eligible):
+    image = after(cluster((1, 2)), [settings_record(1, None)])
+    older = {(1, epoch_of(1)): answer} if answer else {}
+    image = after(image, complete_records(image, [PartitionChangeRecord(TOPIC_ID, 0, isr=[1])], older))
+    assert partition_of(image).eligible_replicas == eligible
+
+
+@pytest.mark.parametrize(("minimum", "eligible"), [(1, ()), (2, (2,))])
+def test_replica_stays_eligible_in_an_upgrade_only_if_the_leader_had_the_same_minimum(minimum, eligible):
+    image = after(with_isr(cluster((1, 2)), 1), [settings_record(1, None)])
+    assert partition_of(commit(image, minimum_of(1, minimum))).eligible_replicas == eligible
+
+
+def test_replica_stays_eligible_until_the_last_node_has_lowered_the_minimum():
+    image = commit(with_isr(cluster((1, 2)), 1), minimum_of(1, 1), minimum_of(2, 1))
+    assert partition_of(image).eligible_replicas == (2,)
+    assert partition_of(commit(image, minimum_of(3, 1))).eligible_replicas == ()
+
+
+def test_replica_stays_eligible_when_another_topic_gets_a_minimum():
+    records = (
+        TopicRecord("other", b"another topic id"),
+        ConfigRecord(RESOURCE_TOPIC, "other", "min.insync.replicas", "1"),
+    )
+    assert partition_of(commit(with_isr(cluster((1, 2)), 1), *records)).eligible_replicas == (2,)
+
+
+@pytest.mark.parametrize(
+    ("record", "added"),
+    [(minimum_of(3, 3), 1), (ConfigRecord(RESOURCE_BROKER, "", "min.insync.replicas", "3"), 1), (minimum_of(3, 1), 0)],
+)
+def test_partition_gets_a_new_epoch_only_when_its_minimum_rises(record, added):
+    image = cluster()
+    assert partition_of(commit(image, record)).partition_epoch == partition_of(image).partition_epoch + added

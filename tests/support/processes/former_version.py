@@ -23,6 +23,8 @@ from millstream import __version__
 PROJECT = Path(__file__).resolve().parents[3]
 # Release 0.5.0, the last whose controllers connect to brokers.
 WITH_METADATA_PORT = "71a15fa6"
+# The last release whose nodes do not publish their settings.
+WITHOUT_PUBLISHED_SETTINGS = "02d85dc1"
 
 
 def former_refs() -> list[str]:

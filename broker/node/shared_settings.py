@@ -1,0 +1,113 @@
+"""Keeps the static settings in the metadata log current, and logs where they conflict.
+
+A broker sends its settings with its registration and heartbeats. A separate controller has neither, so it sends a
+heartbeat that carries nothing else.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+
+from millstream.broker.cluster import ControllerChannel, OlderNodes, write_settings
+from millstream.broker.controller import Controller
+from millstream.broker.controller.node_settings import decide_departed_nodes, decide_settings
+from millstream.broker.event_loop.background import Drainer
+from millstream.broker.health.findings import Finding
+from millstream.broker.health.settings import settings_findings
+from millstream.broker.metadata import NODE_SETTINGS, PublishedSettings, settings_of
+from millstream.broker.metadata_log import RaftQuorum
+from millstream.broker.node.core import NodeCore
+from millstream.protocol.errors import KafkaError
+from millstream.protocol.messages.controller import BrokerHeartbeatRequest, BrokerHeartbeatResponse
+
+logger = logging.getLogger(__name__)
+
+TIMEOUT_MS = 2000
+RETRY_S = 1.0
+
+
+class SharedSettings:
+    """Runs on every node, between `start` and `stop`."""
+
+    def __init__(
+        self, core: NodeCore, quorum: RaftQuorum, controller: Controller, channel: ControllerChannel, older: OlderNodes
+    ) -> None:
+        self._core = core
+        self._node_id = core.dynamic_config.static.node_id
+        self._own = PublishedSettings.of(core.dynamic_config.static)
+        self._quorum = quorum
+        self._controller = controller
+        self._channel = channel
+        self._older = older
+        self._sending = Drainer("publish-settings", self._send, loop=core.loop)
+        self._aligning = Drainer("older-nodes", self._align, loop=core.loop)
+        self._checked: object = None
+        self._logged: list[Finding] = []
+        quorum.watch.on_active(lambda is_active: self._publish())
+
+    def start(self) -> None:
+        """Call it when the node has joined its cluster."""
+        self._core.ticker.subscribe(self._tick)
+        self._log_conflicts()
+
+    async def stop(self) -> None:
+        self._core.ticker.unsubscribe(self._tick)
+        await self._sending.cancel()
+        await self._aligning.cancel()
+
+    def _tick(self) -> None:
+        self._publish()
+        self._log_conflicts()
+        if self._quorum.leader_id is None:
+            return
+        if self._is_separate_voter and not self._is_published and not self._controller.is_active:
+            self._sending.begin()
+        if self._older.has_work:
+            self._aligning.begin()
+
+    @property
+    def _is_separate_voter(self) -> bool:
+        return not self._own.is_broker and self._node_id in self._quorum.configuration.voters
+
+    @property
+    def _is_published(self) -> bool:
+        return settings_of(self._core.publisher.image, self._node_id) == self._own
+
+    def _publish(self) -> None:
+        """The part of the active controller."""
+        if not self._controller.is_active:
+            return
+        image = self._controller.image
+        records = decide_departed_nodes(image, self._quorum.configuration.voters)
+        if self._is_separate_voter:
+            records += decide_settings(image, self._node_id, self._own)
+        if records:
+            with suppress(KafkaError):  # the next tick tries again
+                self._controller.proposals.submit(records)
+
+    async def _send(self) -> None:
+        request = BrokerHeartbeatRequest(broker_id=self._node_id)
+        write_settings(request, self._own)
+        with suppress(KafkaError):
+            await self._channel.send(request, BrokerHeartbeatResponse, version=0, timeout_ms=TIMEOUT_MS)
+        await asyncio.sleep(RETRY_S)  # a controller of an earlier release refuses every attempt
+
+    async def _align(self) -> None:
+        try:
+            await self._older.align()
+        except KafkaError as error:
+            logger.info("could not change the default of min.insync.replicas; trying again: %s", error)
+            await asyncio.sleep(RETRY_S)
+
+    def _log_conflicts(self) -> None:
+        image = self._core.publisher.image
+        published = image.configs.get(NODE_SETTINGS)
+        if published is self._checked or not self._is_published:
+            return
+        found = list(settings_findings(image))
+        for finding in found:
+            if finding not in self._logged:
+                logger.warning("%s", finding.text)
+        self._checked, self._logged = published, found
