@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from millstream.broker.extensions.schemas.avro_schema import PRIMITIVES, AvroField, AvroType
+from millstream.broker.extensions.schemas.expansion import Expansion
 
 # Which writer types a reader of another primitive type accepts.
 _PROMOTIONS = {
@@ -51,6 +52,7 @@ class _Comparison:
         # recursive reference to it counts as compatible.
         self._results: dict[tuple[int, int], list[AvroProblem] | None] = {}
         self._problem_count = 0
+        self._expansion = Expansion("the schemas have too many differences")
 
     def compare(self, reader: AvroType, writer: AvroType, path: _Path) -> list[AvroProblem]:
         pair = (id(reader), id(writer))
@@ -61,6 +63,7 @@ class _Comparison:
         self._problem_count += len(problems)
         if self._problem_count > PROBLEMS_MAX:
             raise ValueError("the schemas have too many differences")
+        self._expansion.add(sum([len(each.detail) + len(each.location) for each in problems]))
         return problems
 
     def _compare(self, reader: AvroType, writer: AvroType, path: _Path) -> list[AvroProblem]:

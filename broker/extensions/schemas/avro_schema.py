@@ -18,6 +18,7 @@ from enum import Enum, auto
 from functools import cached_property
 from typing import Any
 
+from millstream.broker.extensions.schemas.expansion import Expansion
 from millstream.broker.extensions.schemas.json_text import (
     java_double,
     read_json_with_comments,
@@ -50,6 +51,8 @@ _JAVA_NUMBER = re.compile(
 )
 _NO_DEFAULT = object()
 TEXT_IN_ERRORS_MAX = 100
+# The memory of an `AvroType`. A few characters are enough to name an undefined one.
+TYPE_BYTES = 500
 
 
 @dataclass(slots=True)
@@ -151,16 +154,19 @@ def parse_avro(text: str, references: Iterable[str], *, is_new: bool, normalize:
 
     Only new schemas must have valid default values. Raises ValueError with the reason, or RecursionError."""
     names: dict[str, AvroType] = {}
+    expansion = Expansion("its names are too long, or too many are undefined")
     for reference in references:
-        _Reader(names).read_schema(read_json_with_comments(reference), checks_defaults=False)
-    content, reader = read_json_with_comments(text), _Reader(dict(names))
+        _Reader(names, expansion).read_schema(read_json_with_comments(reference), checks_defaults=False)
+    content, reader = read_json_with_comments(text), _Reader(dict(names), expansion)
     root = reader.read_schema(content, checks_defaults=is_new)
     styles = (_Style.SORTED, _Style.NORMALIZED) if normalize else (_Style.AS_WRITTEN,)
     spellings = [_write(root, "", set(names), style) for style in styles]
     if reader.has_odd_namespace:
         # Release 0.6 read null as the empty namespace, and the schemas that it has stored must be found.
         with suppress(ValueError):
-            former = _Reader(dict(names), inherits_odd_namespaces=False).read_schema(content, checks_defaults=False)
+            former = _Reader(dict(names), expansion, inherits_odd_namespaces=False).read_schema(
+                content, checks_defaults=False
+            )
             spellings.insert(0, _write(former, "", set(names), styles[0]))
     return AvroSchema(root, spellings[-1], tuple(spellings), normalize)
 
@@ -173,9 +179,12 @@ class _Reader:
 
     An odd namespace is one that is not a string, such as null. Java treats it like a missing one."""
 
-    def __init__(self, names: dict[str, AvroType], *, inherits_odd_namespaces: bool = True) -> None:
+    def __init__(
+        self, names: dict[str, AvroType], expansion: Expansion, *, inherits_odd_namespaces: bool = True
+    ) -> None:
         self.has_odd_namespace = False
         self._names = names
+        self._expansion = expansion
         self._inherits_odd_namespaces = inherits_odd_namespaces
         # Types that were used before their definition, which fills them in.
         self._undefined: dict[str, AvroType] = {}
@@ -213,14 +222,21 @@ class _Reader:
     def _by_name(self, name: str, namespace: str) -> AvroType:
         if name in PRIMITIVES:
             return AvroType(name)
-        full_name = _full_name(name, namespace)
+        full_name = self._full_name(name, namespace)
         found = self._names.get(full_name) or self._names.get(name)
-        return found or self._undefined.setdefault(full_name, AvroType("undefined", full_name))
+        if found is None and full_name not in self._undefined:
+            self._expansion.add(TYPE_BYTES)
+            self._undefined[full_name] = AvroType("undefined", full_name)
+        return found or self._undefined[full_name]
+
+    def _full_name(self, name: str, namespace: str) -> str:
+        is_full = "." in name or not namespace
+        return self._expansion.counted(name.removeprefix(".") if is_full else f"{namespace}.{name}")
 
     def _read_union(self, nodes: list[Any], namespace: str) -> AvroType:
-        branches = [self.read(each, namespace) for each in nodes]
-        seen = set()
-        for branch in branches:
+        branches, seen = [], set()
+        for each in nodes:
+            branches.append(branch := self.read(each, namespace))
             if branch.kind == "union":
                 raise ValueError("a union must not contain another union")
             if (branch.name or branch.kind) in seen:
@@ -236,12 +252,14 @@ class _Reader:
         elif "namespace" in node:
             self.has_odd_namespace = True
             namespace = namespace if self._inherits_odd_namespaces else str(node["namespace"] or "")
-        name = _full_name(node["name"], namespace)
+        name = self._full_name(node["name"], namespace)
         own_namespace, _, short_name = name.rpartition(".")
         _check_name(short_name)
         result = self._undefined.pop(name, None) or AvroType(kind, name)
         result.kind, result.doc, result.properties = kind, _text(node.get("doc")), properties
-        result.aliases = list(dict.fromkeys([_full_name(alias, own_namespace) for alias in _texts(node, "aliases")]))
+        result.aliases = list(
+            dict.fromkeys([self._full_name(alias, own_namespace) for alias in _texts(node, "aliases")])
+        )
         former = self._names.setdefault(name, result)
         if kind == "enum":
             result.symbols = _texts(node, "symbols")
@@ -361,12 +379,6 @@ def _is_valid_default(node: AvroType, value: Any) -> bool:
         _is_valid_default(each.type, value[each.name]) if each.name in value else each.has_valid_default
         for each in node.fields
     )
-
-
-def _full_name(name: str, namespace: str) -> str:
-    if "." in name:
-        return name.removeprefix(".")
-    return f"{namespace}.{name}" if namespace else name
 
 
 # --- writing -----------------------------------------------------------------------------------------------------

@@ -13,6 +13,7 @@ from typing import Any
 
 import regex
 
+from millstream.broker.extensions.schemas.expansion import Expansion
 from millstream.broker.extensions.schemas.json_schema import JsonSchema, JsonType, model_of
 from millstream.broker.extensions.schemas.json_text import sorted_keys, write_json
 from millstream.broker.patterns import check_pattern_size
@@ -21,6 +22,8 @@ from millstream.broker.patterns import check_pattern_size
 COMPARISONS_MAX = 30_000
 # A comparison gives up after this many problems. They can multiply, because a type's problems count at each use of it.
 PROBLEMS_MAX = 100_000
+# A longer name is cut in a path, because each problem below it repeats it.
+PATH_STEP_CHARACTERS_MAX = 200
 # Time limit for matching one pattern with one name.
 MATCHING_TIMEOUT_S = 1.0
 # A problem: its name, and the path to it in the schema.
@@ -58,6 +61,7 @@ class _Comparison:
         # compared, so that a recursive reference to it counts as compatible.
         self._results: dict[tuple[_Identity, _Identity], list[JsonProblem] | None] = {}
         self._problem_count = 0
+        self._expansion = Expansion("the schemas have too many differences")
 
     def part(self, old: JsonType, old_content: Any, new: JsonType, new_content: Any, path: str) -> list[JsonProblem]:
         """Compare a part of `old` with a part of `new`. None is a missing part."""
@@ -79,6 +83,7 @@ class _Comparison:
         self._problem_count += len(problems)
         if self._problem_count > PROBLEMS_MAX:
             raise ValueError("the schemas have too many differences")
+        self._expansion.add(sum([len(path) for _, path in problems]))
         return problems
 
     def _compare(self, old: JsonType, new: JsonType) -> list[JsonProblem]:
@@ -112,6 +117,7 @@ def parts_of(combined: JsonType) -> list[JsonType]:
 
 
 def _below(path: str, problems: list[JsonProblem]) -> list[JsonProblem]:
+    path = path[:PATH_STEP_CHARACTERS_MAX]
     return [(name, f"{path}/{inner}" if inner else path) for name, inner in problems]
 
 

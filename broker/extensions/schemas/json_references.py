@@ -26,6 +26,8 @@ from referencing import Registry, Resource, Specification
 from referencing.exceptions import Unresolvable
 from referencing.jsonschema import DRAFT7, DRAFT202012, specification_with
 
+from millstream.broker.extensions.schemas.expansion import Expansion
+
 # The base address of a schema without an `$id`. Its path is deep, so that references that begin with `../` resolve.
 _BASE = "http://schema.invalid/1/2/3/4/5/6/7/8/"
 # Each part with a name is also known by this address, followed by the name.
@@ -39,7 +41,11 @@ def scope_of(content: Any, listed: Mapping[str, Any]) -> Any:
     ValueError."""
     own_address = urljoin(_BASE, _own_id(content))
     documents: Registry[Any] = _drafts()
+    expansion = Expansion("the addresses of its parts are too long")
+    _count_addresses(content, 0, expansion)
     for name, each in listed.items():
+        expansion.add(len(own_address))
+        _count_addresses(each, len(own_address) + len(name), expansion)
         addresses = [urljoin(base, name) for base in (_BASE, own_address)]
         addresses += [urljoin(address, _own_id(each)) for address in addresses]
         documents = documents.with_resources([(address, _resource(each)) for address in dict.fromkeys(addresses)])
@@ -78,6 +84,21 @@ def look_up(reference: str, scope: Any) -> tuple[Any, Any]:
         part = scope.lookup(_NAMED + quote(reference, safe="")).contents
         return part, entered(part, scope)
     raise ValueError(f"the reference {reference!r} cannot be resolved")
+
+
+def _count_addresses(content: Any, base_length: int, expansion: Expansion) -> None:
+    """A relative id or reference repeats the ids around it. Raises ValueError."""
+    waiting = [([content], base_length)]
+    while waiting:
+        parts, around = waiting.pop()
+        for part in filter(None, parts):
+            if isinstance(part, list):
+                waiting.append((part, around))
+            elif isinstance(part, dict):
+                names = [part.get(key) for key in ("$id", "id", "$ref")]
+                own = sum([len(each) for each in names if isinstance(each, str) and not each.startswith("#")])
+                expansion.add(own and around + own)
+                waiting.append((list(part.values()), around + own))
 
 
 def _named_parts(content: Any) -> dict[str, Any]:

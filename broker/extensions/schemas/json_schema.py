@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import cache
 from typing import Any
 
 from millstream.broker.extensions.schemas.json_checks import check_json_schema
@@ -106,7 +107,8 @@ def parse_json_schema(text: str, references: Mapping[str, str], *, normalize: bo
     content = read_first_json(text)
     if not isinstance(content, dict | bool):
         raise ValueError("a JSON schema is an object, true or false")
-    scope = scope_of(content, {name: read_first_json(reference) for name, reference in references.items()})
+    read_once = cache(read_first_json)  # several names can refer to one schema
+    scope = scope_of(content, {name: read_once(reference) for name, reference in references.items()})
     return JsonSchema(content, write_json(sorted_keys(content) if normalize else content), scope)
 
 

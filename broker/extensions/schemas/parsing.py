@@ -9,12 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache
 from importlib.util import find_spec
 from typing import Any, Protocol
 
 from millstream.broker.extensions.schemas.errors import RegistryError, invalid_schema
+from millstream.broker.extensions.schemas.expansion import Expansion
 from millstream.broker.extensions.schemas.json_text import read_json
+from millstream.broker.extensions.schemas.model_cache import ModelCache
 from millstream.broker.extensions.schemas.records import AVRO, StoredSchema
 from millstream.broker.extensions.schemas.state import RegistryState
 from millstream.broker.extensions.schemas.subjects import qualified
@@ -23,11 +24,10 @@ from millstream.broker.installation import how_to_install_extra
 JSON, PROTOBUF = "JSON", "PROTOBUF"
 # The Python modules that must be installed for each schema type.
 _MODULES = {AVRO: (), JSON: ("jsonschema",), PROTOBUF: ("google.protobuf", "grpc_tools")}
-# Limits of the cache of parsed schemas: their number, and the length of each text. Producers ask for the same schemas
-# at each start, but a parsed schema takes many times the memory of its text.
-CACHE_MAX = 100
+# Schemas up to this length stay parsed, because producers ask for the same ones at each start.
 CACHED_TEXT_MAX = 32 * 1024
 REFERENCES_MAX = 1000
+REFERENCED_CHARACTERS_MAX = 8_000_000
 FORMATS = ("resolved", "serialized", "ignore_extensions")
 _TOO_DEEP = "it is nested too deeply"
 
@@ -89,6 +89,10 @@ class ParsedSchema:
         return self.content
 
 
+# By the arguments of `_parse_text`.
+parsed_schemas = ModelCache[tuple[str, str, References, bool, bool], ParsedSchema]()
+
+
 def supported_types() -> list[str]:
     """The schema types, of AVRO, JSON and PROTOBUF, whose Python packages are installed."""
     return [name for name, modules in _MODULES.items() if all(map(_is_installed, modules))]
@@ -106,8 +110,13 @@ def parse(state: RegistryState, schema: StoredSchema, *, is_new: bool = False, n
 
     `is_new` is the setting `validateNewSchemas`: references must not be deleted, and Avro's defaults must be valid."""
     references = _references(state, schema, may_be_deleted=not is_new)
-    parser = _parse_text if len(schema.text) <= CACHED_TEXT_MAX else _parse_text.__wrapped__
-    return parser(schema.type, schema.text, references, is_new and schema.type == AVRO, normalize)
+    key = schema.type, schema.text, references, is_new and schema.type == AVRO, normalize
+    parsed = parsed_schemas.get(key)
+    if parsed is None:
+        parsed = _parse_text(*key)
+        if len(schema.text) <= CACHED_TEXT_MAX:
+            parsed_schemas.put(key, parsed, [max(schema.text, parsed.text, key=len), *dict(references).values()])
+    return parsed
 
 
 def check(parsed: ParsedSchema, *, is_strict: bool = False) -> None:
@@ -164,7 +173,6 @@ def _collect(state: RegistryState, schema: StoredSchema, found: dict[str, str], 
         found[reference.name] = referred.text
 
 
-@lru_cache(maxsize=CACHE_MAX)
 def _parse_text(kind: str, text: str, references: References, is_new: bool, normalize: bool) -> ParsedSchema:
     if kind not in _MODULES:
         raise invalid_schema(f"Invalid schema type {kind}")
@@ -174,6 +182,9 @@ def _parse_text(kind: str, text: str, references: References, is_new: bool, norm
         )
     content: SchemaModel
     try:
+        Expansion("its references are too long", REFERENCED_CHARACTERS_MAX).add(
+            sum(len(each) for _, each in references)
+        )
         if kind == JSON:
             from millstream.broker.extensions.schemas.json_schema import parse_json_schema
 

@@ -11,10 +11,13 @@ from typing import Any
 
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
 
+from millstream.broker.extensions.schemas.expansion import Expansion
 from millstream.broker.extensions.schemas.protobuf_schema import ProtobufSchema
 
 # The limit of comparisons in one check. An incompatible imported message is compared again for each field that uses it.
 COMPARISONS_MAX = 100_000
+# The length of the message about a problem, without its path.
+MESSAGE_CHARACTERS = 130
 # A problem: its name, and the path to it in the schema.
 ProtobufProblem = tuple[str, str]
 
@@ -41,7 +44,11 @@ def protobuf_problems(reader: ProtobufSchema, writer: ProtobufSchema) -> list[Pr
     old, new = _Types(writer), _Types(reader)
     problems = [("PACKAGE_CHANGED", "#/")] if old.package != new.package else []
     comparison = _Comparison(old, new)
-    return problems + list(comparison.messages(writer.file.message_type, reader.file.message_type, "#"))
+    expansion = Expansion("the schemas have too many differences")
+    for kind, path in comparison.messages(writer.file.message_type, reader.file.message_type, "#"):
+        expansion.add(MESSAGE_CHARACTERS + len(path))
+        problems.append((kind, path))
+    return problems
 
 
 class _Types:

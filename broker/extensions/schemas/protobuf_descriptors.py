@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from importlib import import_module
-from typing import Any
+from typing import Any, NamedTuple
 
 from google.protobuf import text_encoding, text_format
 from google.protobuf.descriptor_pb2 import Edition, FieldDescriptorProto, FileDescriptorProto
@@ -41,6 +41,15 @@ from millstream.broker.extensions.schemas.protobuf_tree import (
 
 _GOOGLE_FILE = re.compile(r"google/(protobuf|type)/([a-z_]+)\.proto")
 _INT_MAX = 2**31 - 1
+POOLS_MAX = 16
+
+
+class _CustomOption(NamedTuple):
+    """`text` sets an option of `options`, in Protobuf's text format. `files` define the extensions in it."""
+
+    options: Any
+    text: str
+    files: frozenset[str]
 
 
 class Descriptors:
@@ -54,7 +63,7 @@ class Descriptors:
         self.problems: list[str] = []
         self._names = names
         self._begun: set[str] = set()
-        self._pools: dict[str, Any] = {}
+        self._pools: dict[frozenset[str], Any] = {}
         self._add(main)
 
     def _add(self, name: str) -> None:
@@ -67,34 +76,35 @@ class Descriptors:
         for imported in file.dependency:
             self._add(imported)
         self.files[name] = file
-        for options, extension, value in builder.custom_options:
-            self._set_custom_option(options, extension, value)
+        for option in builder.custom_options:
+            self._set_custom_option(*option)
 
-    def _set_custom_option(self, options: Any, extension: Definition, value: Any) -> None:
+    def _set_custom_option(self, options: Any, text: str, files: frozenset[str]) -> None:
         try:
-            pool = self._pool(extension.file)
+            pool = self._pool(files)
             message = GetMessageClass(pool.FindMessageTypeByName(options.DESCRIPTOR.full_name))()
-            text = _text_format(f"[{extension.name}]", value)
             text_format.Merge(text, message, descriptor_pool=pool, allow_unknown_field=True)
         except (TypeError, KeyError, ValueError, text_format.Error) as error:
             # Serializers encrypt the fields that have tags in Confluent's options, so these must not get lost.
-            if extension.name.startswith("confluent."):
-                self.problems.append(f"the option {extension.name} cannot be read: {error}")
+            if text.startswith("[confluent."):
+                self.problems.append(f"the option {text[1 : text.index(']')]} cannot be read: {error}")
         else:
             options.MergeFromString(message.SerializePartialToString(deterministic=True))
 
-    def _pool(self, name: str) -> Any:
-        """A pool with one file and its imports. Raises TypeError if they are invalid."""
-        if name not in self._pools:
-            needed = {name}
+    def _pool(self, names: frozenset[str]) -> Any:
+        """A pool with these files and their imports. Raises TypeError if they are invalid."""
+        if names not in self._pools:
+            needed = set(names)
             for each in reversed(self.files):
                 if each in needed:
                     needed.update(self.files[each].dependency)
-            self._pools[name] = DescriptorPool()
+            if len(self._pools) >= POOLS_MAX:
+                self._pools.popitem()
+            self._pools[names] = DescriptorPool()
             for each, file in self.files.items():
                 if each in needed:
-                    self._pools[name].Add(file)
-        return self._pools[name]
+                    self._pools[names].Add(file)
+        return self._pools[names]
 
 
 def _generated_descriptor(name: str) -> Any:
@@ -112,7 +122,7 @@ class _FileBuilder:
     def __init__(self, names: Names, name: str, problems: list[str]) -> None:
         tree = names.file(name)
         assert tree is not None
-        self.custom_options: list[tuple[Any, Definition, Any]] = []
+        self.custom_options: list[_CustomOption] = []
         self._names = names
         self._tree = tree
         self._problems = problems
@@ -179,7 +189,7 @@ class _FileBuilder:
                 name = each.name if each.name.startswith("_") else f"_{each.name}"
                 while name in taken:
                     name = f"X{name}"
-                taken.add(name)
+                taken.add(self._names.expansion.counted(name))
                 each.oneof_index = len(message.oneof_decl)
                 message.oneof_decl.add(name=name)
 
@@ -256,13 +266,38 @@ class _FileBuilder:
 
     def _options(self, target: Any, options: Iterable[Option], scope: str) -> None:
         for option in options:
-            if not option.is_extension:
-                whole = Option((*option.name.split("."), *option.path[1:]), option.value)
+            first = [f"[{option.name}]"] if option.is_extension else option.name.split(".")
+            value = nested_value(Option((*first, *option.path[1:]), option.value))
+            files: set[str] = set()
+            text = self._text_format(first[0], value, scope, files)
+            if files:
+                self.custom_options.append(_CustomOption(target.options, text, frozenset(files)))
+            elif text:
                 with suppress(text_format.Error, ValueError):
-                    text_format.Merge(_text_format(whole.name, nested_value(whole)), target.options)
-            elif (found := self._names.extension_named(option.name, scope)) is not None:
-                self._need(found)
-                self.custom_options.append((target.options, found, nested_value(option)))
+                    text_format.Merge(text, target.options)
+
+    def _text_format(self, key: str, value: Any, scope: str, files: set[str]) -> str:
+        """One entry of a message in Protobuf's text format. Adds the files that it needs to `files`.
+
+        An option can set extensions of its own type, which any file can define, and name them relative to `scope`."""
+        if key.startswith("["):
+            address, slash, name = key[1:-1].rpartition("/")  # the type in an Any has an address
+            found = self._names.type_named(name, "") if slash else self._names.extension_named(name, scope)
+            if found is None:
+                return ""
+            self._need(found)
+            files.add(found.file)
+            key = f"[{address}{slash}{found.name}]"
+        return self._entry(key, value, scope, files)
+
+    def _entry(self, key: str, value: Any, scope: str, files: set[str]) -> str:
+        counted = self._names.expansion.counted
+        if isinstance(value, list):
+            return " ".join([self._entry(key, each, scope, files) for each in value])
+        if isinstance(value, dict):
+            entries = [self._text_format(name, each, scope, files) for name, each in value.items()]
+            return counted(f"{key} {{ ") + " ".join(entries) + " }"
+        return counted(f"{key}: {value.text if isinstance(value, Word) else quoted(value)}")
 
 
 def _numbers(ranges: Ranges) -> Iterator[tuple[int, int]]:
@@ -284,12 +319,3 @@ def _default(text: str, type_name: str) -> str:
         with suppress(ValueError):
             return str(integer(text))
     return text
-
-
-def _text_format(key: str, value: Any) -> str:
-    """One entry of a message in Protobuf's text format."""
-    if isinstance(value, list):
-        return " ".join([_text_format(key, each) for each in value])
-    if isinstance(value, dict):
-        return f"{key} {{ {' '.join([_text_format(*entry) for entry in value.items()])} }}"
-    return f"{key}: {value.text if isinstance(value, Word) else quoted(value)}"

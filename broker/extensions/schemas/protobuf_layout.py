@@ -13,6 +13,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from millstream.broker.extensions.schemas.expansion import Expansion
 from millstream.broker.extensions.schemas.protobuf_tree import (
     FIELD_PARTS,
     NUMBER_MAX,
@@ -27,6 +28,8 @@ from millstream.broker.extensions.schemas.protobuf_tree import (
     Word,
 )
 
+# Twice what a request can have.
+TEXT_CHARACTERS_MAX = 4 * 1024 * 1024
 # The groups of members in their order. Within a group, the kinds have an order, too.
 _FILE_GROUPS = (
     ("import", "import public", "import weak", "import option"), ("option",), ("message", "enum"), ("extend",),
@@ -44,7 +47,9 @@ _ESCAPES = {
 }
 
 
-def canonical_text(file: Block) -> str:
+def canonical_text(file: Block, source_characters: int) -> str:
+    """Raises ValueError if the text would be too long. It may always be as long as its source, which may be stored."""
+    _measure(file.members, 0, Expansion("its canonical text is too long", max(TEXT_CHARACTERS_MAX, source_characters)))
     head = f'{"edition" if file.prefix.isdigit() else "syntax"} = "{file.prefix}";\n' if file.prefix else ""
     head += f"package {file.name};\n" if file.name else ""
     groups = ["\n" + "".join(map(_statement, group)) for group in _grouped(file.members, _FILE_GROUPS)]
@@ -65,6 +70,36 @@ def kind_of(member: Member) -> str:
         case Field():
             return "field" if member.body is None else "group"
     return {Option: "option", EnumValue: "value", Method: "rpc"}[type(member)]
+
+
+def _measure(parts: Iterable[Any], depth: int, expansion: Expansion) -> None:
+    """Count a lower bound of the text of members or values: their indentation, and all that can be repeated."""
+    for part in parts:
+        expansion.add(2 * depth)
+        _measure_inside(part, depth, expansion)
+
+
+def _measure_inside(part: Any, depth: int, expansion: Expansion) -> None:
+    match part:
+        case Word(text) | (str() as text):
+            expansion.add(len(text))
+        case list():
+            _measure(part, depth + 1, expansion)
+        case dict():
+            expansion.add(sum(map(len, part)))
+            _measure(part.values(), depth + 1, expansion)
+        case Option(path, [value] | value):
+            expansion.add(sum(map(len, path)))
+            _measure_inside(value, depth, expansion)
+        case Block():
+            expansion.add(len(part.name))
+            _measure(part.members, depth + 1, expansion)
+        case Field() | EnumValue() | Method() | Ranges():
+            for each in (*part.options[:1], *getattr(part, "types", ())):
+                _measure_inside(each, depth, expansion)
+            _measure(part.options[1:], depth + 1, expansion)
+            if isinstance(part, Field):
+                _measure_inside(part.body or part.type, depth, expansion)
 
 
 def _grouped(members: Iterable[Member], groups: Iterable[Iterable[str]]) -> list[list[Member]]:

@@ -12,12 +12,15 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import NamedTuple
 
+from millstream.broker.extensions.schemas.expansion import Expansion
 from millstream.broker.extensions.schemas.protobuf_options import META, META_NAMES
 from millstream.broker.extensions.schemas.protobuf_parser import parse_proto
 from millstream.broker.extensions.schemas.protobuf_tree import Block, Field, Import, within
 
 # The limit of the characters in all full names that are tried for one schema. A long name counts at each use.
 NAME_CHARACTERS_MAX = 100_000_000
+# What a use of a name counts besides its length.
+USE_CHARACTERS = 50
 
 _EXTENSIONS = "\n".join(
     [f"extend google.protobuf.{options} {{ Meta {name} = {META}; }}" for options, name in META_NAMES.items()]
@@ -66,6 +69,8 @@ class Names:
         self._files = dict(files)
         self._definitions: _Definitions = {}
         self._characters = 0
+        # Counts what the pass keeps in memory.
+        self.expansion = Expansion("its names are too long, or are used too often")
         imported = [each.name for file in files.values() for each in file.all(Import)]
         for name in dict.fromkeys([main, *imported, *files]):
             if (file := self.file(name)) is not None:
@@ -91,6 +96,7 @@ class Names:
         found = self._search(self._definitions, kind, name, scope)
         if found is None and any(word in f"{scope}.{name}" for word in ("google.", "confluent.")):
             found = self._search(_known_definitions(), kind, name, scope)
+        self.expansion.add(USE_CHARACTERS + len(name if found is None else found.name))
         return found
 
     def _search(self, definitions: _Definitions, kind: type, name: str, scope: str) -> Definition | None:
@@ -101,6 +107,10 @@ class Names:
         return found
 
     def _add(self, file: str, block: Block, scope: str) -> None:
+        # A pool of descriptors has the full name of every member.
+        self.expansion.add(len(scope) * len(block.members))
+        for inner in block.blocks("oneof", "extend", "service"):
+            self.expansion.add((len(scope) + len(inner.name)) * len(inner.members))
         for field in [each for extend in block.blocks("extend") for each in extend.all(Field)]:
             name = self._full_name(scope, field.name)
             self._definitions.setdefault((Field, name), Definition(name, file, field))

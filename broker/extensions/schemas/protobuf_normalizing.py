@@ -195,7 +195,10 @@ class _Rewriter:
             return dict(sorted(entries.items()))
         if isinstance(value, list):
             return [self._value(each, scope) for each in value]
-        return _plain_number(value) if isinstance(value, Word) else value
+        if isinstance(value, Word) and (plain := _plain_number(value)) != value:
+            self.names.expansion.add(len(plain.text))
+            return plain
+        return value
 
     def _key(self, key: str, scope: str) -> str:
         found = self.names.extension_named(key[1:-1], scope) if key.startswith("[") else None

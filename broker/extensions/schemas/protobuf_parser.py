@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from typing import Any
 
 from millstream.broker.extensions.schemas.protobuf_tree import (
@@ -32,12 +33,13 @@ NESTING_MAX = 100
 # How many ranges one `extensions` statement with options may have. Each range gets a copy of the options.
 RANGES_WITH_OPTIONS_MAX = 100
 TEXT_IN_ERRORS_MAX = 100
+WORDS_SHARED = 4096
 
-_TOKEN = re.compile(
-    r"""(?P<skipped>\s+|//[^\n]*|/\*.*?\*/)|"(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+'|(?P<open>/\*|["'])|"""
-    r"""-?(?:\d++\.?\d*+|\.\d++)[eE]\+\d+|[\w.-]+|.""",
-    re.DOTALL | re.ASCII,
+_TOKEN = (
+    r"""(?P<skipped>\s+|//[^\n%s]*|/\*.*?\*/)|"(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+'|(?P<open>/\*|["'])|"""
+    r"""-?(?:\d++\.?\d*+|\.\d++)[eE]\+\d+|[\w.-]+|."""
 )
+_TOKENS = {line_end: re.compile(_TOKEN % line_end, re.DOTALL | re.ASCII) for line_end in "\n\r"}
 _WORD = re.compile(r"[\w.-]", re.ASCII)
 _ESCAPE = re.compile(
     rb"\\(?:([0-7]{1,3})|[xX]([0-9a-fA-F]{1,2})|U([0-9a-fA-F]{8})|(u[0-9a-fA-F]{4}(?:\\u[0-9a-fA-F]{4})*)|(.))",
@@ -55,7 +57,9 @@ _END = ""
 
 def parse_proto(text: str) -> Block:
     """The syntax tree of a file. Raises ValueError with the line and the reason."""
-    return _Parser(text.removeprefix("\ufeff")).file()
+    text = text.removeprefix("\ufeff")
+    # As for protoc, a lone CR ends no comment in a file whose lines end with LF. Tools may add one LF at the end.
+    return _Parser(text, "\r" if "\r" in text.strip() and "\n" not in text.strip() else "\n").file()
 
 
 def integer(text: str) -> int:
@@ -64,7 +68,10 @@ def integer(text: str) -> int:
 
 
 class _Parser:
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, line_end: str) -> None:
+        self._line_end = line_end
+        # Equal values share one object, because a list can have very many.
+        self._new_word = lru_cache(WORDS_SHARED)(Word)
         self._text = text
         self._tokens = self._scan()
         # The next two tokens, each with its position in the text.
@@ -258,7 +265,7 @@ class _Parser:
                 if self._token != "]":
                     self._expect(",")
             return values
-        return self._string() if self._is_at_string() else Word(self._signed_word())
+        return self._string() if self._is_at_string() else self._new_word(self._signed_word())
 
     def _message_value(self, depth: int) -> dict[str, Any]:
         """A message in Protobuf's text format. The values of a repeated key become a list."""
@@ -287,9 +294,9 @@ class _Parser:
 
     def _scan(self) -> Iterator[tuple[str, int]]:
         """Raises ValueError at the first unterminated comment or string, because going on could take quadratic time."""
-        for match in _TOKEN.finditer(self._text):
+        for match in _TOKENS[self._line_end].finditer(self._text):
             if match.lastgroup == "open":
-                line = self._text.count("\n", 0, match.start()) + 1
+                line = self._text.count(self._line_end, 0, match.start()) + 1
                 raise ValueError(f"line {line}: a {'comment' if match[0] == '/*' else 'string'} has no end")
             if match.lastgroup != "skipped":
                 yield match[0], match.start()
@@ -365,7 +372,7 @@ class _Parser:
         return self._error(f"expected {wanted}, but found {found}")
 
     def _error(self, reason: str) -> ValueError:
-        line = self._text.count("\n", 0, self._position) + 1
+        line = self._text.count(self._line_end, 0, self._position) + 1
         return ValueError(f"line {line}: {reason}")
 
 

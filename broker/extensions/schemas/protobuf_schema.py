@@ -15,7 +15,7 @@ import binascii
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Any
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
@@ -47,17 +47,29 @@ class ProtobufSchema:
         while self._name in references:
             self._name = f"_{self._name}"
         self._trees = {self._name: self._tree}
+        parse_once = cache(_parse)  # several names can refer to one schema
         for name, each in references.items():
             try:
-                self._trees[name] = _parse(each)[0]
+                self._trees[name] = parse_once(each)[0]
             except ValueError as error:
                 raise ValueError(f"{name}: {error}") from None
         self._reduced_trees: dict[tuple[bool, bool], Block] = {}
-        self._plain_text = canonical_text(self._tree)
-        self.text = canonical_text(normalized(self._tree, self._definitions())[0]) if normalize else self._plain_text
+        self._refusal = ""
+        try:
+            self.text = self._plain_text = canonical_text(self._tree, len(text))
+        except ValueError as error:
+            if normalize or self.is_from_descriptor:
+                raise
+            # Only `check` refuses it, because an import stores a text as it comes, and that must stay readable.
+            self.text = self._plain_text = text
+            self._refusal = str(error)
+        if normalize:
+            self.text = canonical_text(normalized(self._tree, self._definitions())[0], len(text))
 
     def check(self, *, is_strict: bool) -> None:
         """Check that all types are defined. `is_strict`: also that Protobuf's library can use the schema."""
+        if self._refusal:
+            raise ValueError(self._refusal)
         for name in normalized(self._tree, self._definitions())[1]:
             raise ValueError(f"the type {name[:TEXT_IN_ERRORS_MAX]} is not defined in the schema or its references")
         if is_strict:
@@ -105,7 +117,7 @@ class ProtobufSchema:
 
     def in_format(self, name: str) -> str | None:
         if name == "ignore_extensions":
-            return canonical_text(_without_extensions(self._tree))
+            return canonical_text(_without_extensions(self._tree), len(self._plain_text))
         return self.serialized() if name == "serialized" else None
 
     def serialized(self) -> str:

@@ -10,6 +10,7 @@ is kept.
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -102,7 +103,9 @@ def _message(message: Any, syntax: str, *, name: str = "") -> Iterator[str]:
 
 def _groups(fields: Iterable[Any], messages: Iterable[Any]) -> dict[str, Any]:
     """The messages that are the bodies of groups, by name."""
-    names = {each.type_name.rpartition(".")[2] for each in fields if each.type == _GROUP}
+    names = Counter(each.type_name.rpartition(".")[2] for each in fields if each.type == _GROUP)
+    if names.total() > len(names):  # its text would multiply at each level
+        raise ValueError("several fields have the same group")
     return {each.name: each for each in messages if each.name in names}
 
 

@@ -9,17 +9,16 @@ from __future__ import annotations
 
 import json
 import re
-from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
 import msgspec
 
+from millstream.broker.extensions.schemas.model_cache import CACHE_BYTES_MAX, ModelCache
 from millstream.broker.extensions.schemas.value_framing import Framed, SchemaName, Side
 from millstream.broker.extensions.schemas.value_schemas import AskRegistry, ValueSchema, find_schema, require_packages
 
-SCHEMAS_MAX = 500
 # How many schemas are requested from the registry at once. Data without schemas can seem to name thousands of them.
 REQUESTED_MAX = 50
 # The same decoding problem is reported for at most this many schema ids. Data without a schema can seem to name
@@ -84,10 +83,12 @@ class SchemaCache:
 
     `ask` is None if this cluster has no registry. After `timeout_s`, schemas that are still missing are unknown."""
 
-    def __init__(self, ask: AskRegistry | None, timeout_s: float | None = None) -> None:
+    def __init__(
+        self, ask: AskRegistry | None, timeout_s: float | None = None, bytes_max: int = CACHE_BYTES_MAX
+    ) -> None:
         self._ask = ask
         self._timeout_s = timeout_s
-        self._decoders: OrderedDict[SchemaName, Decoder] = OrderedDict()
+        self._decoders = ModelCache[SchemaName, Decoder](bytes_max)
 
     async def load(self, names: Iterable[SchemaName]) -> Schemas:
         """The decoders for these schema ids or GUIDs. A schema that was not found has no entry in the result."""
@@ -119,9 +120,8 @@ class SchemaCache:
         for name in missing[:REQUESTED_MAX]:
             schema = await find_schema(ask, name)
             if schema is not None:
-                found[name] = self._decoders[name] = Decoder(schema)
-                if len(self._decoders) > SCHEMAS_MAX:
-                    self._decoders.popitem(last=False)
+                found[name] = Decoder(schema)
+                self._decoders.put(name, found[name], [schema.text, *schema.references.values()])
 
 
 class Outcome(NamedTuple):

@@ -11,7 +11,6 @@ from millstream.broker.client.registry import RegistryClient
 from millstream.broker.extensions.schemas.registry_lookups import asking, result_of
 from millstream.broker.extensions.schemas.value_decoding import (
     DECODED_WITH,
-    SCHEMAS_MAX,
     Decoder,
     Reasons,
     Schemas,
@@ -22,6 +21,8 @@ from millstream.broker.extensions.schemas.value_framing import SchemaName, Side,
 from millstream.broker.extensions.schemas.value_schemas import find_schema, find_version, require_packages
 from millstream.broker.tools.cli.output import say, visible_json
 from millstream.protocol.records import Record
+
+SCHEMAS_MAX = 500
 
 
 class ValueDecoder:

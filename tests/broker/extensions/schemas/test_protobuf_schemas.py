@@ -313,3 +313,39 @@ def test_no_descriptor_is_served_without_the_tags_of_its_text() -> None:
 
     with pytest.raises(ValueError, match=r"the option confluent\.field_meta cannot be read"):
         schema.serialized()
+
+
+@pytest.mark.parametrize("end", ["", "\n"])
+@pytest.mark.parametrize("line_end", ["\r", "\r\n"])
+def test_comments_end_with_any_kind_of_line(line_end, end):
+    assert format_proto(f"// An order.\n{CANONICAL}".replace("\n", line_end) + end) == CANONICAL
+    with pytest.raises(ValueError, match="line 3"):
+        format_proto(line_end.join(["// one", "// two", "three"]) + end)
+
+
+def test_stray_carriage_return_ends_no_comment():
+    assert format_proto(f"// An\rorder.\n{CANONICAL}") == CANONICAL
+
+
+@pytest.mark.parametrize(
+    "option",
+    [
+        "(checks.field).text.(is_code) = true",
+        "(checks.field).text.(shop.is_code) = true",
+        "(checks.field) = { text: { min_len: 2, [shop.is_code]: true } }",
+        "(checks.field).example = { [type.googleapis.com/shop.Order] { id: 'a' } }",
+    ],
+)
+def test_option_keeps_the_extensions_that_other_files_add_to_it(option, tmp_path):
+    """The predefined rules of protovalidate have this form."""
+    checks = """syntax = "proto2"; package checks;
+        import "google/protobuf/descriptor.proto"; import "google/protobuf/any.proto";
+        message Text { optional int32 min_len = 1; extensions 1000 to max; }
+        message Rules { optional Text text = 1; optional google.protobuf.Any example = 2; }
+        extend google.protobuf.FieldOptions { optional Rules field = 1159; }"""
+    text = f"""syntax = "proto2"; package shop; import "checks.proto";
+        extend checks.Text {{ optional bool is_code = 1001; }}
+        message Order {{ optional string id = 1 [{option}]; }}"""
+    (tmp_path / "checks.proto").write_text(checks)
+
+    assert parse_protobuf(format_proto(text), {"checks.proto": checks}).file == compiled_by_protoc(text, tmp_path)
