@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from http import HTTPStatus
 
@@ -19,6 +19,8 @@ from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse
 
 HEADER_BYTES_MAX = 16 * 1024
 PART_BYTES = 64 * 1024
+# A body up to this size never waits for memory.
+SMALL_BODY_BYTES = 32 * 1024
 # How long to wait for the next request. Go's clients close idle connections after 90 s. Waiting longer keeps them from
 # sending a request on a connection that the server is just closing.
 IDLE_TIMEOUT_S = 120.0
@@ -30,6 +32,9 @@ SEND_TIMEOUT_S = 30.0
 # the client could lose the error response.
 DISCARD_TIMEOUT_S = 5.0
 NOT_ASCII = re.compile(rb"[\x80-\xff]")
+
+# Waits until there is memory for a body of this size.
+Reserve = Callable[[int], Awaitable[None]]
 
 
 class HttpConnection:
@@ -44,7 +49,7 @@ class HttpConnection:
 
     # --- requests --------------------------------------------------------------------------------------------------
 
-    async def receive(self) -> HttpRequest | None:
+    async def receive(self, reserve: Reserve) -> HttpRequest | None:
         """The next request. None if the client sends no more. Raises HttpError if it is refused."""
         received = await self._next_bytes()
         if not received:
@@ -61,7 +66,7 @@ class HttpConnection:
                 raise HttpError(HTTPStatus.HTTP_VERSION_NOT_SUPPORTED, "use HTTP/1.1")
             self._wants_content = head.method != b"HEAD"
             async with asyncio.timeout(BODY_TIMEOUT_S):
-                return self._request(head, await self._body(head))
+                return self._request(head, await self._body(head, reserve))
         except h11.RemoteProtocolError as error:
             raise HttpError(HTTPStatus(error.error_status_hint), f"this is not an HTTP request: {error}") from None
         except TimeoutError:
@@ -96,16 +101,19 @@ class HttpConnection:
             self._has_request_line = bool(end)
         self._protocol.receive_data(received)
 
-    async def _body(self, head: h11.Request) -> bytes:
+    async def _body(self, head: h11.Request, reserve: Reserve) -> bytes:
         too_long = HttpError(
             HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the body has more than {self._body_bytes_max} bytes"
         )
-        if int(dict(head.headers).get(b"content-length", 0)) > self._body_bytes_max:
+        size_bytes = int(dict(head.headers).get(b"content-length", self._body_bytes_max))
+        if size_bytes > self._body_bytes_max:
             raise too_long
         if self._protocol.they_are_waiting_for_100_continue:
             await self._write(self._protocol.send(h11.InformationalResponse(status_code=100, headers=[])))
         body = bytearray()
         while isinstance(event := await self._next_event(), h11.Data):
+            if len(body) <= SMALL_BODY_BYTES < len(body) + len(event.data):
+                await reserve(size_bytes)
             body += event.data
             if len(body) > self._body_bytes_max:
                 raise too_long

@@ -8,12 +8,14 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+import sys
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from millstream.broker.config import host_and_port
+from millstream.broker.event_loop.load_limit import LoadLimit
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, json_response
 
 if TYPE_CHECKING:
@@ -31,7 +33,8 @@ TLS_HANDSHAKE_TIMEOUT_S = 10.0
 class HttpServer:
     """An HTTP server on the event loop.
 
-    `answer` returns the response, or raises HttpError. `error_content` returns the JSON of an error response."""
+    `answer` returns the response, or raises HttpError. `error_content` returns the JSON of an error response. Large
+    bodies wait in their sockets while others take `all_bodies_bytes_max`."""
 
     def __init__(
         self,
@@ -39,12 +42,14 @@ class HttpServer:
         *,
         connections_max: int = CONNECTIONS_MAX,
         body_bytes_max: int = BODY_BYTES_MAX,
+        all_bodies_bytes_max: int = sys.maxsize,
         error_content: Callable[[HTTPStatus, str], object] = lambda status, reason: {"error": reason},
     ) -> None:
         self._answer = answer
         self._error_content = error_content
         self._connections_max = connections_max
         self._body_bytes_max = body_bytes_max
+        self._bodies = LoadLimit(lambda: all_bodies_bytes_max)
         self._server: asyncio.Server | None = None
         self._connections: set[asyncio.StreamWriter] = set()
         # Connections without a complete request: idle ones, and slow or silent clients. The longest wait comes first.
@@ -104,16 +109,19 @@ class HttpServer:
     async def _serve_next(self, connection: HttpConnection, writer: asyncio.StreamWriter) -> bool:
         """Answer one request. Returns whether another one can follow on this connection."""
         self._waiting[writer] = None
-        try:
-            request = await connection.receive()
-        except HttpError as error:
-            await connection.send(self._error(error))
-            return False
-        finally:
-            self._waiting.pop(writer, None)
-        if request is None:
-            return False
-        await connection.send(await self._respond(request))
+        async with AsyncExitStack() as reserved:
+            try:
+                request = await connection.receive(lambda size: reserved.enter_async_context(self._bodies.taking(size)))
+            except HttpError as error:
+                await connection.send(self._error(error))
+                return False
+            finally:
+                self._waiting.pop(writer, None)
+            if request is None:
+                return False
+            response = await self._respond(request)
+            del request  # a client may be slow to read the response
+        await connection.send(response)
         return connection.is_reusable
 
     async def _respond(self, request: HttpRequest) -> HttpResponse:

@@ -20,6 +20,7 @@ from millstream.broker.node.housekeeping import Housekeeping
 from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.partition import PartitionTable, TieredStorage
+from millstream.broker.platform.memory import MemoryShares
 from millstream.broker.platform.platform import Platform
 
 if TYPE_CHECKING:
@@ -108,7 +109,7 @@ class OptionalParts:
         if self._registry is not None:
             from millstream.broker.extensions.schemas.http_port import RegistryPort, with_registry
 
-            self._registry_port = RegistryPort(self._registry, services)
+            self._registry_port = RegistryPort(self._registry, services, self._platform.memory)
             services.partitions.on_leadership(self._registry.reserve)
             apis = with_registry(apis, self._registry)
         self._telemetry = build_telemetry(core)
@@ -134,6 +135,7 @@ class OptionalParts:
                 listeners.for_clients,
                 self._registry,
                 self._tiering,
+                memory=self._platform.memory,
                 count_requests=lambda: dispatcher.replace_apis(meter.apis(apis)),
                 other_processes=self._other_processes,
             )
@@ -148,7 +150,7 @@ class OptionalParts:
 
     def after_joining(self, services: Services, metadata: MetadataServices) -> None:
         if self._config.is_broker:
-            self._mirroring = Mirroring(services, metadata)
+            self._mirroring = Mirroring(services, metadata, self._platform.memory)
 
     @property
     def has_setup(self) -> bool:
@@ -256,6 +258,7 @@ def build_admin_port(
     registry: SchemaRegistry | None,
     tiering: Tiering | None,
     *,
+    memory: MemoryShares,
     count_requests: Callable[[], None],
     other_processes: Mapping[int, int] | None,
 ) -> AdminPort:
@@ -275,6 +278,7 @@ def build_admin_port(
         replica_changes=replica_changes,
         ask_registry=None if registry is None else registry.look_up,
         tiering=tiering,
+        memory=memory,
     )
     return AdminPort(sources, count_requests, _import_console, other_processes)
 
@@ -311,6 +315,7 @@ def build_schema_registry(core: NodeCore, metadata: MetadataServices) -> SchemaR
         clock=core.clock,
         loop=core.loop,
         slices=core.slices,
+        memory=core.platform.memory,
     )
 
 
@@ -325,7 +330,7 @@ def build_telemetry(core: NodeCore) -> ClientTelemetry | None:
     clients = TelemetryClients(
         new_id=core.new_uuid, now_ms=core.clock.monotonic_ms, bytes_max=config.telemetry_max_bytes
     )
-    collector = Collector(config.telemetry_otlp_endpoint, clock=core.clock, loop=core.loop)
+    collector = Collector(config.telemetry_otlp_endpoint, clock=core.clock, loop=core.loop, memory=core.platform.memory)
     telemetry = ClientTelemetry(config, clients, collector)
     core.publisher.subscribe(telemetry.metadata_updated)
     return telemetry
@@ -368,8 +373,9 @@ class Mirroring:
 
     The mirroring code is imported only when the metadata has a mirror, or a mirror command arrives."""
 
-    def __init__(self, services: Services, metadata: MetadataServices) -> None:
+    def __init__(self, services: Services, metadata: MetadataServices, memory: MemoryShares) -> None:
         self._services = services
+        self._memory = memory
         self._metadata = metadata
         self._mirrors: Mirrors | None = None
         services.mirrors = self._carry_out
@@ -383,7 +389,9 @@ class Mirroring:
     def _begin(self) -> Mirrors:
         from millstream.broker.extensions.mirrors.mirrors import Mirrors
 
-        self._mirrors = Mirrors(self._services, self._metadata.channel, self._metadata.quorum.wait_applied)
+        self._mirrors = Mirrors(
+            self._services, self._metadata.channel, self._metadata.quorum.wait_applied, self._memory
+        )
         return self._mirrors
 
     async def _carry_out(self, command: bytes) -> bytes:

@@ -23,6 +23,7 @@ from support.processes.confluent import deliver, producer
 
 import millstream
 from millstream.broker.client.connection import Connection
+from millstream.broker.extensions.mirrors.portions import MirrorMemory
 from millstream.broker.extensions.mirrors.source_reader import (
     Delivery,
     Fetched,
@@ -258,7 +259,9 @@ def test_reader_of_a_mirror_goes_on_while_its_partitions_change() -> None:
         deliver(client, "t", [{"value": b"value", "partition": each} for each in partitions] * 2)
         host, port = source.bootstrap.split(":")
         connect = partial(Connection, host, int(port), timeout_s=TIMEOUT_S)
-        reader = SourceReader("test", connect, limits, Pace(1e12), lambda _, delivery: delivered.put(delivery))
+        reader = SourceReader(
+            "test", connect, limits, Pace(1e12), MirrorMemory(), lambda _, delivery: delivered.put(delivery)
+        )
         for partition in partitions:
             begin(partition)
         for _ in range(10 * ROUNDS):

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from importlib import import_module
@@ -99,7 +100,11 @@ class AdminPort:
         # The console's URL. Empty if it is off.
         self.console_url = ""
         self._metrics: MetricsPage | None = None
-        self._server = HttpServer(self._answer, body_bytes_max=MESSAGE_BYTES_MAX)
+        self._server = HttpServer(
+            self._answer,
+            body_bytes_max=MESSAGE_BYTES_MAX,
+            all_bodies_bytes_max=sources.memory.share(sys.maxsize, 1 / 4),
+        )
 
     async def start(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
         """Returns the port. Raises OSError with an explanation for the user."""

@@ -11,6 +11,7 @@ from millstream.broker.extensions.admin.meter import NodeMeter
 from millstream.broker.extensions.admin.replica_changes import ReplicaChanges
 from millstream.broker.handler_support import Services
 from millstream.broker.network import Listener
+from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.tiering.tiering import Tiering
@@ -35,3 +36,4 @@ class MetricsSources:
     replica_changes: ReplicaChanges
     ask_registry: CallRegistry | None = None
     tiering: Tiering | None = None
+    memory: MemoryShares = UNLIMITED

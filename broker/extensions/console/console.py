@@ -69,6 +69,8 @@ ASSETS = {
 }
 # Browsers that follow a topic at the same time.
 FOLLOWERS_MAX = 16
+# The memory for the new messages of all of them.
+FOLLOWED_BYTES_MAX = 128 * 1024 * 1024
 # A page may only load what this node serves. Other sites cannot show it in a frame.
 HEADERS = {
     "Cache-Control": "no-store",
@@ -106,7 +108,8 @@ class Console:
             if path[0] == "topics" and path[2:] == ["events"]:
                 return self._follow(path[1], request, visitor)
             if path[0] == "topics" and path[2:] == ["download"]:
-                return await self._download(self._pages.topic_image(path[1], visitor), request, visitor)
+                async with self._pages.downloads:
+                    return await self._download(self._pages.topic_image(path[1], visitor), request, visitor)
             found = await self._pages.find(path, _parameters(request), visitor, request.has_client_left)
             if wants_json and found.refusal is not None:
                 raise found.refusal
@@ -155,10 +158,15 @@ class Console:
             except HttpError:
                 return None
 
+        def bytes_max() -> int:
+            return self._gateway.memory.share(FOLLOWED_BYTES_MAX, 1 / 4) // self._followers
+
         async def events() -> AsyncIterator[bytes]:
             self._followers += 1
             try:
-                async for event in follow(find_topic, query, visitor.connect, request.has_client_left, visitor.schemas):
+                async for event in follow(
+                    find_topic, query, visitor.connect, request.has_client_left, visitor.schemas, bytes_max
+                ):
                     yield event
             finally:
                 self._followers -= 1

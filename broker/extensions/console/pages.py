@@ -28,7 +28,13 @@ from millstream.broker.extensions.console.groups.group_pages import TARGETS, gro
 from millstream.broker.extensions.console.groups.group_views import GroupReader, HighestLags
 from millstream.broker.extensions.console.groups.queue_page import Redriver, queue_page, queue_view
 from millstream.broker.extensions.console.messages.line_sending import LineSender
-from millstream.broker.extensions.console.messages.messages import MessageQuery, Messages, read_messages
+from millstream.broker.extensions.console.messages.messages import (
+    BYTES_MAX,
+    SEARCH_BYTES_MAX,
+    MessageQuery,
+    Messages,
+    read_messages,
+)
 from millstream.broker.extensions.console.messages.sending import new_message, sending_page
 from millstream.broker.extensions.console.mirror_pages import (
     MirrorList,
@@ -116,7 +122,11 @@ class Pages:
         self.move_limits = MoveLimits(self.slices)
         self.line_sender = LineSender()
         self.groups = GroupReader(self.slices, gateway.lags)
-        self._readers = asyncio.Semaphore(READERS_MAX)
+        reading_bytes = max(BYTES_MAX, gateway.memory.share(READERS_MAX * SEARCH_BYTES_MAX, 1 / 2))
+        readers = min(READERS_MAX, reading_bytes // BYTES_MAX)
+        self._readers, self._found_bytes_max = asyncio.Semaphore(readers), reading_bytes // readers
+        # A download also needs memory while its file is built.
+        self.downloads = asyncio.Semaphore(readers)
         self._last: _Overview | None = None
         # The function for each first part of the path. It returns None if there is no such page.
         self._sections: dict[str, Callable[[Visit], Awaitable[Found | None]]] = {
@@ -337,7 +347,9 @@ class Pages:
         """Read one page of messages. Raises HttpError."""
         async with self._readers:
             try:
-                return await read_messages(topic, query, visitor.connect, has_client_left, visitor.schemas)
+                return await read_messages(
+                    topic, query, visitor.connect, has_client_left, visitor.schemas, self._found_bytes_max
+                )
             except KafkaError as error:  # the regular expression is invalid or takes too long
                 raise HttpError(HTTPStatus.BAD_REQUEST, error.message) from None
 

@@ -31,6 +31,7 @@ from millstream.broker.extensions.mirrors.appending import Appender
 from millstream.broker.extensions.mirrors.attention import Attention, in_steps
 from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.partition_states import CREATED_AGAIN, PartitionStates, Report
+from millstream.broker.extensions.mirrors.portions import MirrorMemory
 from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings
 from millstream.broker.extensions.mirrors.source import Source, SourceMetadata, connection_problem
 from millstream.broker.extensions.mirrors.source_reader import (
@@ -101,6 +102,7 @@ class Link:
         partitions: PartitionTable,
         clock: Clock,
         report: Report,
+        memory: MirrorMemory,
     ) -> None:
         """Raises ConfigError if the settings of the mirror cannot be used."""
         self.mirror = mirror
@@ -113,6 +115,7 @@ class Link:
         self._reading: dict[Position, MirroredPartition] = {}
         self._readers: dict[int, SourceReader] = {}
         self._pace = Pace(float(self.settings.mirror_replication_throttled_rate))
+        self._memory = memory
         self._appender = Appender(self.name, partitions, self)
         self._attention = Attention(self.name, self._examine)
         # Mirrored partitions that have no reader thread yet, because their leader at the source must be looked up
@@ -288,7 +291,7 @@ class Link:
         )
         connect = partial(self.source.connection_to, metadata.brokers[broker_id])
         name = f"mirror-{self.name}-{broker_id}"
-        self._readers[broker_id] = SourceReader(name, connect, limits, self._pace, self._appender.deliver)
+        self._readers[broker_id] = SourceReader(name, connect, limits, self._pace, self._memory, self._appender.deliver)
         short_pauses.thread_started()
         return self._readers[broker_id]
 

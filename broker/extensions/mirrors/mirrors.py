@@ -16,11 +16,13 @@ from millstream.broker.controller.mirrors import Change, Refusals, unknown_mirro
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.extensions.mirrors.link import Link
 from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
+from millstream.broker.extensions.mirrors.portions import MirrorMemory
 from millstream.broker.extensions.mirrors.refresh import Refresher, runner_of
 from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings, require_named_token
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataDelta, MetadataImage, Mirror
 from millstream.broker.partition import Partition
+from millstream.broker.platform.memory import MemoryShares
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import MirrorChangeRequest, MirrorChangeResponse
 
@@ -37,7 +39,11 @@ class Mirrors:
     """Runs the mirrors on this node. Created when the first mirror appears in the metadata or is being created."""
 
     def __init__(
-        self, services: Services, channel: ControllerChannel, wait_applied: Callable[[int], Awaitable[None]]
+        self,
+        services: Services,
+        channel: ControllerChannel,
+        wait_applied: Callable[[int], Awaitable[None]],
+        memory: MemoryShares,
     ) -> None:
         self.services = services
         self.links: dict[str, Link] = {}
@@ -47,6 +53,7 @@ class Mirrors:
         self.senders: dict[str, Outgoing] = {}
         # Mirrors whose settings cannot be used on this node, and why.
         self.problems: dict[str, str] = {}
+        self._memory = MirrorMemory(memory)
         self._channel = channel
         self._wait_applied = wait_applied
         self._stopping: set[asyncio.Task[None]] = set()
@@ -118,6 +125,7 @@ class Mirrors:
                 partitions=services.partitions,
                 clock=services.clock,
                 report=self.change,
+                memory=self._memory,
             )
         except ConfigError as error:
             self.problems[name] = str(error)
@@ -209,6 +217,6 @@ class Mirrors:
             if runs_here and name not in self.senders:
                 from millstream.broker.extensions.mirrors.outgoing import Outgoing
 
-                self.senders[name] = Outgoing(image.mirrors[name], settings, self.services)
+                self.senders[name] = Outgoing(image.mirrors[name], settings, self.services, self._memory)
             elif not runs_here and name in self.senders:
                 self._stop(self.senders.pop(name))

@@ -37,6 +37,7 @@ from millstream.broker.extensions.mirrors.outgoing_rounds import Lasting, NeedsL
 from millstream.broker.extensions.mirrors.outgoing_session import OutgoingSession
 from millstream.broker.extensions.mirrors.outgoing_topics import copy_topic_settings, sent_topics
 from millstream.broker.extensions.mirrors.own_client import own_client
+from millstream.broker.extensions.mirrors.portions import MirrorMemory
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, STALLED_AFTER_ERROR_S, MirrorSettings
 from millstream.broker.extensions.mirrors.sync_schemas import send_schemas
 from millstream.broker.handler_support import Services
@@ -57,7 +58,7 @@ PROMPT_S = 2.0
 class Outgoing:
     """An outgoing mirror with its thread. It runs from its creation until `stop`."""
 
-    def __init__(self, mirror: Mirror, settings: MirrorSettings, services: Services) -> None:
+    def __init__(self, mirror: Mirror, settings: MirrorSettings, services: Services, memory: MirrorMemory) -> None:
         self._mirror = mirror
         self._settings = settings
         self._services = services
@@ -67,14 +68,14 @@ class Outgoing:
         self._skipped: list[Skipped] = []
         self._left_out: frozenset[TopicPartition] = frozenset()
         self._groups = GroupRefresher(mirror.name, settings, services)
-        self._lasting = Lasting()
+        self._lasting = Lasting(memory)
         self._session: OutgoingSession | None = None
         # The progress of the partitions in the last session that had any. The status shows it until a new session
         # begins.
         self._former: dict[TopicPartition, SentPartition] = {}
         self._clients: list[Client] = []
         self._is_stopped = threading.Event()
-        self._thread = threading.Thread(target=self._run, name=f"mirror-{mirror.name}", daemon=True)
+        self._thread = threading.Thread(target=memory.run, args=[self._run], name=f"mirror-{mirror.name}", daemon=True)
         self._thread.start()
 
     async def stop(self) -> None:

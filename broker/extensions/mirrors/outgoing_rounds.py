@@ -18,6 +18,7 @@ from __future__ import annotations
 import logging
 import math
 import random
+import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -47,7 +48,7 @@ from millstream.broker.extensions.mirrors.outgoing_records import (
     committed_batches,
 )
 from millstream.broker.extensions.mirrors.outgoing_topics import has_batch
-from millstream.broker.extensions.mirrors.portions import GOAL_S, Portion
+from millstream.broker.extensions.mirrors.portions import GOAL_S, MirrorMemory, Portion
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
@@ -124,6 +125,7 @@ class Refusal:
 class Lasting:
     """The state of an outgoing mirror that is kept across reconnections: refusals, transfer size and timing."""
 
+    memory: MirrorMemory
     refusals: dict[TopicPartition, Refusal] = field(default_factory=dict)
     portion: Portion = field(default_factory=lambda: Portion(FIRST_ROUND_BYTES, FETCH_BYTES))
     # The transaction timeout for the next connection. It is raised for a large record, and reset by that connection.
@@ -181,9 +183,15 @@ class Rounds:
             return None
         wanted.sort(key=lambda one: self._served.get(one, 0))
         read = {}
-        for one, data in self._own.retry(partial(self._fetch, {one: partitions[one] for one in wanted})):
+        # Small batches are unpacked. The partitions that do not fit any more are the first in the next round.
+        free_bytes = self._lasting.memory.limit(sys.maxsize, 2 / 3)
+        fetched = self._own.retry(partial(self._fetch, {one: partitions[one] for one in wanted}))
+        for one, data in sorted(fetched, key=lambda each: self._served.get(each[0], 0)):
+            if data.records and free_bytes <= 0:
+                continue
             if (found := self._committed(one, partitions[one], data)) is not None:
                 read[one] = found
+                free_bytes -= sum([batch.size_bytes for batch in found.batches])
         written = self._write_round(partitions, {one: found.batches for one, found in read.items() if found.batches})
         self._number += 1
         for one, found in read.items():
@@ -215,7 +223,7 @@ class Rounds:
                 {one: wanted[one].position for one in partitions},
                 read_committed=True,
                 partition_bytes=self._settings.fetch_max_bytes,
-                max_bytes=max(1, self._portion.size_bytes // len(led)),
+                max_bytes=max(1, self._lasting.memory.limit(self._portion.size_bytes, 1 / 3) // len(led)),
                 max_wait_ms=BEHIND_WAIT_MS if has_records else self._settings.fetch_wait_max_ms // len(led),
                 last_epochs={one: wanted[one].leader_epoch for one in partitions},
             )

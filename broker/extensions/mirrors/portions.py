@@ -5,10 +5,38 @@ A slow link or a quota must not make one transfer so long that other partitions 
 
 from __future__ import annotations
 
+import threading
+from collections.abc import Callable
+
+from millstream.broker.platform.memory import UNLIMITED, MemoryShares
+
 # The time that a transfer should take at most. The size doubles until a transfer exceeds this time, so a single one
 # can take twice as long.
 GOAL_S = 5.0
 BYTES_MIN = 4 * 1024
+
+
+class MirrorMemory:
+    """Divides one share of the node's memory among the threads that copy records. Any thread may use it."""
+
+    def __init__(self, memory: MemoryShares = UNLIMITED) -> None:
+        self._memory = memory
+        self._threads = 0
+        self._lock = threading.Lock()
+
+    def run(self, copy: Callable[[], None]) -> None:
+        """The main function of such a thread."""
+        with self._lock:
+            self._threads += 1
+        try:
+            copy()
+        finally:
+            with self._lock:
+                self._threads -= 1
+
+    def limit(self, wanted_bytes: int, part: float) -> int:
+        """The size of a buffer that gets this part of one thread's memory."""
+        return max(1, self._memory.share(wanted_bytes, part / max(1, self._threads)))
 
 
 class Portion:

@@ -22,7 +22,7 @@ from millstream.broker.client.consumer import add_in_order
 from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.broker.extensions.mirrors.batches import pieces_of
-from millstream.broker.extensions.mirrors.portions import Portion
+from millstream.broker.extensions.mirrors.portions import MirrorMemory, Portion
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError, TopicPartition
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
@@ -184,11 +184,13 @@ class SourceReader:
         connect: Callable[[], Connection],
         limits: FetchLimits,
         pace: Pace,
+        memory: MirrorMemory,
         deliver: Callable[[SourceReader, Delivery], None],
     ) -> None:
         self._connect = connect
         self._limits = limits
         self._pace = pace
+        self._memory = memory
         self._portion = Portion(FIRST_ANSWER_BYTES, limits.response_bytes)
         self._deliver = deliver
         self._changed = threading.Condition()
@@ -196,7 +198,7 @@ class SourceReader:
         self._unstored_bytes = 0
         self._is_stopped = False
         self._connection: Connection | None = None
-        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
+        self._thread = threading.Thread(target=memory.run, args=[self._run], name=name, daemon=True)
         self._thread.start()
 
     # --- called on the event loop -----------------------------------------------------------------------------------
@@ -257,7 +259,8 @@ class SourceReader:
         with self._changed:
             while not self._is_stopped:
                 pause_s = self._pace.pause_s
-                if self._positions and self._unstored_bytes < UNSTORED_BYTES_MAX and not pause_s:
+                has_space = self._unstored_bytes < self._memory.limit(UNSTORED_BYTES_MAX, 3 / 4)
+                if self._positions and has_space and not pause_s:
                     return list(self._positions.values())
                 self._changed.wait(pause_s or None)
         return []
@@ -384,6 +387,7 @@ class SourceReader:
     def _fetch(self, connection: Connection, positions: Sequence[Position]) -> None:
         # If the mirror is throttled, ask for small responses, because large ones would arrive in bursts.
         bytes_max = min(self._portion.size_bytes, max(1, int(self._pace.bytes_per_s * ANSWER_S_MAX)))
+        bytes_max = self._memory.limit(bytes_max, 1 / 4)
         began_s = time.monotonic()
         answers = self._request(connection, positions, bytes_max=bytes_max, wait_ms=self._limits.wait_ms)
         answered_s = time.monotonic()

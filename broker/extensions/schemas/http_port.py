@@ -32,6 +32,7 @@ from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network import Api
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, is_expected_host, is_same_site
 from millstream.broker.network.http_server import HttpServer, cannot_listen
+from millstream.broker.platform.memory import MemoryShares
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, READ_TOPIC, WRITE_TOPIC
 from millstream.protocol.api_keys import PrivateApiKey
@@ -54,7 +55,7 @@ GROUP = "schema-registry"
 
 
 class RegistryPort:
-    def __init__(self, registry: SchemaRegistry, services: Services) -> None:
+    def __init__(self, registry: SchemaRegistry, services: Services, memory: MemoryShares) -> None:
         self._registry = registry
         self._services = services
         is_needed = clients_need_login(services.config.authorizer_class_name, services.config.listeners)
@@ -63,6 +64,7 @@ class RegistryPort:
             self._answer,
             connections_max=CONNECTIONS_MAX,
             body_bytes_max=BODY_BYTES_MAX,
+            all_bodies_bytes_max=memory.share(CONNECTIONS_MAX * BODY_BYTES_MAX, 1 / 2),
             error_content=lambda status, reason: {"error_code": status.value, "message": reason},
         )
         self._host = ""

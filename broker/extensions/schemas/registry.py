@@ -31,6 +31,8 @@ from millstream.broker.event_loop.background import in_worker, short_pauses
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.extensions.schemas import routes
 from millstream.broker.extensions.schemas.errors import RegistryError
+from millstream.broker.extensions.schemas.model_cache import CACHE_BYTES_MAX
+from millstream.broker.extensions.schemas.parsing import parsed_schemas
 from millstream.broker.extensions.schemas.records import RegistryRecord
 from millstream.broker.extensions.schemas.routes import PlainText, RegistryRequest
 from millstream.broker.extensions.schemas.state import RegistryState
@@ -39,6 +41,7 @@ from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.network.http import HttpError
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
+from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import SchemaRegistryRequest, SchemaRegistryResponse
 
@@ -92,7 +95,9 @@ class SchemaRegistry:
         clock: Clock,
         loop: asyncio.AbstractEventLoop,
         slices: Slices,
+        memory: MemoryShares = UNLIMITED,
     ) -> None:
+        parsed_schemas.bytes_max = memory.share(CACHE_BYTES_MAX, 1 / 2)
         self._node_id = node_id
         self._publisher = publisher
         self._controller = controller

@@ -13,6 +13,7 @@ OTLP/HTTP protocol. Protocol Buffers merge a field that appears twice. So a seco
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
@@ -49,6 +50,8 @@ class ClientTelemetry:
         self._bytes_max = config.telemetry_max_bytes
         self._clients = clients
         self._collector = collector
+        # One at a time, because a small request can unpack to `UNPACKED_BYTES_MAX`.
+        self._unpacking = asyncio.Lock()
 
     def metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> None:
         if any(kind == ResourceType.CLIENT_METRICS for kind, _ in delta.changed_configs):
@@ -91,7 +94,10 @@ class ClientTelemetry:
             self._clients.check_push(request, session)
             if request.metrics:
                 attributes = list(client_properties(request.client_instance_id, session))
-                metrics = await in_worker(_unpack, request.metrics, Compression(request.compression_type), attributes)
+                async with self._unpacking:
+                    metrics = await in_worker(
+                        _unpack, request.metrics, Compression(request.compression_type), attributes
+                    )
                 if not self._collector.add(metrics):
                     raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, "the collector is too slow")
         except KafkaError as error:

@@ -18,6 +18,7 @@ from millstream.broker.blocking_http import HttpClient
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.platform.clock import Clock
+from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 
 logger = logging.getLogger(__name__)
 
@@ -51,19 +52,22 @@ class _Busy(Exception):
 
 
 class Collector:
-    def __init__(self, endpoint: str, *, clock: Clock, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self, endpoint: str, *, clock: Clock, loop: asyncio.AbstractEventLoop, memory: MemoryShares = UNLIMITED
+    ) -> None:
         """`endpoint`: an address such as http://127.0.0.1:4318, with or without the path of the metrics."""
         self._url = endpoint if endpoint.endswith(PATH) else endpoint.rstrip("/") + PATH
         self._loop = loop
         self._waiting: deque[bytes] = deque()
         self._waiting_bytes = 0
+        self._waiting_bytes_max = memory.share(WAITING_BYTES_MAX, 1 / 2)
         self._warnings = LimitedWarnings(logger, clock)
         self._has_warned_of_grpc = False
         self._sender = Drainer("client-metrics", self._send, loop=loop)
 
     def add(self, metrics: bytes) -> bool:
         """Queue metrics for the collector. Returns False if too many metrics are waiting already."""
-        if self._waiting_bytes + len(metrics) > WAITING_BYTES_MAX:
+        if self._waiting_bytes + len(metrics) > self._waiting_bytes_max:
             return False
         self._waiting.append(metrics)
         self._waiting_bytes += len(metrics)

@@ -48,6 +48,33 @@ def test_long_response_is_sent_in_chunks() -> None:
     asyncio.run(run())
 
 
+def test_large_bodies_wait_for_memory_and_small_ones_do_not():
+    sizes, has_arrived, may_end = [], asyncio.Event(), asyncio.Event()
+
+    async def answer(request):
+        sizes.append(len(request.body))
+        if len(request.body) > 1:
+            has_arrived.set()
+            await may_end.wait()
+        return json_response(None)
+
+    async def run():
+        def post(size):
+            return exchange(port, b"POST / HTTP/1.0\r\nContent-Length: %d\r\n\r\n%b" % (size, bytes(size)))
+
+        server = HttpServer(answer, all_bodies_bytes_max=50_000)
+        port = await server.start("127.0.0.1", 0)
+        large = asyncio.gather(post(60_000), post(60_000))
+        await has_arrived.wait()
+        await post(1)
+        assert sizes == [60_000, 1]
+        may_end.set()
+        assert [status for status, _ in await large] == [200, 200]
+        server.stop()
+
+    asyncio.run(run())
+
+
 def test_one_connection_serves_many_requests() -> None:
     def ask(port: int) -> None:
         client = HTTPConnection("127.0.0.1", port)

@@ -33,6 +33,11 @@ def test_lowest_limit_of_all_groups_is_divided_among_processes(tmp_path, members
     assert MemoryShares.of_process(4, tmp_path).limit_bytes == (limit_bytes and limit_bytes // 4)
 
 
+def test_extensions_that_are_on_make_all_shares_smaller():
+    memory = MemoryShares(256 * MIB, extension_shares=2)
+    assert (memory.request_bytes(-1), memory.share(2**40, 1 / 4), memory.share(MIB, 1 / 4)) == (24 * MIB, 6 * MIB, MIB)
+
+
 def test_system_without_control_groups_has_no_limit(tmp_path):
     memory = MemoryShares.of_process(1, tmp_path)
     assert (memory.share(2**40), memory.growing_sockets) == (2**40, None)

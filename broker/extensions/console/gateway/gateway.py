@@ -14,6 +14,7 @@ from millstream.broker.extensions.console.gateway.totals import Totals
 from millstream.broker.extensions.console.gateway.traffic import TrafficHistory
 from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOUT_S, Visitor
 from millstream.broker.extensions.http_logins import HttpLogins
+from millstream.broker.extensions.schemas.model_cache import CACHE_BYTES_MAX
 from millstream.broker.extensions.schemas.value_decoding import SchemaCache
 from millstream.broker.network.http import HttpRequest
 
@@ -25,13 +26,14 @@ class Gateway:
         self._logins = HttpLogins(services, "console", is_needed=needs_login(services.config))
         self._connect_clusters = ConnectClusters(services.config.connect_url)
         self.can_change = services.config.admin_console_changes_enable
+        self.memory = sources.memory
         self.slices = PageSlices()
         connect = connect_to_any(services)
         self.logs = LogReader(services, connect, self.slices)
         self.lags = LagReader(services, connect, self.slices)
         self.totals = Totals(services, self.logs, self.slices)
         self.traffic = TrafficHistory(services, sources.appended, sources.meter.commits)
-        self._schemas = SchemaCache(sources.ask_registry, REGISTRY_TIMEOUT_S)
+        self._schemas = SchemaCache(sources.ask_registry, REGISTRY_TIMEOUT_S, self.memory.share(CACHE_BYTES_MAX, 1 / 4))
         self._throttles = Throttles(services)
 
     async def log_in(self, request: HttpRequest) -> Visitor:

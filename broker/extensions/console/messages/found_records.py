@@ -52,6 +52,10 @@ class FoundRecord:
     record: Record
     transaction: Transaction | None
 
+    @property
+    def size_bytes(self) -> int:
+        return len(self.record.key or b"") + len(self.record.value or b"")
+
 
 @dataclass(frozen=True, slots=True)
 class Selection:

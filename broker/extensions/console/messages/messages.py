@@ -162,16 +162,20 @@ async def read_messages(
     connect: Connect,
     has_client_left: Callable[[], bool],
     schemas: SchemaCache,
+    found_bytes_max: int = SEARCH_BYTES_MAX,
 ) -> Messages:
+    """A search ends early when the messages that it has found take `found_bytes_max`."""
+    if query.is_download:
+        found_bytes_max = max(found_bytes_max, DOWNLOAD_BYTES_MAX)
     client = TopicClient(topic, connect)
     try:
-        reading = _Reading(client, query, has_client_left, schemas)
+        reading = _Reading(client, query, has_client_left, schemas, found_bytes_max)
         await reading.begin(topic)
         await reading.run()
     finally:
         client.close()
     shown = reading.merge()
-    size_bytes = sum([len(each.record.key or b"") + len(each.record.value or b"") for each in shown])
+    size_bytes = sum([each.size_bytes for each in shown])
     if query.is_download and size_bytes > DOWNLOAD_BYTES_MAX:
         reason = f"these messages have {size_text(size_bytes)}. Show fewer of them, and download those"
         raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, reason)
@@ -192,7 +196,12 @@ async def read_record(topic: TopicImage, partition: int, offset: int, connect: C
 
 class _Reading:
     def __init__(
-        self, client: TopicClient, query: MessageQuery, has_client_left: Callable[[], bool], schemas: SchemaCache
+        self,
+        client: TopicClient,
+        query: MessageQuery,
+        has_client_left: Callable[[], bool],
+        schemas: SchemaCache,
+        found_bytes_max: int,
     ) -> None:
         self._client = client
         self._query = query
@@ -202,6 +211,7 @@ class _Reading:
         # some clients close their side after the request and still wait for the response.
         self._has_client_left = has_client_left if is_search else lambda: False
         self._bytes_left = SEARCH_BYTES_MAX if is_search else BYTES_MAX
+        self._found_bytes_left = found_bytes_max
         self._clock = asyncio.get_running_loop().time
         self._ends_at = self._clock() + (SEARCH_SECONDS_MAX if is_search else SECONDS_MAX)
         self._scans: list[_Scan] = []
@@ -265,7 +275,8 @@ class _Reading:
             await (self._read_backwards(next_scan) if self._query.is_newest else self._read_on(next_scan))
 
     def _has_ended(self) -> bool:
-        return self._bytes_left <= 0 or self._clock() > self._ends_at or self._has_client_left()
+        is_full = self._bytes_left <= 0 or self._found_bytes_left < 0
+        return is_full or self._clock() > self._ends_at or self._has_client_left()
 
     def _is_exhausted(self, scan: _Scan) -> bool:
         return scan.is_lost or (scan.low <= scan.start if self._query.is_newest else scan.high >= scan.end)
@@ -326,6 +337,7 @@ class _Reading:
             return None
         part = await self._search.find(fetched, scan.partition, first, end, count_max)
         self._bytes_left -= part.size_bytes
+        self._found_bytes_left -= sum([each.size_bytes for each in part.found])
         self._examined += part.examined
         self._client.notes += [f"Partition {scan.partition}: {note}" for note in part.notes]
         return part

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+from bisect import bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable
+from itertools import accumulate
 
 from millstream.broker.extensions.console.messages.found_records import FoundRecord
 from millstream.broker.extensions.console.messages.message_section import message_row
@@ -46,6 +48,7 @@ async def follow(
     connect: Connect,
     has_client_left: Callable[[], bool],
     schemas: SchemaCache,
+    bytes_max: Callable[[], int],
 ) -> AsyncIterator[bytes]:
     clock = asyncio.get_running_loop().time
     positions = dict(query.since)
@@ -61,7 +64,7 @@ async def follow(
                     client.close()
                 client = TopicClient(topic, connect)
                 await _skip_deleted(client, positions)
-            found, left_out = await _new_messages(client, query, search, positions)
+            found, left_out = await _new_messages(client, query, search, positions, bytes_max())
             skipped += left_out
             idle = 0 if found or left_out else idle + 1
             if not idle:
@@ -89,11 +92,11 @@ async def _skip_deleted(client: TopicClient, positions: dict[int, int]) -> None:
 
 
 async def _new_messages(
-    client: TopicClient, query: MessageQuery, search: Search, positions: dict[int, int]
+    client: TopicClient, query: MessageQuery, search: Search, positions: dict[int, int], bytes_max: int
 ) -> tuple[list[FoundRecord], int]:
     """Read the messages after `positions`, and advance `positions`.
 
-    Returns the newest `MESSAGES_PER_EVENT` messages, and the number of messages that were skipped."""
+    Returns the newest messages that fit into an event, and the number of messages that were skipped."""
     wanted = [each.partition for each in client.topic.partitions if query.partition in (None, each.partition)]
     ends = await client.offsets(wanted, LATEST, query.isolation)
     found: list[FoundRecord] = []
@@ -108,11 +111,16 @@ async def _new_messages(
             if fetched is None or not fetched.data:
                 break
             part = await search.find(fetched, partition, first, end)
-            found += part.found
+            kept = _newest(found + part.found, bytes_max)
+            found, skipped = kept, skipped + len(found) + len(part.found) - len(kept)
             first = part.next_offset
         positions[partition] = max(first, begin)
-    found.sort(key=lambda each: each.record.timestamp, reverse=True)
-    return found[:MESSAGES_PER_EVENT], skipped + len(found[MESSAGES_PER_EVENT:])
+    return found, skipped
+
+
+def _newest(found: list[FoundRecord], bytes_max: int) -> list[FoundRecord]:
+    newest = sorted(found, key=lambda each: each.record.timestamp, reverse=True)[:MESSAGES_PER_EVENT]
+    return newest[: max(1, bisect_right(list(accumulate(each.size_bytes for each in newest)), bytes_max))]
 
 
 def _event(

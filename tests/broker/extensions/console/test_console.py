@@ -345,6 +345,24 @@ def test_search_stops_when_the_browser_has_left(cluster: millstream.Cluster) -> 
     assert asyncio.run(read(has_left=True)) == 0
 
 
+def test_search_ends_early_when_its_results_fill_its_memory(cluster):
+    cluster.create_topic("bulky")
+    produce(cluster, "bulky", *[{"value": b"x" * 600_000}] * 3)
+    host, _, port = cluster.bootstrap.split(",")[cluster.leader("bulky") - 1].rpartition(":")
+    topic = TopicImage("bulky", bytes(16), (PartitionImage(0, replicas=(1,), isr=(1,), leader=1),))
+
+    def connect(_, client_id):
+        return PeerConnector(asyncio.get_running_loop()).connection(lambda: (host, int(port)), client_id=client_id)
+
+    def search(text):
+        query = MessageQuery(condition=Condition(text, Place.VALUE))
+        found = asyncio.run(read_messages(topic, query, connect, lambda: False, SchemaCache(None), 1_000_000))
+        return len(found.messages), found.examined, found.older
+
+    assert search("x") == (2, 2, "0:1")
+    assert search("y") == (0, 3, "")
+
+
 def test_values_are_shown_as_requested_or_as_what_they_are(cluster: millstream.Cluster, console: ConsoleClient) -> None:
     cluster.create_topic("formats")
     produce(

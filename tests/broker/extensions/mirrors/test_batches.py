@@ -10,7 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from millstream.broker.extensions.mirrors.batches import PIECE_BATCHES_MAX, pieces_of
-from millstream.broker.extensions.mirrors.portions import BYTES_MIN, GOAL_S, Portion
+from millstream.broker.extensions.mirrors.portions import BYTES_MIN, GOAL_S, MirrorMemory, Portion
+from millstream.broker.platform.memory import MemoryShares
 from millstream.protocol import KafkaError
 from millstream.protocol.records import Record, build_batch, iterate_batches, read_batch_header, read_records
 
@@ -98,3 +99,15 @@ def test_portion_recovers_when_the_line_is_fast_again():
     for _ in range(20):
         portion.took(portion.size_bytes, 0.01)
     assert portion.size_bytes == 10_000_000
+
+
+def test_threads_of_all_mirrors_divide_one_share_of_the_memory():
+    memory, limits = MirrorMemory(MemoryShares(256 << 20)), []
+
+    def copy():
+        limits.append(memory.limit(50 << 20, 1 / 4))
+
+    memory.run(lambda: memory.run(copy))
+    memory.run(copy)
+    assert limits == [4 << 20, 8 << 20]
+    assert MirrorMemory().limit(50 << 20, 1 / 4) == 50 << 20
