@@ -54,8 +54,10 @@ class HighWatermarkCheckpoint:
 
 
 def high_watermarks_of(partitions: Iterable[Partition]) -> dict[TopicIdPartition, int]:
-    """The current high watermarks, as the checkpoint stores them."""
-    return {(partition.topic_id, partition.index): partition.high_watermark for partition in partitions}
+    """The current high watermarks, as the checkpoint stores them.
+
+    That of a replica outside the ISR can be above its durable records. A start would take the difference for a loss."""
+    return {(each.topic_id, each.index): min(each.high_watermark, each.durable_end_offset) for each in partitions}
 
 
 def incomplete_partitions(

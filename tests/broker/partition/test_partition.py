@@ -18,7 +18,7 @@ from millstream.broker.durability import Committer
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.log import AppendOrigin, LogConfig
 from millstream.broker.metadata import PartitionImage
-from millstream.broker.partition import Partition
+from millstream.broker.partition import Partition, high_watermarks_of
 from millstream.broker.partition.partition import FAILED_WRITE_GAPS_MS
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import Journal, StorageError
@@ -262,5 +262,25 @@ def test_leader_epoch_starts_earlier_when_the_disk_refuses_records_from_before_t
         bench.partition.write_out()
         assert bench.partition.has_committed_own_epoch
         assert bench.log.leader_epochs.entries[-1] == (7, 1)
+
+    run(scenario)
+
+
+def test_high_watermark_of_a_catch_up_is_stored_only_as_far_as_the_records_are_durable() -> None:
+    """After a power cut, the node would report the loss of records that it has never acknowledged."""
+
+    async def scenario(bench: Bench) -> None:
+        partition = bench.partition
+        leader = LogOnDisk()
+        leader.append(batch(b"a", b"b"))
+        partition.follow(2, 5)
+        partition.append_as_follower(leader.log.read(0, max_bytes=1000, max_offset=2).records)
+        partition.apply_leader_offsets(high_watermark=100, log_start_offset=0)
+        assert list(high_watermarks_of([partition]).values()) == [0]
+
+        partition.write_out()
+        await bench.committer.catch_up()
+
+        assert list(high_watermarks_of([partition]).values()) == [2]
 
     run(scenario)
