@@ -21,8 +21,10 @@ from hypothesis import HealthCheck, settings
 from support.network.own_network import is_in_own_network, run_in_own_network
 from support.processes.broker_process import BrokerProcess, StartBroker, destroy_unused_clients
 from support.processes.broker_starter import BrokerStarter, RunningProcess, broker_starter
+from support.processes.node_logs import node_logs
 
 from millstream.broker.platform.cores import usable_cores
+from millstream.broker.tools.testing import cluster as public_cluster
 from millstream.broker.tools.testing import host_process
 
 # The tests start hundreds of Python processes. Compile each module only once, whatever the environment says.
@@ -157,6 +159,34 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
             # What outlives its file is a cache. The collections of later tests are much shorter without it.
             gc.collect()
             gc.freeze()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, object, object]:
+    """Fail a test during which a node has logged a traceback, unless it has called `node_logs.expect`."""
+    node_logs.read()
+    try:
+        result = yield
+    finally:
+        tracebacks = node_logs.take_unexpected()
+        if nextitem is None or nextitem.path != item.path:
+            node_logs.stop_watching()
+    if tracebacks:
+        pytest.fail(f"nodes have logged {len(tracebacks)} tracebacks. The first is in {tracebacks[0]}", pytrace=False)
+    return result
+
+
+class _WatchedHost(host_process.HostProcess):
+    def __init__(self, directory: Path, **options: Any) -> None:
+        node_logs.watch(directory, "node-*/node.log")
+        super().__init__(directory, **options)
+
+    def close(self) -> None:
+        node_logs.read()
+        super().close()
+
+
+public_cluster.HostProcess = _WatchedHost
 
 
 def _only_in_slow_tests(start_process: Callable[..., Any]) -> Callable[..., Any]:

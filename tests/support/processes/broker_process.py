@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import IO, Self
 
 from support.processes.broker_starter import RunningProcess, broker_starter
+from support.processes.node_logs import node_logs
 from support.processes.ports import free_ports
 from support.waiting import is_readable
 
@@ -54,6 +55,7 @@ class BrokerProcess:
         """Start it without waiting until it is ready."""
         assert self.process is None, "the broker is already running"
         self.directory.mkdir(parents=True, exist_ok=True)
+        node_logs.watch(self.log_path.parent, self.log_path.name)
         with self.log_path.open("ab") as log:
             self.process = self._run(log)
         return self.process
