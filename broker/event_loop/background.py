@@ -6,9 +6,11 @@ import asyncio
 import gc
 import logging
 import sys
+import threading
 from collections import deque
-from collections.abc import Awaitable, Callable, Generator
-from typing import ParamSpec, TypeAlias, TypeVar
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from contextvars import ContextVar, copy_context
+from typing import Any, ParamSpec, TypeAlias, TypeVar
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -27,6 +29,13 @@ COLLECTION_THRESHOLD = 1_000_000
 
 # How often a pause is doubled at most. Without a limit, the float would overflow at some time.
 DOUBLINGS_MAX = 30
+
+# The event is set when the task that awaits the present work is cancelled. Threads inherit it with the context.
+_interruption: ContextVar[threading.Event | None] = ContextVar("interruption", default=None)
+
+
+class Interrupted(Exception):
+    """Ends work whose task was cancelled. The task itself gets its CancelledError."""
 
 
 class BackgroundTasks:
@@ -145,9 +154,40 @@ async def in_worker(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> 
     return await result_of_thread(asyncio.ensure_future(asyncio.to_thread(work, *args, **kwargs)))
 
 
+async def in_interruptible_worker(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Like `in_worker`, for work that grows with the data. A cancellation ends it at its next `end_if_interrupted`."""
+    return await _interruptible(asyncio.to_thread(work, *args, **kwargs))
+
+
 async def run_with_worker(steps: WorkerSteps[T]) -> T:
-    """Run `steps` and return their result. If the caller is cancelled, this first runs them to their end."""
-    return await result_of_thread(asyncio.ensure_future(_alternate(steps)))
+    """Run `steps` and return their result.
+
+    If the caller is cancelled, this first runs them to their end. They can ask `is_interrupted` to end sooner."""
+    return await _interruptible(_alternate(steps))
+
+
+def is_interrupted() -> bool:
+    """Whether the caller runs within `in_interruptible_worker` or `run_with_worker`, whose task was cancelled."""
+    interruption = _interruption.get()
+    return interruption is not None and interruption.is_set()
+
+
+def end_if_interrupted() -> None:
+    """Raises Interrupted. Call it before each step of long work."""
+    if is_interrupted():
+        raise Interrupted
+
+
+async def _interruptible(work: Coroutine[Any, Any, T]) -> T:
+    interruption, context = threading.Event(), copy_context()
+    context.run(_interruption.set, interruption)
+    running = context.run(asyncio.create_task, work)
+    try:
+        return await shared(running)
+    except asyncio.CancelledError:
+        interruption.set()
+        await asyncio.wait([running])
+        raise
 
 
 async def _alternate(steps: WorkerSteps[T]) -> T:

@@ -40,6 +40,7 @@ from millstream.broker.log.cleaning.retention import apply_retention, dated_segm
 from millstream.broker.log.cleaning.segment_repair import DamageFilling, NewSegment, looks_compacted, swap_repaired
 from millstream.broker.log.dump import dump_file, dump_journal_entry, is_log_file
 from millstream.broker.log.files import journal_entries
+from millstream.broker.log.files.background_disk import BackgroundDisk
 from millstream.broker.log.files.checkpoint_format import FORMAT_VERSION as CHECKPOINT_VERSION
 from millstream.broker.log.files.checkpoint_format import read_by_topic_id, write_by_topic_id, write_checkpoint
 from millstream.broker.log.files.cold_reads import ColdRead, awaited, until_cached
@@ -115,6 +116,7 @@ __all__ = [
     "ActiveProducer",
     "AppendOrigin",
     "AppendResult",
+    "BackgroundDisk",
     "Checkpoint",
     "Cleanable",
     "ColdRead",

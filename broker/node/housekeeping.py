@@ -15,7 +15,7 @@ from functools import partial
 
 from millstream.broker.cluster import Cause, StorageFailures
 from millstream.broker.config import BrokerConfig
-from millstream.broker.event_loop.background import BackgroundTasks, in_worker, run_with_worker
+from millstream.broker.event_loop.background import BackgroundTasks, in_interruptible_worker, in_worker, run_with_worker
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.health.disk import DiskState
 from millstream.broker.health.findings import Finding, Kind, Severity
@@ -386,7 +386,7 @@ class Housekeeping:
                 is_replicated=is_replicated,
                 dated=self._clock.dated_by_node,
             )
-            await in_worker(compaction.run)
+            await in_interruptible_worker(compaction.run)
         except StorageError as error:
             self._cleaner.failed(work.log, error, self._clock.earliest_ms())
             if work.log.segments.damaged:
@@ -493,7 +493,7 @@ class Housekeeping:
         state = self._disk_state()
         due = self._logs.take_deleted(self._clock.monotonic_ms(), at_once=state.is_full or state.is_nearly_full)
         if due:
-            await in_worker(remove_paths, self._filesystem, due)
+            await in_interruptible_worker(remove_paths, self._filesystem, due)
 
     def _disk_state(self) -> DiskState:
         directory = self._logs.data_directory

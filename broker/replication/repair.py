@@ -17,9 +17,10 @@ from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import AbstractContextManager, aclosing, closing, contextmanager, suppress
 from typing import Protocol
 
-from millstream.broker.event_loop.background import WorkerSteps, in_worker, run_with_worker
+from millstream.broker.event_loop.background import WorkerSteps, in_interruptible_worker, in_worker, run_with_worker
 from millstream.broker.log import (
     AbortedTransaction,
+    BackgroundDisk,
     Damage,
     DamageFilling,
     Disk,
@@ -34,6 +35,7 @@ from millstream.broker.log import (
 )
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import Partition
+from millstream.broker.platform.volume_budget import Work
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import (
     CheckLogRequest,
@@ -105,7 +107,7 @@ class Repair:
         try:
             with (
                 self._upkeep.repairing(log) as is_allowed,
-                closing(Disk(log.disk.filesystem, OPEN_FILES_MAX)) as disk,
+                closing(BackgroundDisk(log.disk, Work.CHECK, OPEN_FILES_MAX)) as disk,
             ):
                 if not is_allowed:
                     raise NotRepaired("a backup is running")
@@ -153,7 +155,7 @@ class Repair:
         if self._log.recovery_point < self._log.segment_end_offset(self._log.segments.index_of(segment.base_offset)):
             raise NotRepaired("the segment is not synced yet")
         new, position = NewSegment(self._log, segment, disk), 0
-        damage = await in_worker(new.certain_damage) if gives_up else segment.damage
+        damage = await in_interruptible_worker(new.certain_damage) if gives_up else segment.damage
         if not gives_up and not self._sources and damage[-1].end_offset > self._log.log_start_offset:
             return False
         with self._discarding([new]):
@@ -169,7 +171,7 @@ class Repair:
                     return False
                 position = each.end_position
             await _copy(new, position, segment.size_bytes)
-            await in_worker(new.finish, self._log.aborted_in(segment))
+            await in_interruptible_worker(new.finish, self._log.aborted_in(segment))
             await run_with_worker(self._swap([new], "gave up what no replica has of" if gives_up else "repaired"))
         return True
 
@@ -227,7 +229,9 @@ class Repair:
         """Replace all closed segments by those of one replica. Raises _Unsuitable."""
         log = self._log
         self._require_unchanged([])
-        if await in_worker(looks_compacted, disk, log.active.log_path, log.active.base_offset, log.active.size_bytes):
+        if await in_interruptible_worker(
+            looks_compacted, disk, log.active.log_path, log.active.base_offset, log.active.size_bytes
+        ):
             self._require_unchanged([])
             # The active segment has batches that were already compacted when this replica fetched them. Close it, so
             # that it is replaced, too.
@@ -270,7 +274,7 @@ class Repair:
                     raise _Unsuitable("was compacted during the repair")
                 await in_worker(new.append, [response.records])
                 aborted += decode_aborted(bytes(response.aborted_transactions))
-        await in_worker(new.finish, aborted)
+        await in_interruptible_worker(new.finish, aborted)
 
     # --- helpers for filling ranges and copying segments -------------------------------------------------------------
 

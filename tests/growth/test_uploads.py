@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import closing
-
 import pytest
 from simulation.simulated_object_store import store_has_only_copies
 from simulation.test_cluster_scenarios import TOPIC, leader_of
 from simulation.test_stalled_followers import findings_of
 from simulation.test_tiered_storage import copies, start, write
-from support.log import batch
-from support.log.logs import LogOnDisk
 
 from millstream.broker.health.findings import Kind
-from millstream.broker.log import LogConfig, closed_segments
-from millstream.wal import StorageError
 
 
 @pytest.mark.exhaustive
@@ -36,13 +30,3 @@ def test_outage_of_a_hundred_checks_costs_one_attempt_and_a_few_probes():
     assert not findings_of(cluster, leader, Kind.REMOTE_UPLOADS_FAIL)
     world.poll_until(lambda: store_has_only_copies(cluster), within_s=60, what="no probe is left")
     world.close()
-
-
-def test_interrupted_upload_reads_no_further():
-    on_disk = LogOnDisk(LogConfig(segment_bytes=700))
-    for _ in range(2):
-        on_disk.append(batch(bytes(400)))
-    with closing(next(closed_segments(on_disk.log, 0, 2)).open()) as opened:
-        opened.interrupt()
-        with pytest.raises(StorageError, match="interrupted"):
-            opened.read_indexes()

@@ -26,7 +26,7 @@ from random import Random
 import msgspec
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.event_loop.background import in_worker, shared
+from millstream.broker.event_loop.background import in_interruptible_worker, in_worker
 from millstream.broker.event_loop.load_limit import LoadLimit
 from millstream.broker.extensions.tiering.cloud_options import UPLOAD_PART_BYTES, UPLOAD_PARTS_MAX
 from millstream.broker.extensions.tiering.failures import Failures
@@ -204,14 +204,8 @@ def is_tiered(partition: Partition) -> bool:
 
 
 async def _indexes(opened: OpenSegment) -> bytes:
-    """This reads the whole segment, so a cancellation interrupts the thread."""
-    reading = asyncio.ensure_future(in_worker(opened.read_indexes))
-    try:
-        return msgspec.msgpack.encode(SegmentIndexes(*await shared(reading), opened.leader_epochs))
-    except asyncio.CancelledError:
-        opened.interrupt()
-        await asyncio.gather(reading, return_exceptions=True)
-        raise
+    indexes = await in_interruptible_worker(opened.read_indexes)
+    return msgspec.msgpack.encode(SegmentIndexes(*indexes, opened.leader_epochs))
 
 
 async def _once(data: bytes) -> AsyncIterator[bytes]:

@@ -21,7 +21,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
-from millstream.broker.event_loop.background import WorkerSteps
+from millstream.broker.event_loop.background import Interrupted, WorkerSteps, end_if_interrupted, is_interrupted
 from millstream.broker.log.cleaning.compaction_rules import (
     BYTES_PER_ENTRY,
     CleanedTransactions,
@@ -103,7 +103,7 @@ class Compaction:
     def run(self) -> None:
         """Write the compacted segments as `.cleaned` files and sync them.
 
-        Raises StorageError, after it has removed the incomplete files."""
+        Raises StorageError or Interrupted, after it has removed the incomplete files."""
         disk = BackgroundDisk(self.log.disk, Work.COMPACTION, 8)
         try:
             # Check the segments for damage first. Batch checksums do not cover the base offset, and with a wrong one,
@@ -133,7 +133,7 @@ class Compaction:
                 self._groups.append(group)
                 self._clean(disk, group, replace(rules, end_offset=end_offset), transactions)
             disk.sync_directory(self.log.directory)
-        except (StorageError, KafkaError) as error:
+        except (StorageError, KafkaError, Interrupted) as error:
             with suppress(StorageError):  # files that remain are removed by the next start or compaction
                 self._discard(disk)
             if isinstance(error, KafkaError):
@@ -237,6 +237,7 @@ class Compaction:
     def swap(self) -> WorkerSteps[bool]:
         """Put the cleaned segments in place. Returns False without any change if the log changed in the meantime.
 
+        An interruption ends it between two groups, also with False.
         Call it within `LogSegments.swapping`. Raises StorageError."""
         log = self.log
         if not log.is_open or self.is_outdated:
@@ -244,6 +245,11 @@ class Compaction:
             return False
         # The oldest group goes first, so that no crash keeps a record without the tombstone that deletes it.
         for group in self._groups:
+            if is_interrupted():
+                log.compaction_count += 1
+                log.mark_dirty()
+                yield partial(self._discard, Disk(log.disk.filesystem, 1))
+                return False
             if group.changed:
                 yield from swap_segment(log.segments, group.segments)
         self.result.swapped = True
@@ -266,6 +272,7 @@ def _batches(disk: Disk, segment: Segment, start: int, end: int) -> Iterator[tup
     damage, so that compaction never drops damaged records."""
     reached = start
     for position, batch, header in verified_batches(disk, segment.log_path, start, end):
+        end_if_interrupted()  # one read can have many compressed batches
         reached = position + header.size_bytes
         yield batch, header
     if reached != end:

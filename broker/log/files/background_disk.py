@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+from millstream.broker.event_loop.background import end_if_interrupted
 from millstream.broker.log.files.disk import Buffer, Disk
 from millstream.broker.platform.page_cache import is_cached
 from millstream.broker.platform.volume_budget import Work
 
 
 class BackgroundDisk(Disk):
-    """The files of `disk`, for one worker thread. Never use it on the event loop, because its methods wait."""
+    """The files of `disk`, for one worker thread. Never use it on the event loop, because its methods wait.
+
+    Within `in_interruptible_worker`, a cancellation ends the work at its next read."""
 
     __slots__ = ("_work",)
 
@@ -21,6 +24,7 @@ class BackgroundDisk(Disk):
         self._work = work
 
     def pread(self, path: str, length: int, position: int) -> bytes:
+        end_if_interrupted()
         descriptor, pread = self.descriptor(path), partial(super().pread, path)
         if descriptor is None or is_cached(descriptor, position, length):
             return pread(length, position)

@@ -22,6 +22,7 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
 
+from millstream.broker.event_loop.background import end_if_interrupted
 from millstream.broker.log.files.disk import Disk, LogDisk, parent_of
 from millstream.broker.log.files.own_files import remove_partition
 from millstream.checksum import crc32c
@@ -196,12 +197,14 @@ class DelayedDeletions:
 def remove_paths(filesystem: Filesystem, paths: list[str]) -> int:
     """Remove the paths that `take_deleted` returned. Returns how many were removed. Runs on a worker thread.
 
-    The next start removes those that the disk refuses to remove. Raises StorageError if none can be removed safely."""
+    The next start removes those that the disk refuses to remove, or that an interruption leaves.
+    Raises StorageError if none can be removed safely."""
     disk, removed = Disk(filesystem, 1), 0
     for parent in {parent_of(path) for path in paths if path.endswith(DELETE_SUFFIX)}:
         # Sync the rename first. If a crash restores the old name, its directory must be complete.
         disk.sync_directory(parent)
     for path in paths:
+        end_if_interrupted()
         try:
             if path.endswith(DELETE_SUFFIX):
                 remove_partition(disk, path)

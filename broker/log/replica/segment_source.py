@@ -80,7 +80,6 @@ class OpenSegment:
         self._base_offset = source.base_offset
         self._transactions = encode_aborted(source.log.aborted_in(source.segment))
         self._restore_producers = restore_producers
-        self._disk = _InterruptibleDisk(source.log.disk, Work.UPLOAD, 8)
         path = self._stem + LOG_SUFFIX
         try:
             self._file: File = source.log.disk.filesystem.open(path)
@@ -102,7 +101,7 @@ class OpenSegment:
 
         The last one is empty if there are no producers. Usually it is a snapshot file. After a crash, the headers of
         some batches are read, too. Raises StorageError."""
-        with closing(self._disk) as disk:
+        with closing(BackgroundDisk(self._log.disk, Work.UPLOAD, 8)) as disk:
             # Nothing checks the indexes of a remote segment against its batches, so they are not copied from the files.
             batches = scan_headers(disk, self._stem + LOG_SUFFIX, 0, self.size_bytes)
             offsets, times = build_indexes(batches, self._base_offset, self._log.config.index_interval_bytes)
@@ -111,21 +110,8 @@ class OpenSegment:
             raise StorageError(f"{self._log} was closed")
         return offsets, times, self._transactions, states.encode() if states else b""
 
-    def interrupt(self) -> None:
-        """Make `read_indexes` fail at its next read. Any thread may call this."""
-        self._disk.is_interrupted = True
-
     def close(self) -> None:
         self._file.close()
-
-
-class _InterruptibleDisk(BackgroundDisk):
-    is_interrupted = False
-
-    def pread(self, path: str, length: int, position: int) -> bytes:
-        if self.is_interrupted:
-            raise StorageError(f"the upload of {path} was interrupted")
-        return super().pread(path, length, position)
 
 
 def closed_segments(log: PartitionLog, start_offset: int, end_offset: int) -> Iterator[SegmentSource]:

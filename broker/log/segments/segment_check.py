@@ -27,7 +27,7 @@ from functools import partial
 from operator import itemgetter
 from typing import Protocol
 
-from millstream.broker.event_loop.background import in_worker
+from millstream.broker.event_loop.background import in_interruptible_worker, in_worker
 from millstream.broker.log.files.background_disk import BackgroundDisk
 from millstream.broker.log.files.disk import Disk, LogDisk
 from millstream.broker.log.log_config import LogConfig
@@ -378,7 +378,7 @@ async def check_segment(
         while not check.is_done and is_current():
             position = check.position
             try:
-                await in_worker(check.step, disk)
+                await in_interruptible_worker(check.step, disk)
             except StorageError:
                 if is_current():
                     raise

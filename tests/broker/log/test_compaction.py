@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import itertools
 import logging
+import threading
 from dataclasses import replace
 
 import pytest
@@ -13,6 +15,7 @@ from support.log import keyed_batch, records_of
 from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk, run_blocking
 
+from millstream.broker.event_loop.background import in_interruptible_worker, run_with_worker
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import AppendOrigin, LogConfig, PartitionLog
 from millstream.broker.log.cleaning.compaction import Compaction
@@ -423,3 +426,60 @@ def test_compaction_loses_and_restores_no_key_when_it_crashes_at_any_step(power_
         on_disk.recompact(NOW_MS + DELETE_RETENTION_MS)
         assert latest_of(on_disk.log) == latest
     assert steps > 20
+
+
+def begin_compaction(on_disk: LogOnDisk) -> Compaction:
+    on_disk.logs.checkpoint(0)
+    work = on_disk.cleaner.choose(NOW_MS, lambda log: log.log_end_offset)
+    return on_disk.cleaner.begin(work, NOW_MS, expiry_ms=NOW_MS, is_replicated=True)
+
+
+async def cancel_at(disk: SimulatedFilesystem, operation: str, work) -> list[str]:
+    """Cancel `work` while its thread is in the first such operation. Returns the later operations."""
+    loop, task = asyncio.get_running_loop(), asyncio.create_task(work)
+    is_reached, is_cancelled, later = asyncio.Event(), threading.Event(), []
+
+    def before_operation(name: str, path: str) -> None:
+        if is_cancelled.is_set():
+            later.append(name)
+        elif name == operation:
+            loop.call_soon_threadsafe(is_reached.set)
+            is_cancelled.wait()
+
+    disk.before_operation = before_operation
+    await is_reached.wait()
+    task.cancel()
+    loop.call_soon(is_cancelled.set)
+    await asyncio.wait([task])
+    disk.before_operation = None
+    assert task.cancelled()
+    return later
+
+
+@pytest.mark.parametrize("operation", ["read", "create", "datasync"], ids=["checking", "copying", "indexing"])
+def test_cancelled_compaction_reads_no_further_and_leaves_no_files(operation: str) -> None:
+    on_disk = compactible()
+    fill(on_disk, keys=5, rounds=10)
+    compaction = begin_compaction(on_disk)
+    before = on_disk.disk.list(on_disk.log.directory)
+
+    later = asyncio.run(cancel_at(on_disk.disk, operation, in_interruptible_worker(compaction.run)))
+
+    assert later.count("read") <= 1
+    assert on_disk.disk.list(on_disk.log.directory) == before
+
+
+def test_cancelled_swap_ends_after_one_group_and_the_next_run_compacts_the_rest() -> None:
+    on_disk = compactible()
+    latest = fill(on_disk, keys=5, rounds=10)
+    compaction = begin_compaction(on_disk)
+    compaction.run()
+
+    asyncio.run(cancel_at(on_disk.disk, "rename", run_with_worker(on_disk.cleaner.swap(compaction))))
+
+    on_disk.logs.close()
+    restarted = compactible(on_disk.disk.power_loss())
+    count = len(everything(restarted.log))
+    assert restarted.compact(NOW_MS)
+    assert len(everything(restarted.log)) < count < 50
+    assert latest_of(restarted.log) == latest
