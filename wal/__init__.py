@@ -60,7 +60,17 @@ from millstream.wal.directory import (
 )
 from millstream.wal.dump import DumpedEntry, DumpProblem, committed_kinds, dump, read_committed
 from millstream.wal.entry_format import SALT_BYTES, Entry
-from millstream.wal.errors import CorruptionError, JournalPoisoned, StorageError, SyncFailed, storage_error, sync_error
+from millstream.wal.errors import (
+    CorruptionError,
+    JournalPoisoned,
+    OutOfSpace,
+    StorageError,
+    SyncFailed,
+    is_out_of_space,
+    storage_error,
+    sync_error,
+    syncing,
+)
 from millstream.wal.filesystem import Buffer, File, Filesystem, OsFile, OsFilesystem, WriteWatch, sync_data
 from millstream.wal.journal import RUNNING_COMMITS_MAX, Commit, Journal, replace_journal
 from millstream.wal.limits import PROFILES, JournalLimits
@@ -85,6 +95,7 @@ __all__ = [
     "JournalPoisoned",
     "OsFile",
     "OsFilesystem",
+    "OutOfSpace",
     "StorageError",
     "SyncFailed",
     "WriteWatch",
@@ -93,6 +104,7 @@ __all__ = [
     "filesystem_type",
     "is_journal_file",
     "is_journal_leftover",
+    "is_out_of_space",
     "make_directory_durably",
     "read_atomic",
     "read_checked",
@@ -103,6 +115,7 @@ __all__ = [
     "sync_data",
     "sync_error",
     "sync_filesystem",
+    "syncing",
     "write_atomically",
     "write_checked",
     "write_range",

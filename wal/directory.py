@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 
-from millstream.wal.errors import storage_error
+from millstream.wal.errors import storage_error, syncing
 from millstream.wal.filesystem import BLOCK_BYTES, File, Filesystem
 from millstream.wal.linux import drop_cached_pages
 from millstream.wal.segment_file import SegmentFile, SegmentHeader
@@ -169,7 +169,8 @@ class JournalDirectory:
             sector = header.encode()
             file.write_durably([sector.ljust(BLOCK_BYTES, b"\0") if file.size() >= BLOCK_BYTES else sector], 0)
             self.filesystem.rename(source, path)
-            self.filesystem.sync_directory(self.path)
+            with syncing():
+                self.filesystem.sync_directory(self.path)
         except BaseException:
             file.close()
             raise

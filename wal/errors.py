@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import errno
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 
 class StorageError(Exception):
@@ -11,6 +13,14 @@ class StorageError(Exception):
 
 class CorruptionError(StorageError):
     """The content of a file differs from what was written."""
+
+
+class OutOfSpace(StorageError):
+    """The disk is full, or a quota is used up. The operation can be repeated when there is space."""
+
+
+class SyncError(OSError):
+    """The error of an operation that writes and syncs, if it is known to come from the sync."""
 
 
 class SyncFailed(StorageError):
@@ -43,6 +53,19 @@ _ADVICE = {
 _NOT_OPENED = frozenset({errno.EMFILE, errno.ENFILE})
 
 
+def is_out_of_space(error: OSError) -> bool:
+    return error.errno in (errno.ENOSPC, errno.EDQUOT)
+
+
+@contextmanager
+def syncing() -> Iterator[None]:
+    """Turns the `OSError` of the block into a `SyncError`."""
+    try:
+        yield
+    except OSError as error:
+        raise SyncError(*error.args) from error
+
+
 def sync_error(error: OSError, action: str, path: str) -> StorageError:
     """Translate an `OSError` from a sync. Returns `SyncFailed` unless the sync was never attempted."""
     if error.errno in _NOT_OPENED:
@@ -57,4 +80,5 @@ def storage_error(error: OSError, action: str, path: str) -> StorageError:
     """
     name = errno.errorcode.get(error.errno or 0, "unknown error")
     advice = _ADVICE.get(error.errno or 0, "check the system log")
-    return StorageError(f"cannot {action} {path}: {error.strerror or error} ({name}); {advice}")
+    kind = OutOfSpace if is_out_of_space(error) and not isinstance(error, SyncError) else StorageError
+    return kind(f"cannot {action} {path}: {error.strerror or error} ({name}); {advice}")

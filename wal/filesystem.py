@@ -21,6 +21,7 @@ import os
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from millstream.wal.errors import syncing
 from millstream.wal.linux import IS_LINUX, MappedFile, filesystem_type
 
 try:
@@ -104,7 +105,7 @@ class File(Protocol):
     def write_durably(self, buffers: Sequence[Buffer], position: int) -> int:
         """Write all buffers at `position` and return when they are durable. Returns the number of bytes written.
 
-        Earlier writes to this file are not necessarily durable on return.
+        Earlier writes to this file are not necessarily durable on return. A separate sync that fails raises SyncError.
         """
         ...
 
@@ -234,7 +235,8 @@ class OsFile:
             self._durably_flag = _WRITE_DURABLY_FLAG if filesystem_type(self._fd) in _HONOUR_THE_FLAG else 0
         if not self._durably_flag or len(buffers) > BUFFERS_PER_WRITE_MAX:
             self._write_all(buffers, position)
-            sync_data(self._fd)
+            with syncing():
+                sync_data(self._fd)
             return
         try:
             done = os.pwritev(self._fd, buffers, position, self._durably_flag)
@@ -246,7 +248,8 @@ class OsFile:
             return
         if done < total:
             self._write_rest(buffers, position, done, total)
-            sync_data(self._fd)
+            with syncing():
+                sync_data(self._fd)
 
     def _write_all(self, buffers: Sequence[Buffer], position: int) -> int:
         written = 0

@@ -11,6 +11,7 @@ Failures, recoveries and ticks go in. Health, the report to the controller, the 
 | REMOVED_FILES | the replica | a restart | the same, after it has saved them |
 | REFUSING_DISK | all | a test write | never |
 | HANGING_DISK | all | an answer | never |
+| FULL_JOURNAL | all | the commit that waits for space | never |
 | JOURNAL | all | a restart | if the controller confirms it |
 | METADATA_LOG | all | a restart | at once, unless it is the only broker |
 
@@ -48,6 +49,7 @@ class Cause(Enum):
     REMOVED_FILES = auto()
     REFUSING_DISK = auto()
     HANGING_DISK = auto()
+    FULL_JOURNAL = auto()
     JOURNAL = auto()
     METADATA_LOG = auto()
 
@@ -137,7 +139,7 @@ class StorageFailures:
     @property
     def refusal(self) -> str:
         """Why no partition may even try to append, or "". No commit would end, so the request would wait forever."""
-        return self.reason(*_FINAL, Cause.HANGING_DISK)
+        return self.reason(*_FINAL, Cause.FULL_JOURNAL, Cause.HANGING_DISK)
 
     def report(self, disk: DiskReport, is_replicated: Callable[[TopicIdPartition], bool]) -> DiskReport:
         """Add to `disk` what the controller must know. It can do nothing for a partition with one replica."""
@@ -166,7 +168,7 @@ class StorageFailures:
 
     @property
     def _has_failed_disk(self) -> bool:
-        return bool(self.reason(*_FINAL, Cause.REFUSING_DISK))
+        return bool(self.reason(*_FINAL, Cause.FULL_JOURNAL, Cause.REFUSING_DISK))
 
     def _awaiting_restart(self) -> Iterator[tuple[Failure, int]]:
         if Cause.JOURNAL in self._of_node:

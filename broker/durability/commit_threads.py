@@ -4,6 +4,8 @@ The event loop begins and ends every commit, and a thread only writes it. So the
 compete with the event loop for the GIL. No entry is left behind, because the end of a commit begins the next one.
 
 A small commit that runs alone and is a single system call goes to the `NativeWriter` instead, if there is one.
+
+A commit that lacks space is repeated until the stop. Its requests are refused meanwhile (`Cause.FULL_JOURNAL`).
 """
 
 from __future__ import annotations
@@ -17,10 +19,11 @@ from functools import partial
 
 from millstream.broker.durability.commit_way import CommitWay
 from millstream.broker.durability.sync_overlap import SPACING_S_MIN
+from millstream.broker.platform.disk_reserve import SPACE_RETRY_S
 from millstream.broker.platform.native_writer import NativeWriter
 from millstream.broker.platform.platform import Platform, Worker, WorkerThread
 from millstream.broker.platform.volume import Volume
-from millstream.wal import Commit, Journal, StorageError
+from millstream.wal import Commit, Journal, OutOfSpace, StorageError, is_out_of_space
 
 logger = logging.getLogger(__name__)
 
@@ -36,6 +39,7 @@ class CommitActivity:
     # Two counters that only grow.
     appended_bytes: int = 0
     ended_count: int = 0
+    lacks_space: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -46,6 +50,8 @@ class _Writer:
     # The event loop sets it, and the thread clears it when it takes the commit.
     commit: Commit | None = None
     is_writing: bool = False
+    # Its commit has found the disk full, and the reserve has not helped.
+    lacks_space: bool = False
     began_alone: bool = True
     # `CommitThreads.appended_bytes` when the commit began.
     appended_bytes: int = 0
@@ -68,6 +74,7 @@ class CommitThreads:
         before_commit: Callable[[], None],
         on_committed: Callable[[int], object],
         on_failure: Callable[[StorageError], object],
+        on_out_of_space: Callable[[OutOfSpace], None],
         on_timed: Callable[[float], None] | None,
     ) -> None:
         self._journal = journal
@@ -78,6 +85,7 @@ class CommitThreads:
         self._before_commit = before_commit
         self._on_committed = on_committed
         self._on_failure = on_failure
+        self._on_out_of_space = on_out_of_space
         self._on_timed = on_timed
         self._new_worker = partial(platform.new_worker, "journal-committer")
         self._writers = [_Writer(self._new_worker())]
@@ -116,6 +124,9 @@ class CommitThreads:
             writer.worker.stop()
         self._end_written()
         try:
+            while self._journal.lacks_space:
+                self._journal.commit()
+                self._running_count -= 1
             while self._journal.has_queued and not self._running_count:  # one is left only after a failure
                 self._journal.commit()
         except Exception as error:  # noqa: BLE001 - see `_fail`
@@ -129,7 +140,8 @@ class CommitThreads:
             ended_count += 1
         waiting_ms = int(1000 * (self._now_s() - self._waiting_since_s)) if writing else 0
         running_bytes = max(writing, default=0) - self._committed_bytes
-        return CommitActivity(max(waiting_ms, 0), max(running_bytes, 0), self.appended_bytes, ended_count)
+        lacks_space = any(writer.lacks_space for writer in self._writers)
+        return CommitActivity(max(waiting_ms, 0), max(running_bytes, 0), self.appended_bytes, ended_count, lacks_space)
 
     def _writing(self) -> list[_Writer]:
         writing = [writer for writer in self._writers if writer.is_writing]
@@ -200,6 +212,9 @@ class CommitThreads:
         writer.commit, writer.is_writing = None, True
         try:
             self._journal.write_commit(commit)
+        except OutOfSpace as error:
+            self._loop.call_soon_threadsafe(self._wait_for_space, writer, commit, error)
+            return True
         except Exception as error:  # noqa: BLE001 - see `_fail`
             self._fail(error)
             return False
@@ -211,10 +226,20 @@ class CommitThreads:
         self._loop.call_soon_threadsafe(self._end_written)
         return True
 
+    def _wait_for_space(self, writer: _Writer, commit: Commit, error: OutOfSpace) -> None:
+        writer.lacks_space = True
+        self._on_out_of_space(error)
+        self._loop.call_later(SPACE_RETRY_S, self._repeat, writer, commit)
+
+    def _repeat(self, writer: _Writer, commit: Commit) -> None:
+        if not self._has_ended:
+            writer.commit = commit
+            writer.worker.wake()
+
     def _native_write_ended(self, error: OSError | None, is_whole: bool, took_s: float) -> None:
         assert self._delegated is not None
         (writer, commit), self._delegated = self._delegated, None
-        if error is not None and not self._journal.may_repeat(error, commit.size_bytes):
+        if error is not None and not is_out_of_space(error):
             self._fail(self._journal.write_failed(error))
         elif is_whole and error is None:
             if self._running_count > 1:
@@ -237,6 +262,7 @@ class CommitThreads:
         except Exception as error:  # noqa: BLE001 - see `_fail`
             self._fail(error)
             return
+        writer.lacks_space = False
         self._idle.append(writer)
         self._running_count -= 1
         self._ended_count += 1

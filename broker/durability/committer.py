@@ -61,7 +61,7 @@ class Committer:
     """`flush=commit`: an entry may be acknowledged after the group commit that contains it.
 
     A storage failure is final. `on_failure` is called, and the waiting callbacks never run. A sync is never repeated,
-    because the system may have dropped the data.
+    because the system may have dropped the data. A commit that only lacks space is no failure: it waits for space.
     """
 
     def __init__(
@@ -98,6 +98,7 @@ class Committer:
             before_commit=self._enqueue_collected,
             on_committed=partial(end_of_iteration.run, self._resume),
             on_failure=self._fail,
+            on_out_of_space=self._end_catch_up_waits,
             on_timed=on_timed,
         )
         self.activity = self._threads.activity
@@ -111,6 +112,14 @@ class Committer:
     @property
     def references(self) -> Committer:
         return self
+
+    @property
+    def lacks_space(self) -> bool:
+        return self.journal.lacks_space
+
+    def pending_bytes(self) -> int:
+        """The most that the journal must still write for the appended entries. Any thread."""
+        return self._collected_bytes + self.journal.pending_bytes()
 
     def start(self) -> None:
         self._threads.start()
@@ -243,10 +252,14 @@ class Committer:
         self.has_failed = True
         self._waiting.clear()
         self._collected.clear()
+        self._end_catch_up_waits(error)
+        self._on_failure(error)
+
+    def _end_catch_up_waits(self, error: StorageError) -> None:
+        """They must not wait for space, because their tasks also remove deleted files."""
         for caught_up in self._catch_up_waits:
             if not caught_up.done():
                 caught_up.set_exception(error)
-        self._on_failure(error)
 
 
 def resume(waiter: Callable[[], None]) -> None:

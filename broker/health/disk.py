@@ -11,7 +11,6 @@ whether it hangs.
 from __future__ import annotations
 
 import asyncio
-import errno
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
@@ -21,7 +20,7 @@ from millstream.broker.cluster import DiskActivity
 from millstream.broker.durability import CommitActivity
 from millstream.broker.platform.data_directory import PROBE_FILE
 from millstream.broker.platform.disk_reserve import DiskReserve
-from millstream.wal import Filesystem
+from millstream.wal import Filesystem, is_out_of_space
 
 # A disk with less free space than this counts as full: a usual client's largest produce request may not fit.
 FULL_BYTES = 1024 * 1024
@@ -32,8 +31,6 @@ NEARLY_FULL_BYTES = 10 * 1024 * 1024 * 1024
 ANSWER_TIMEOUT_S = 2.0
 # The pause between two checks of a disk that refuses writes.
 RECHECK_MS = 1000
-# The errors of a full disk: no space for data or for another file, or a quota that is used up.
-_NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT})
 _TRIED_FILE = ".write-check"
 _TRIED_BYTES = 64 * 1024
 _PROBE_BYTES = bytes(512)
@@ -106,6 +103,10 @@ class Disk:
             self._begin_check()
         return self._state.is_full or bool(self._state.refusal)
 
+    @property
+    def commit_lacks_space(self) -> bool:
+        return self._commits().lacks_space
+
     def activity(self, metadata_waits_ms: int) -> DiskActivity:
         """What the disk is doing. The result of a probe is returned once."""
         probe_ms = None
@@ -172,7 +173,7 @@ class Disk:
                 self._try_to_write()
                 self._has_failed = False
         except OSError as error:
-            if error.errno in _NO_SPACE:
+            if is_out_of_space(error):
                 return DiskState(free_bytes=0)
             return DiskState(refusal=error.strerror or str(error))
         return state

@@ -318,18 +318,15 @@ class RaftQuorum:
     def _require_space(self) -> None:
         """Raise KafkaError if this node is the only voter, and its disk is nearly full.
 
-        A failed write would stop the only controller, and the node could serve no reads either. With other voters there
-        is no check, because they take over."""
+        The change would wait for space, and hold up all later ones. With other voters there is no check, because they
+        take over."""
         if len(self.configuration.voters) > 1:
             return
         try:
             free_bytes = self._filesystem.free_bytes(self._directory)
-            if free_bytes < FREE_BYTES_MIN:
-                self._make_room(0)
-                free_bytes = self._filesystem.free_bytes(self._directory)
         except OSError:
             return  # the write that follows will report the disk error
-        if free_bytes < FREE_BYTES_MIN:
+        if free_bytes < FREE_BYTES_MIN and not self._make_room(FREE_BYTES_MIN):
             raise KafkaError(
                 ErrorCode.KAFKA_STORAGE_ERROR,
                 f"the disk of {self._directory} is full, so topics and settings cannot change: free disk space",

@@ -5,7 +5,9 @@
 
 Readies that arrive while the worker is busy are staged and share its next sync: a group commit without a timer. A Ready
 without data for the disk is processed at once, unless others are waiting before it. Processing starts in the next
-iteration of the event loop, so that everything that arrives in one iteration shares a Ready. A disk error is final.
+iteration of the event loop, so that everything that arrives in one iteration shares a Ready.
+
+A write that lacks space is repeated, and counts as one long write. Any other disk error is final.
 
 A write that takes longer than STALLED_S does not hold up what the other voters have committed: the node applies that
 without its disk. So it still learns of new leaders, and tells its clients.
@@ -25,8 +27,9 @@ from functools import partial
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log.log_storage import LogStorage
 from millstream.broker.metadata_log.snapshot_file import Snapshot, snapshot_of
+from millstream.broker.platform.disk_reserve import SPACE_RETRY_S
 from millstream.raft import Message, RaftNode, Ready
-from millstream.wal import StorageError
+from millstream.wal import OutOfSpace, StorageError
 
 # How many Readies (batches of the Raft core's output) may wait for the disk. Further changes collect in the core.
 READIES_PENDING_MAX = 256
@@ -63,6 +66,7 @@ class ReadyLoop:
         self._pending_count = 0
         self._writing: asyncio.Future[None] | None = None
         self.has_stopped = False
+        self.lacks_space = False
         # Whether entries may be applied before they are durable here, and whether the running write is that late.
         self.may_bypass_disk = False
         self._is_stalled = False
@@ -128,20 +132,36 @@ class ReadyLoop:
         writing = self._loop.run_in_executor(self._worker, partial(_write_all, self._storage, staged))
         self._writing = writing
         writing.add_done_callback(partial(self._written, staged))
-        if self.may_bypass_disk:
+        if self.may_bypass_disk and not self.lacks_space:
             self._write_began_s = self._loop.time()
             self._stall_timer = self._loop.call_later(STALLED_S, self._stalled)
+
+    def _wait_for_space(self, staged: deque[_Staged], error: OutOfSpace) -> None:
+        if not self.lacks_space:
+            logger.error("the metadata log waits for disk space: %s", error)
+        self.lacks_space = True
+        # Later Readies join the next attempt, because it commits their entries, too.
+        self._staged = staged + self._staged
+        self._loop.call_later(SPACE_RETRY_S, self._repeat)
+
+    def _repeat(self) -> None:
+        self._writing = None
+        if not self.has_stopped:
+            self._write()
 
     def _stalled(self) -> None:
         self._is_stalled = True
         self.schedule()
 
     def _written(self, staged: deque[_Staged], writing: asyncio.Future[None]) -> None:
-        self._writing = None
+        error = writing.exception()
+        if isinstance(error, OutOfSpace):
+            self._wait_for_space(staged, error)
+            return
+        self._writing, self.lacks_space = None, False
         was_stalled, self._is_stalled = self._is_stalled, False
         if self._stall_timer is not None:
             self._stall_timer.cancel()
-        error = writing.exception()
         if error is not None:
             self._fail(error)
             return
@@ -250,7 +270,7 @@ class SnapshotTaker:
             taken.append(snapshot)
 
         await self._readies.in_worker(take)
-        if self._readies.has_stopped or index <= self._storage.snapshot().index:
+        if self._readies.has_stopped or self._readies.lacks_space or index <= self._storage.snapshot().index:
             return
         below = self._storage.install_own(taken[0])
         self._node.compacted()

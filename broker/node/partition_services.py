@@ -58,6 +58,7 @@ class PartitionServices:
             volume=storage.logs.disk.volume,
             on_timed=on_commit,
         )
+        storage.logs.disk.reserve.keep_room_for(self.committer)
         self._directory_sync = LogDirectorySync(core.platform.filesystem, loop=loop)
         self._checkpoint_writes = WorkerQueue("checkpoint-files", loop=loop)
         self._truncation_queue = TruncationQueue(core.platform.filesystem, loop=loop)

@@ -59,6 +59,7 @@ class StorageWatch:
         """Its cost depends on the number of failures, not on that of the partitions."""
         self._failures.tick(self._core.ticker.period_ms)
         self._observe(Cause.REFUSING_DISK, "the disk refuses writes" if self._disk.refuses_writes() else "")
+        self._observe(Cause.FULL_JOURNAL, "the disk of this broker is full" if self._disk.commit_lacks_space else "")
         self._observe_offline_logs()
         self._observe_recoveries()
         former, self._reported = self._reported, self._failures.report(DiskReport(), self._is_replicated)

@@ -7,6 +7,7 @@ several logs together. Only the truncation itself runs on the event loop, becaus
 The checkpoint files have lines for all logs, so they are written once for all truncations that wait.
 
 A truncation is queued again if it needs another round, or if a swap of segments or a checkpoint is in its way.
+On a full disk, the queue waits for space.
 
 `Partition.is_truncating` is true until the truncation is durable. Until then the partition does not append and cannot
 become the leader.
@@ -22,7 +23,8 @@ from functools import partial
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.log import Disk, Truncation, prepare_together, sync_together
 from millstream.broker.partition.partition import Partition
-from millstream.wal import Filesystem, StorageError
+from millstream.broker.platform.disk_reserve import SPACE_RETRY_S
+from millstream.wal import Filesystem, OutOfSpace, StorageError
 
 # How many logs are truncated in one event-loop iteration.
 TOGETHER_MAX = 20
@@ -37,7 +39,7 @@ class TruncationQueue:
         self._filesystem = filesystem
         self._waiting: _Queued = []
         self._drainer = Drainer("truncations", self._drain, loop=loop)
-        self._is_stopped = False
+        self._is_stopping = self._is_stopped = False
 
     def add(self, partition: Partition, steps: Truncation) -> None:
         """Queue the truncation of `partition`'s log. The partition is notified of the result."""
@@ -55,6 +57,7 @@ class TruncationQueue:
 
     async def stop(self) -> None:
         """Finish all truncations. Later ones are made immediately by `add`."""
+        self._is_stopping = True
         await self.settled()
         self._is_stopped = True
 
@@ -63,7 +66,7 @@ class TruncationQueue:
             waiting, self._waiting = self._waiting, []
             made: _Queued = []
             for batch, together in _batches(waiting):
-                errors = await in_worker(self._prepare, batch, together)
+                errors = await self._with_space(self._prepare, batch, together)
                 batch = [item for item, error in zip(batch, errors, strict=True) if _may_continue(item[0], error)]
                 for partition, steps in batch:
                     if partition.log.segments.is_swapping or not steps.is_prepared:
@@ -71,7 +74,7 @@ class TruncationQueue:
                     elif _truncate(partition, steps):
                         made.append((partition, steps))
             for batch, together in _batches(made):
-                errors = await in_worker(self._sync, batch, together)
+                errors = await self._with_space(self._sync, batch, together)
                 for (partition, steps), error in zip(batch, errors, strict=True):
                     if not _may_continue(partition, error):
                         continue
@@ -79,6 +82,19 @@ class TruncationQueue:
                         partition.truncation_synced()
                     else:
                         self.add(partition, steps)
+
+    async def _with_space(
+        self, step: Callable[[_Queued, _Queued], list[StorageError | None]], batch: _Queued, together: _Queued
+    ) -> list[StorageError | None]:
+        """Run `step` on the worker thread, and repeat it for each truncation that lacks space."""
+        errors = await in_worker(step, batch, together)
+        for index, item in enumerate(batch):
+            log = item[0].log
+            while isinstance(errors[index], OutOfSpace) and log.is_open and not self._is_stopping:
+                log.disk.reserve.release()
+                await asyncio.sleep(SPACE_RETRY_S)
+                [errors[index]] = await in_worker(step, [item], [])
+        return errors
 
     def _prepare(self, batch: _Queued, together: _Queued) -> list[StorageError | None]:
         """Runs on the worker thread. Returns the error of each truncation in `batch`, or None."""
@@ -124,6 +140,8 @@ def _run(step: Callable[[Disk], None], disk: Disk) -> StorageError | None:
 
 
 def _truncate(partition: Partition, steps: Truncation) -> bool:
+    if steps.restarts:
+        partition.log.disk.reserve.release()  # a full disk needs room for the new segment
     try:
         steps.make()
     except StorageError as error:

@@ -5,6 +5,10 @@
 On a full disk, the node shrinks this file to get free space. From then on, it refuses the records of clients, which
 would use up that space at once. It accepts them again when the file can grow back to its full size and still leave
 that much space free.
+
+Records reach their segments before the WAL gets its copies. So a write to a segment is admitted only if the disk also
+has room for all copies that are pending. Few bytes are admitted without a measurement, and the reserve covers those.
+If another program takes the space, the commit waits for it, and no record is admitted meanwhile.
 """
 
 from __future__ import annotations
@@ -14,6 +18,7 @@ import logging
 import os
 import threading
 from contextlib import suppress
+from typing import Protocol
 
 from millstream.broker.platform.data_directory import disk_space
 from millstream.wal import filesystem_type, sync_filesystem
@@ -30,6 +35,17 @@ RESERVE_PARTS = 4
 PART_BYTES_MIN = 512 * 1024
 # Internal topics leave one part divided by this to the journal and the metadata log.
 LOGS_DIVISOR = 4
+# The pause before a write that lacked space is repeated.
+SPACE_RETRY_S = 0.1
+
+
+class PendingCopies(Protocol):
+    """The WAL, as far as it needs space. Any thread may ask."""
+
+    @property
+    def lacks_space(self) -> bool: ...
+
+    def pending_bytes(self) -> int: ...
 
 
 class DiskReserve:
@@ -41,6 +57,23 @@ class DiskReserve:
         self._bytes_max = bytes_max
         self._lock = threading.Lock()
         self.is_in_use = False
+        self._copies: PendingCopies | None = None
+        # What may be written before the next measurement.
+        self._unmeasured_bytes = 0
+        # The free bytes that even root could not use when the disk was full, see `_usable_bytes`.
+        self._unusable_bytes: int | None = None
+
+    def keep_room_for(self, copies: PendingCopies) -> None:
+        """Call it after the replay of the journal, whose records need no copies."""
+        self._copies = copies
+
+    @property
+    def _pending_bytes(self) -> int:
+        return 0 if self._copies is None else self._copies.pending_bytes()
+
+    @property
+    def _is_commit_waiting(self) -> bool:
+        return self._copies is not None and self._copies.lacks_space
 
     @property
     def _wanted_bytes(self) -> int:
@@ -74,21 +107,32 @@ class DiskReserve:
         with self._lock:
             was_in_use, self.is_in_use = self.is_in_use, self.is_in_use or self.kept_bytes > 0
             # Clients are refused before the space is free, or they would take it.
-            has_released = self._release(keep_bytes=self._part_bytes, more_bytes=size_bytes)
-            if has_released and not was_in_use:
+            is_full = self._release(keep_bytes=self._part_bytes, more_bytes=size_bytes) or self._is_commit_waiting
+            if is_full and not was_in_use:
                 self._warn()
-            self.is_in_use = was_in_use or has_released
-            return self.is_in_use and self._has_usable(size_bytes)
+            self.is_in_use = was_in_use or is_full
+            return self.is_in_use and self._bytes_max > 0 and self._usable_bytes() >= size_bytes
 
-    def _has_usable(self, size_bytes: int) -> bool:
-        with suppress(OSError):
-            return disk_space(self._directory).usable_bytes >= size_bytes
-        return False
+    def _usable_bytes(self) -> int:
+        """The free space, or -1 if it is unknown.
+
+        ext4 reserves blocks for root, and reports none of them as available, whatever the reserve has released.
+        So for root, the space that has become free since the disk was fullest counts, too."""
+        try:
+            stat = os.statvfs(self._directory)
+        except OSError:
+            return -1
+        if stat.f_bavail or os.geteuid():
+            self._unusable_bytes = None
+            return stat.f_bavail * stat.f_frsize
+        free_bytes, known_bytes = stat.f_bfree * stat.f_frsize, self._unusable_bytes
+        unusable_bytes = self._unusable_bytes = free_bytes if known_bytes is None else min(known_bytes, free_bytes)
+        return free_bytes - unusable_bytes
 
     def _release(self, *, keep_bytes: int, more_bytes: int = 0) -> bool:
         with suppress(OSError):
             kept_bytes, wanted_bytes = self.kept_bytes, self._part_bytes + more_bytes
-            missing_bytes = wanted_bytes - disk_space(self._directory).usable_bytes if kept_bytes else 0
+            missing_bytes = wanted_bytes - self._usable_bytes() if kept_bytes else 0
             if missing_bytes > 0 and kept_bytes > keep_bytes:
                 _shrink(self._path, max(keep_bytes, kept_bytes - missing_bytes))
                 return True
@@ -98,29 +142,43 @@ class DiskReserve:
         """Occupy the whole reserve if the disk has room for it. Otherwise set `is_in_use`."""
         with self._lock:
             wanted_bytes = self._wanted_bytes
-            if not wanted_bytes:
+            if not wanted_bytes or self._is_commit_waiting:
+                self._set_in_use(self._is_commit_waiting)
                 return
             missing_bytes = max(0, wanted_bytes - self.kept_bytes)
-            has_room = disk_space(self._directory).usable_bytes >= wanted_bytes + missing_bytes
+            has_room = disk_space(self._directory).usable_bytes >= wanted_bytes + missing_bytes + self._pending_bytes
             if has_room and missing_bytes:
                 with suppress(OSError):  # a quota, for example: the node then runs without a reserve
                     _occupy(self._path, wanted_bytes)
             self._set_in_use(not has_room)
 
-    def require_room(self) -> None:
-        """Try to restore the reserve. Raises OSError if the disk is still full.
+    def covers(self, size_bytes: int) -> bool:
+        """Count a write to a segment. If this returns False, it needs `require_room` or `require_rest`. Hot path."""
+        self._unmeasured_bytes -= size_bytes
+        return self._unmeasured_bytes >= 0 and not self.is_in_use
 
-        Call it before records are written while `is_in_use`."""
-        self.restore()
+    def require_room(self, size_bytes: int) -> None:
+        """Raise OSError unless the disk has room for the whole reserve, these records and their copy."""
         if self.is_in_use:
+            self.restore()
+        if self.is_in_use or not self._admit(size_bytes):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    def require_rest(self) -> None:
-        """Raise OSError if the free space is needed for the journal and the metadata log.
-
-        Call it before internal topics are written while `is_in_use`."""
-        if not self._has_usable(self._part_bytes // LOGS_DIVISOR):
+    def require_rest(self, size_bytes: int) -> None:
+        """Like `require_room`, for internal topics, which may use most of the space that the reserve has released."""
+        if self._is_commit_waiting or not self._admit(size_bytes):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    def _admit(self, size_bytes: int) -> bool:
+        part_bytes = self._part_bytes
+        if self._copies is not None and self._wanted_bytes:
+            pending_bytes = self._pending_bytes
+            if self._usable_bytes() < pending_bytes + 2 * size_bytes + part_bytes // LOGS_DIVISOR:
+                if not self.is_in_use:
+                    self.make_room(pending_bytes)
+                return False
+        self._unmeasured_bytes = part_bytes // 2
+        return True
 
     def _set_in_use(self, is_in_use: bool) -> None:
         if is_in_use and not self.is_in_use:

@@ -5,7 +5,7 @@ What happens when space is free again depends on the write that failed:
 - A segment: the partition accepts writes again at once.
 - Replaying the journal at a start: the partition is opened within seconds.
 - The journal (`flush=commit`, `flush=interval`): the write is repeated with space from the reserve. Without that,
-  writes fail until a restart.
+  it waits for space.
 """
 
 from __future__ import annotations
@@ -189,8 +189,9 @@ def test_journal_continues_with_the_reserve_when_it_is_the_first_to_find_the_dis
         producer.check(wire)
 
 
-def test_requests_get_a_response_when_the_journal_has_failed(small_disk: SmallDisk, start_broker: StartBroker) -> None:
-    """DeleteRecords must not wait for the failed journal. Deleting a topic must not affect the metadata log."""
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("ends_with", ["space", "stop"])
+def test_commit_waits_for_space_when_the_reserve_is_gone(small_disk, start_broker, ends_with) -> None:
     broker = start_on(small_disk, start_broker, "commit", checkpoint_interval_ms=3_600_000)
     with Wire(broker.bootstrap) as wire:
         wire.create_topic("t", 2)
@@ -199,11 +200,32 @@ def test_requests_get_a_response_when_the_journal_has_failed(small_disk: SmallDi
         os.truncate(small_disk.path / "data" / RESERVE_FILE, 0)
         small_disk.fill()
         # These records fit into the last page of the segment. Each commit needs more of the journal.
-        while producer.send(0, value_bytes=10) is ErrorCode.NONE:
+        while (code := producer.send(0, value_bytes=10)) is ErrorCode.NONE:
             continue
+        assert code is ErrorCode.KAFKA_STORAGE_ERROR
+        assert "STORAGE FAILED" not in broker.log_text()
+        if ends_with == "stop":
+            assert broker.stop() == 1
         small_disk.free()
-        # Free space does not help a journal that has failed.
-        assert "STORAGE FAILED" in broker.log_text()
+        if ends_with == "space":
+            wait_until(lambda: producer.send(0) is ErrorCode.NONE, "writes resume")
+    broker.kill()
+    with Wire(broker.start().bootstrap) as wire:
+        producer.check(wire)
+
+
+@pytest.mark.exhaustive
+def test_requests_get_a_response_when_the_journal_has_failed(small_disk: SmallDisk, start_broker: StartBroker) -> None:
+    """DeleteRecords must not wait for the failed journal. Deleting a topic must not affect the metadata log."""
+    broker = start_on(small_disk, start_broker, "commit", checkpoint_interval_ms=3_600_000)
+    with Wire(broker.bootstrap) as wire:
+        wire.create_topic("t", 2)
+        producer = Producer(wire)
+        assert producer.send(0) is ErrorCode.NONE
+        active = max((small_disk.path / "data" / "journal").glob("*.wal"))
+        moved = active.rename(small_disk.path / "moved")
+        wait_until(lambda: "STORAGE FAILED" in broker.log_text(), "the node misses its journal")
+        moved.rename(active)
 
         asked = DeleteRecordsTopic(name="t", partitions=[DeleteRecordsPartition(partition_index=0, offset=1)])
         deleted = wire.call(DeleteRecordsRequest(topics=[asked], timeout_ms=1000), 2)

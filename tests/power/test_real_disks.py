@@ -93,6 +93,19 @@ def test_sync_fails_when_another_program_has_seen_the_write_back_error(tmp_path,
                 disk.sync(path)
 
 
+def test_reserve_makes_room_when_root_has_filled_the_reserved_blocks_of_ext4(tmp_path):
+    require("ext4")
+    with loop_disk(tmp_path / "disk", "ext4") as disk:
+        reserve = DiskReserve(str(disk.path))
+        reserve.restore()
+        disk.fill()
+
+        assert all(reserve.make_room(100_000) for _ in range(5))
+
+        (disk.path / "file").write_bytes(bytes(100_000))
+        assert reserve.kept_bytes >= RESERVE_BYTES_MAX // 2
+
+
 @pytest.mark.parametrize("filesystem", ["btrfs", "xfs"])
 def test_reserve_makes_room_more_than_once_when_the_disk_is_full(tmp_path, filesystem):
     require(filesystem)

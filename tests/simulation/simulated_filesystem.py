@@ -22,7 +22,7 @@ import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from millstream.wal import Buffer
+from millstream.wal import Buffer, syncing
 from simulation.simulated_content import SimulatedContent
 from simulation.simulated_names import SimulatedDirectory, SimulatedNames, os_error
 
@@ -82,9 +82,10 @@ class SimulatedFile:
 
     def write_durably(self, buffers: Sequence[Buffer], position: int) -> int:
         written = self._filesystem.write(self._path, self._content, b"".join(buffers), position)
-        self._filesystem.sync(self._path, self._content)
-        self._content.sync_range(position, written)
-        self.check()
+        with syncing():
+            self._filesystem.sync(self._path, self._content)
+            self._content.sync_range(position, written)
+            self.check()
         return written
 
     def truncate(self, size: int) -> None:

@@ -90,11 +90,11 @@ def test_node_stops_leading_at_once_when_it_cannot_write_metadata() -> None:
     world.close()
 
 
-def test_another_node_becomes_the_controller_at_once_when_the_disk_of_the_active_one_is_full() -> None:
+def test_another_node_becomes_the_controller_at_once_when_the_disk_of_the_active_one_fails() -> None:
     """The process still runs, and its connections are open. So no other node notices that by itself."""
     cluster = cluster_with_topic()
     world, controller = cluster.world, controller_of(cluster)
-    controller.machine.disk.fail("write", errno.ENOSPC, path_part="metadata", times=-1)
+    controller.machine.disk.fail("write", errno.EIO, path_part="metadata", times=-1)
     others = [broker for broker in cluster.brokers.values() if broker is not controller]
     client = world.machine("client").start_process()
     client.spawn(admin_create_topic(cluster.bootstrap[controller.node_id - 1], "another", 1, 3))

@@ -9,6 +9,7 @@ from support.exhaustive import mostly_exhaustive
 
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from simulation.clients import admin_create_topic
 from simulation.test_cluster_scenarios import TOPIC
 from simulation.test_sick_disks import Scene
 
@@ -176,3 +177,23 @@ def test_node_with_a_failed_journal_runs_while_it_has_the_last_replica_in_sync(s
     free(scene)
     scene.until(lambda: not last.is_running, 15)
     scene.assert_writable()
+
+
+@pytest.mark.parametrize("path_part", mostly_exhaustive(["", "journal", "metadata"]))
+@pytest.mark.parametrize("which", mostly_exhaustive(["controller", "follower", "all"]))
+def test_nodes_return_without_a_restart_when_their_logs_have_lacked_space(scene, which, path_part):
+    full = scene.brokers if which == "all" else [getattr(scene, which)]
+    for broker in full:
+        broker.machine.disk.fail("write", errno.ENOSPC, path_part=path_part, times=-1)
+    scene.keep_producing()
+    scene.client.spawn(admin_create_topic(scene.cluster.bootstrap[scene.third.node_id - 1], "another", 1, 1))
+
+    scene.world.run_for(9)
+    if which != "all":
+        scene.assert_writable()
+    free(scene)
+
+    scene.world.run_for(3)
+    scene.until(lambda: all(len(each.isr) == 3 for each in scene.partitions()), 60)
+    scene.assert_writable()
+    assert not any(broker.failure for broker in scene.brokers)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from millstream.wal import Journal, JournalLimits, JournalPoisoned, OsFilesystem, StorageError
+from millstream.wal import Journal, JournalLimits, OsFilesystem, OutOfSpace, StorageError
 
 pytestmark = pytest.mark.slow
 
@@ -38,7 +38,7 @@ def test_acknowledged_entries_are_kept_when_the_disk_is_full(small_disk: Path) -
         while True:
             journal.enqueue(1, [b"%d:" % (committed + 1), bytes(30_000)])
             committed = journal.commit()
-    with pytest.raises(JournalPoisoned):
+    with pytest.raises(OutOfSpace):
         journal.commit()
     journal.close()
     assert committed > 20

@@ -7,11 +7,10 @@ import errno
 import pytest
 from simulation import SimulatedFilesystem
 
-from millstream.wal import Journal, JournalLimits, JournalPoisoned, StorageError
+from millstream.wal import Journal, JournalLimits, JournalPoisoned, OutOfSpace, StorageError
 
 TINY = JournalLimits(commit_bytes_max=4096, commit_entries_max=8, segment_bytes=4096, spare_segments_max=1)
 FAILURES = [
-    ("write", errno.ENOSPC, "No space left on device .ENOSPC.; free space"),
     ("write", errno.EIO, "EIO.*disk reports a hardware error"),
     ("datasync", errno.EIO, "EIO"),
     ("datasync", errno.ENOSPC, "ENOSPC"),
@@ -19,8 +18,8 @@ FAILURES = [
 ]
 ROLL_FAILURES = [
     ("create", errno.EMFILE, "limit on open files"),
-    ("create", errno.ENOSPC, "free space"),
-    ("write", errno.ENOSPC, "free space"),
+    ("datasync", errno.ENOSPC, "free space"),
+    ("sync_directory", errno.ENOSPC, "free space"),
     ("datasync", errno.EIO, "EIO"),
     ("rename", errno.EROFS, "read-only"),
     ("sync_directory", errno.EIO, "EIO"),
@@ -65,6 +64,31 @@ def test_journal_stays_poisoned_when_the_disk_works_again(operation: str, error:
     with pytest.raises(JournalPoisoned):
         journal.enqueue(1, [b"later"])
     assert journal.durable_sequence == 2
+
+
+@pytest.mark.parametrize("error", [errno.ENOSPC, errno.EDQUOT])
+@pytest.mark.parametrize(("count", "operation"), [(1, "write"), (3, "write"), (3, "create"), (3, "rename")])
+@pytest.mark.parametrize("is_reference", [False, True])
+def test_commit_that_lacked_space_is_repeated_before_later_entries(count, operation, error, is_reference) -> None:
+    disk = SimulatedFilesystem()
+    journal = journal_with(disk, count)
+    if is_reference:
+        journal.enqueue_reference(1, [bytes(600)], lambda: None, 1000)
+    else:
+        journal.enqueue(1, [bytes(600)])
+    disk.fail(operation, error, times=2)
+    for _ in range(2):
+        with pytest.raises(OutOfSpace, match="cannot write the journal"):
+            journal.commit()
+        journal.enqueue(1, [b"later"])
+    assert journal.lacks_space
+    assert journal.durable_sequence == count
+
+    assert [journal.commit(), journal.commit()] == [count + 1, count + 3]
+
+    assert not journal.lacks_space
+    assert journal.has_references == is_reference
+    assert recovered_sequences(disk.power_loss()) == list(range(1, count + 4))
 
 
 def test_queued_entries_are_not_written_when_an_earlier_commit_failed() -> None:

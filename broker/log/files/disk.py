@@ -29,6 +29,7 @@ from millstream.wal import (
     File,
     Filesystem,
     SyncFailed,
+    is_out_of_space,
     make_directory_durably,
     storage_error,
     sync_error,
@@ -215,8 +216,9 @@ class Disk:
     def append(self, path: str, buffers: Sequence[Buffer]) -> int:
         """Append to `path` and create it if it does not exist. Returns the number of bytes written."""
         try:
-            if self.reserve.is_in_use and path.endswith(".log"):
-                _require_room(self.reserve, path)
+            size_bytes = len(buffers[0]) if len(buffers) == 1 else sum(map(len, buffers))
+            if not self.reserve.covers(size_bytes) and path.endswith(".log"):
+                _require_room(self.reserve, path, size_bytes)
             file = self._file(path, True)  # hot path: `_change` without its calls
             written = self._writers.get(path) or self._attach(path, file)
             try:
@@ -363,7 +365,13 @@ class Disk:
         self._discard(source)
         self._discard(target)
         try:
-            self.filesystem.rename(source, target)
+            try:
+                self.filesystem.rename(source, target)
+            except OSError as error:
+                if not is_out_of_space(error):
+                    raise
+                self.reserve.release()  # a name may need space, too, and a swap of segments cannot end halfway
+                self.filesystem.rename(source, target)
         except OSError as error:
             raise storage_error(error, "rename", source) from error
 
@@ -559,14 +567,14 @@ class LogDisk(Disk):
         self._files, self._files_in, self._written, self._writers = OrderedDict(), {}, {}, {}
 
 
-def _require_room(reserve: DiskReserve, path: str) -> None:
+def _require_room(reserve: DiskReserve, path: str, size_bytes: int) -> None:
     """Raise OSError if the segment at `path` must not grow on a full disk.
 
     Internal topics may still grow for a while, because consumer groups must write to them to keep consuming."""
     if parent_of(path).rpartition("/")[2].startswith("__"):
-        reserve.require_rest()
+        reserve.require_rest(size_bytes)
     else:
-        reserve.require_room()
+        reserve.require_room(size_bytes)
 
 
 def parent_of(path: str) -> str:

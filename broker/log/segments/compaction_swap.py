@@ -83,6 +83,7 @@ def swap_segment(segments: LogSegments, old: list[Segment]) -> WorkerSteps[str]:
     assert segments.is_swapping, "nothing else may remove these segments"
     directory, first, kept_path = segments.directory, old[0], ""
     worker_disk, log_path = Disk(segments.disk.filesystem, 2), first.log_path
+    worker_disk.reserve = segments.disk.reserve
     yield partial(begin_swap, worker_disk, directory, first.base_offset)
     if first.damage:
         kept_path = _name_for_damaged(segments.disk, log_path)

@@ -43,6 +43,7 @@ class Node:
             before_commit=int,
             on_committed=int,
             on_failure=print,
+            on_out_of_space=lambda error: None,
             on_timed=None,
         )
         self.disk = Disk(

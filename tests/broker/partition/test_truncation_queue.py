@@ -6,10 +6,13 @@ import asyncio
 import errno
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
+import pytest
+from support.groups.loop import VirtualTimeLoop
 from support.log.batches import NOW_MS, batch
+from support.log.logs import LogOnDisk
 from support.processes.partition_host import StandaloneHost
 
 from millstream.broker.durability import PageCache
@@ -194,3 +197,28 @@ def test_truncation_runs_immediately_when_the_queue_is_stopped(tmp_path: Path) -
             assert partition.log.log_end_offset == KEPT and partition.is_stored
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("has_space", [True, False], ids=["space", "stop"])
+def test_truncation_waits_on_a_full_disk(has_space: bool) -> None:
+    on_disk = LogOnDisk()
+    for _ in range(6):
+        on_disk.log.appender.append_as_leader(batch(b"v"), leader_epoch=1, now_ms=NOW_MS)
+    on_disk.log.write_out()
+    on_disk.logs.checkpoint(0)
+    with closing(VirtualTimeLoop()) as loop:
+        queue, host = TruncationQueue(on_disk.disk, loop=loop), Host(PageCache(loop=loop), lambda partition: None)
+        host.run = queue.add
+        partition = Partition(on_disk.log, host)
+        partition.follow(2, 5)
+        on_disk.disk.fail("write", errno.ENOSPC, times=-1)
+        truncate_to_leader(partition, 1, KEPT, leader_high_watermark=KEPT)
+        loop.advance(1000)
+        assert partition.is_truncating
+        assert on_disk.log.is_open
+
+        if has_space:
+            on_disk.disk.forget_faults()
+        loop.run(queue.settled() if has_space else queue.stop())
+
+        assert (partition.is_stored, on_disk.log.log_end_offset) == (has_space, KEPT if has_space else 6)
