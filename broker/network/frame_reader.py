@@ -31,6 +31,9 @@ FRAME_BYTES_MIN = 8
 LARGE_FRAME_BYTES_MIN = 512 * 1024
 # The receive buffer of a socket that may not grow. Linux doubles it, to the size with which sockets begin.
 FIXED_SOCKET_BYTES = 64 * 1024
+# With a quota of at most this many bytes per second, the receive buffer does not grow. Requests would time out in it,
+# and be stored twice. A buffer that has grown is never shrunk: the kernel would drop packets, and the sender stall.
+LOW_PRODUCE_RATE_MAX = 1024 * 1024
 
 # These requests wait for those of other clients, so they must not hold the memory that the others need.
 _WAITING_KEYS = tuple(
@@ -66,6 +69,8 @@ class FrameReceiver(Protocol):
 
     def is_node(self) -> bool: ...
 
+    def produce_rate(self) -> float: ...
+
     def client_progress(self) -> object: ...
 
     def drop_stalled(self) -> None: ...
@@ -99,7 +104,6 @@ class FrameReader:
         self._is_buffered = False
         # The transport, until its buffers are limited at the first large request or response.
         self._unlimited: asyncio.BaseTransport | None = None
-        self._has_fixed_buffer = False
 
     def begin(self, transport: asyncio.BaseTransport) -> None:
         """Call it when the connection is the transport's protocol."""
@@ -112,6 +116,7 @@ class FrameReader:
     def end(self) -> None:
         self.discard_frame()
         self._budget.leave(self.account)
+        self._unlimited = None
         # Without reference cycles, the connection is freed as soon as its last request is done.
         self._connection = self.account.reader = _ENDED
 
@@ -248,20 +253,13 @@ class FrameReader:
             return
         if (limit_encrypted := getattr(transport, "set_read_buffer_limits", None)) is not None:
             limit_encrypted(high=1, low=0)
-        if not self._budget.lets_socket_grow(self.account) and (connected := transport.get_extra_info("socket")):
-            self.fix_receive_buffer(transport)
-            with suppress(OSError):  # the client has reset the connection
-                if hasattr(socket, "TCP_NOTSENT_LOWAT"):
-                    connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 2 * FIXED_SOCKET_BYTES)
-
-    def fix_receive_buffer(self, transport: asyncio.BaseTransport) -> None:
-        """Keep the socket's receive buffer at `FIXED_SOCKET_BYTES`. This cannot be undone."""
-        if self._has_fixed_buffer or transport.is_closing():
-            return
-        self._has_fixed_buffer = True
+        may_grow = self._budget.lets_socket_grow(self.account)
         if connected := transport.get_extra_info("socket"):
             with suppress(OSError):  # the client has reset the connection
-                connected.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, FIXED_SOCKET_BYTES)
+                if not may_grow or self._connection.produce_rate() <= LOW_PRODUCE_RATE_MAX:
+                    connected.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, FIXED_SOCKET_BYTES)
+                if not may_grow and hasattr(socket, "TCP_NOTSENT_LOWAT"):
+                    connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 2 * FIXED_SOCKET_BYTES)
 
 
 class _BufferedReads(asyncio.BufferedProtocol):
@@ -297,7 +295,7 @@ class _Ended:
     unanswered_requests = received_bytes = 0
     data_received = join_burst = frame_received = pause_or_resume_reading = read_by = ignore
     is_node = client_progress = drop_stalled = refuse_next_frame = reservation_changed = shorten_reads = ignore
-    eof_received = connection_lost = pause_writing = resume_writing = ignore
+    eof_received = connection_lost = pause_writing = resume_writing = produce_rate = ignore
 
 
 _ENDED = _Ended()

@@ -233,22 +233,18 @@ def test_only_a_producer_with_a_quota_is_not_read_far_ahead(user):
     serve_manual_responses(scenario)
 
 
-@pytest.mark.parametrize(
-    ("rate", "used_s", "is_small"), [(200_000, 11, True), (200_000, 1, False), (20_000_000, 11, False)]
-)
-def test_socket_buffer_shrinks_only_when_a_low_quota_is_exceeded(rate, used_s, is_small):
+@pytest.mark.parametrize(("rate", "is_small"), [(200_000, True), (20_000_000, False)])
+def test_socket_queues_little_only_for_a_low_quota(rate, is_small):
     async def scenario(served):
-        served.dispatcher.quotas = quotas = quotas_with({QuotaEntity(DEFAULT): {QuotaKey.PRODUCER_BYTE_RATE: rate}})
-        produce(quotas, client("ANONYMOUS"), rate * used_s)
+        served.dispatcher.quotas.update({QuotaEntity(DEFAULT): {QuotaKey.PRODUCER_BYTE_RATE: rate}})
         sender = await served.connect()
         await until(lambda: served.listener.connections)
         (connection,) = served.listener.connections
         connected = connection._transport.get_extra_info("socket")
         connected.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 3 * FIXED_SOCKET_BYTES)
-        sender.send_produce(1)
-        await until(lambda: served.produce)
+        sender.send(ApiKey.API_VERSIONS, 0, 1, bytes(READ_BYTES_MAX))
+        await sender.receive()
         assert (connected.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF) <= 2 * FIXED_SOCKET_BYTES) is is_small
-        served.produce[0].resolve(None)
 
     serve_manual_responses(scenario)
 
