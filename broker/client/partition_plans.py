@@ -39,6 +39,10 @@ class Plan:
         machine = self._machines.get(node)
         return {node, *(each for each, its_machine in self._machines.items() if its_machine == machine)}
 
+    def partitions_on(self, nodes: set[int]) -> list[TopicPartition]:
+        """The partitions that have a replica on one of these nodes before the planned changes."""
+        return [key for key, replicas in self.before.items() if not nodes.isdisjoint(replicas)]
+
     def changes(self) -> dict[TopicPartition, list[int]]:
         """The new replicas of the partitions that change."""
         return {key: after for key, after in sorted(self._after.items()) if after != list(self.before[key])}

@@ -23,7 +23,14 @@ from millstream.broker.client.reassignments import reassign, running_moves
 from millstream.broker.extensions.backup.manifest import read_manifest
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
+from millstream.broker.tools.cli.partition_moves import clear_throttle
 from millstream.protocol.config_numbers import ResourceType
+from millstream.protocol.messages.topics import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+)
 
 TIMEOUT_S = 60.0
 Run = Callable[..., Any]
@@ -132,6 +139,51 @@ def test_drained_node_has_no_partitions(cluster: ClusterProcess, millstream: Run
     assert not [topic for topic in everything for one in topic["partitions"] if 2 in one["replicas"]]
     assert "needs 3 nodes" in millstream("partitions", "move", "drained", "--to", "1,2", code=1)
     assert "there is no node 22" in millstream("partitions", "drain", "22", code=1)
+
+
+@pytest.mark.exhaustive
+def test_drain_also_moves_a_topic_that_is_created_meanwhile(cluster: ClusterProcess, millstream: Run) -> None:
+    millstream("topics", "create", "early", "--replica-assignment", "2")
+    deliver(producer(cluster.bootstrap), "early", [{"value": bytes(500_000)} for _ in range(10)])
+
+    def create_topic() -> None:
+        assignment = CreatableReplicaAssignment(partition_index=0, broker_ids=[2])
+        late = CreatableTopic(name="late", num_partitions=-1, replication_factor=-1, assignments=[assignment])
+        with connected(cluster.bootstrap) as client:
+            wait_until(lambda: running_moves(client))
+            client.send_to_any(CreateTopicsRequest(topics=[late], timeout_ms=30_000), CreateTopicsResponse)
+            clear_throttle(client)
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(create_topic)
+        result = millstream("partitions", "drain", "2", "--throttle", "1", "--execute", "--json")
+
+    assert {"early", "late"} <= {move["topic"] for move in result["partitions"]}
+    cluster.wait_until_applied()
+    assert 2 not in replicas(millstream, "late")[0]
+
+
+@pytest.mark.exhaustive
+def test_unregister_names_what_is_left_and_its_advice_keeps_the_records(
+    cluster: ClusterProcess, millstream: Run
+) -> None:
+    millstream("partitions", "drain", "4", "--execute")
+    millstream("topics", "create", "alone", "--replica-assignment", "4,1")
+    millstream("topics", "create", "copied", "--replica-assignment", "4:1")
+    deliver(producer(cluster.bootstrap), "alone", [{"value": b"kept", "partition": 0}])
+    cluster.nodes[4].stop()
+    for node in (1, 2, 3):
+        with connected(cluster.nodes[node].bootstrap) as client:
+            wait_until(lambda: 4 not in client.brokers())
+
+    said = millstream("cluster", "unregister", "4")
+
+    cluster.nodes[4].start()
+    assert "no replica is left of alone-0. " in said
+    assert "a replica is missing of copied-0. " in said
+    cluster.wait_until_applied()
+    millstream("partitions", "drain", "4", "--execute")
+    assert [record.value() for record in read_partition(cluster.bootstrap, "alone")] == [b"kept"]
 
 
 @pytest.mark.exhaustive

@@ -22,6 +22,7 @@ from support.processes.cluster_process import ClusterProcess
 from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
 
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from millstream.protocol.messages.quotas import (
@@ -35,7 +36,7 @@ from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequ
 TIMEOUT_S = 60
 PASSWORD = "secret"
 USERS = "org.apache.kafka.common.security.plain.PlainLoginModule required " + " ".join(
-    f'user_{name}="{PASSWORD}"' for name in ("admin", "alice")
+    f'user_{name}="{PASSWORD}"' for name in ("admin", "alice", "operator")
 )
 
 
@@ -167,3 +168,27 @@ def test_topics_that_any_node_creates_automatically_count_in_the_quota(cluster: 
         topic = CreatableTopic(name="late", num_partitions=1, replication_factor=1)
         refused = client.call(CreateTopicsRequest(topics=[topic], timeout_ms=30_000), version=7)
         assert refused.topics[0].error_code == ErrorCode.THROTTLING_QUOTA_EXCEEDED
+
+
+@pytest.mark.exhaustive
+def test_drain_fails_when_the_node_keeps_a_topic_that_its_user_cannot_see(cluster, tmp_path, capfd):
+    assert run(["topics", "create", "unseen", "--replica-assignment", "2", "-b", cluster.bootstrap]) == 0
+    admin = AdminClient(settings_of("admin", cluster.addresses[0]))
+    acl = AclBinding(
+        ResourceType.BROKER,
+        "kafka-cluster",
+        ResourcePatternType.LITERAL,
+        "User:operator",
+        "*",
+        AclOperation.ALL,
+        AclPermissionType.ALLOW,
+    )
+    admin.create_acls([acl])[acl].result(TIMEOUT_S)
+    cluster.wait_until_applied()
+    file = tmp_path / "operator.properties"
+    file.write_text("".join(f"{key}={value}\n" for key, value in settings_of("operator", cluster.addresses[0]).items()))
+
+    code = run(["partitions", "drain", "2", "--execute", "-b", cluster.addresses[0], "--command-config", str(file)])
+
+    assert code == 1
+    assert "a user who may describe all topics" in capfd.readouterr().err

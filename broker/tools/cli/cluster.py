@@ -13,7 +13,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, check
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json, NodeId, parse_settings
-from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows
+from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows, warn
 from millstream.protocol import ApiKey
 from millstream.protocol.messages.controller import UnregisterBrokerRequest, UnregisterBrokerResponse
 
@@ -151,7 +151,7 @@ def api_versions(
 def unregister(client: Client, node: NodeId) -> None:
     """Remove the registration of a node that you have stopped permanently.
 
-    Before you stop it, move its partitions to other nodes with `millstream partitions drain`.
+    Before you stop it, run `millstream partitions drain`. A warning names what it still has.
 
     \b
     Example:
@@ -159,11 +159,35 @@ def unregister(client: Client, node: NodeId) -> None:
     """
     from millstream.broker.tools.cli.cluster_health import fenced_brokers
 
-    if node in client.brokers() and node not in fenced_brokers(client):
+    available, fenced = client.brokers(), fenced_brokers(client)
+    if node in available and node not in fenced:
         raise ClientError(f"node {node} is running, and would join the cluster again: stop it first")
+    replicas = {
+        f"{topic.name}-{partition.partition_index}": partition.replica_nodes
+        for topic in client.topics(None)
+        for partition in topic.partitions
+        if node in partition.replica_nodes
+    }
     response = client.send_to_any(UnregisterBrokerRequest(broker_id=node), UnregisterBrokerResponse)
     check(response.error_code, response.error_message, about=f"node {node}")
     say(f"Node {node} was removed from the cluster.")
+    _warn_of_remaining(node, replicas, registered={*available, *fenced} - {node})
+
+
+def _warn_of_remaining(node: int, replicas: dict[str, list[int]], *, registered: set[int]) -> None:
+    """Name the partitions that were still on an unregistered node. `replicas` has the nodes of each."""
+    from millstream.broker.metadata import name_partitions
+
+    if lost := [name for name, nodes in replicas.items() if registered.isdisjoint(nodes)]:
+        warn(
+            f"no replica is left of {', '.join(lost)}. To keep their records, start node {node} with its data "
+            "directory again, and drain it"
+        )
+    if reduced := [name for name, nodes in replicas.items() if not registered.isdisjoint(nodes)]:
+        warn(
+            f"a replica is missing of {name_partitions(reduced)}. "
+            f"`millstream partitions drain {node} --execute` replaces it"
+        )
 
 
 @app.command("start")

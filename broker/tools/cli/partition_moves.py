@@ -13,7 +13,7 @@ from millstream.broker.client.partition_plans import Plan
 from millstream.broker.client.reassignments import ReplicaSizes, elect_leaders, reassign, replica_sizes, running_moves
 from millstream.broker.metadata import machine_in, name_partitions
 from millstream.broker.tools.cli.output import counted, progress_bar, say
-from millstream.protocol import ApiKey, KafkaError, TopicPartition
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse
 
@@ -62,6 +62,15 @@ def _machines(client: Client) -> dict[int, str]:
         return {}
     brokers = client.send_to_any(DescribeClusterRequest(), DescribeClusterResponse).brokers
     return {each.broker_id: machine for each in brokers if (machine := machine_in(each.unknown_tagged_fields))}
+
+
+def hidden_partitions(client: Client, plan: Plan, nodes: set[int]) -> list[TopicPartition]:
+    """The partitions on these nodes that the plan lacks, because the user may not describe their topics."""
+    stored = {(topic, partition) for node, topic, partition in replica_sizes(client) if node in nodes}
+    unknown = stored - plan.before.keys()
+    topics = client.metadata(sorted({topic for topic, _ in unknown})).topics
+    denied = {topic.name for topic in topics if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED}
+    return sorted(key for key in unknown if key[0] in denied)
 
 
 def moves_of(client: Client, plan: Plan) -> list[Move]:

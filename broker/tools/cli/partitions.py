@@ -9,8 +9,10 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.moves import Move
 from millstream.broker.client.partition_plans import Plan
 from millstream.broker.client.reassignments import elect_leaders, running_moves
+from millstream.broker.metadata import name_partitions
 from millstream.broker.text import size_text
 from millstream.broker.tools.cli import partition_checks, reassignments
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
@@ -36,6 +38,7 @@ from millstream.broker.tools.cli.output import (
 from millstream.broker.tools.cli.partition_moves import (
     available_nodes,
     cancel_moves,
+    hidden_partitions,
     make_moves,
     moves_of,
     new_plan,
@@ -48,6 +51,9 @@ app = typer.Typer(
     no_args_is_help=True,
     help="Move partitions between nodes, elect their leaders, and check their files.",
 )
+
+# How often `drain` moves partitions. Topics that are created during one round may need another.
+DRAIN_ROUNDS_MAX = 10
 
 Execute = Annotated[
     bool, typer.Option("--execute/--dry-run", help="Move the partitions, or only show what would move.")
@@ -84,8 +90,8 @@ def drain(
 ) -> None:
     """Move all partitions away from a node, so that it can be removed.
 
-    Without --execute, only show what would move. New topics may still use the node until it is stopped. Other nodes on
-    the same machine (broker.machine) stop with it, so their partitions move, too.
+    Without --execute, only show what would move. With it, end when the node is empty. Later topics may use it until it
+    is stopped. Other nodes on the same machine (broker.machine) are drained, too.
 
     \b
     Examples:
@@ -97,15 +103,28 @@ def drain(
     plan = new_plan(client)
     available = client.brokers()
     leaving = plan.nodes_with(node)
-    on_node = [key for key, replicas in plan.before.items() if not leaving.isdisjoint(replicas)]
     if node not in available:
-        if not on_node and node not in fenced_brokers(client):
+        if not plan.partitions_on(leaving) and node not in fenced_brokers(client):
             raise ClientError(f"there is no node {node}; the available nodes are: {', '.join(map(str, available))}")
         say(f"Node {node} is not available.")
     if others := leaving - {node}:
         say(f"Node {node} shares its machine with {' and '.join(map(str, sorted(others)))}, which are drained as well.")
-    plan.place(on_node, [one for one in available if one not in leaving])
-    _run(client, plan, wanted=execute, throttle=throttle, as_json=as_json)
+    moves: list[Move] = []
+    for _ in range(DRAIN_ROUNDS_MAX):
+        plan.place(plan.partitions_on(leaving), [one for one in client.brokers() if one not in leaving])
+        moves += _show_and_make(client, plan, wanted=execute, throttle=throttle, as_json=as_json)
+        if not execute or not (plan := new_plan(client)).partitions_on(leaving):
+            break
+        say(f"Node {node} has received {counted(len(plan.partitions_on(leaving)), 'partition')} meanwhile.")
+    else:
+        left = name_partitions(partition_names(plan.partitions_on(leaving)))
+        raise ClientError(f"node {node} keeps getting new partitions, and still has {left}: drain it again")
+    if execute and (hidden := hidden_partitions(client, plan, leaving)):
+        raise ClientError(
+            f"node {node} still has {name_partitions(partition_names(hidden))}: "
+            "drain it as a user who may describe all topics"
+        )
+    _summarize(moves, wanted=execute, as_json=as_json)
 
 
 @app.command("move")
@@ -140,14 +159,23 @@ def move(
 
 
 def _run(client: Client, plan: Plan, *, wanted: bool, throttle: int | None, as_json: bool) -> None:
+    moves = _show_and_make(client, plan, wanted=wanted, throttle=throttle, as_json=as_json)
+    _summarize(moves, wanted=wanted, as_json=as_json)
+
+
+def _show_and_make(client: Client, plan: Plan, *, wanted: bool, throttle: int | None, as_json: bool) -> list[Move]:
     """Show the moves of the plan. If `wanted`, also make them."""
     moves = moves_of(client, plan)
-    copied = sum(move.bytes or 0 for move in moves)
     if not as_json:
         columns = {"topic": "TOPIC", "partition": "PARTITION", "before": "BEFORE", "after": "AFTER", "bytes": "BYTES"}
         show_rows([asdict(move) for move in moves], columns=columns, as_json=False, empty="No partition has to move.")
     if moves and wanted:
         make_moves(client, moves, throttle=throttle)
+    return moves
+
+
+def _summarize(moves: list[Move], *, wanted: bool, as_json: bool) -> None:
+    copied = sum(move.bytes or 0 for move in moves)
     if as_json:
         show_json({"executed": wanted, "bytes": copied, "partitions": [asdict(move) for move in moves]})
     elif moves and wanted:
