@@ -108,8 +108,15 @@ def restart_at(partition: Partition, offset: int, earlier: EarlierRecords | None
     log = partition.log
     if log.log_start_offset == log.log_end_offset:
         logger.info("%s: starting at offset %d, where the leader's records begin", partition, offset)
+    elif log.log_end_offset <= offset:
+        logger.info("%s: continuing at offset %d; the leader no longer keeps the records before it", partition, offset)
     else:
-        logger.warning("%s: deleting all records; the leader's log starts at offset %d, above them", partition, offset)
+        logger.warning(
+            "%s: deleting all records, and copying from offset %d: this log ends at %d and does not match the leader's",
+            partition,
+            offset,
+            log.log_end_offset,
+        )
     if log.config.compact and partition.following is not None:
         log.catch_up_source.begin_catch_up(partition.following.leader_id)
     partition.truncate(FullTruncation(log, offset, earlier, refuses_gaps=partition.may_lose_records))

@@ -126,10 +126,8 @@ class TransactionVerifier:
         for producer, partitions in unverified.items():
             codes = await self.verify(transactional_id, producer, partitions.values(), client_version=client_version)
             for key, each in partitions.items():
-                if each.partition in codes:
-                    refused[key] = KafkaError(
-                        produce_error(codes[each.partition], version), "the transaction is not open"
-                    )
+                if (code := codes.get(each.partition)) is not None:
+                    refused[key] = KafkaError(produce_error(code, version), describe_refusal(code))
         return refused
 
     async def verify_offsets(
@@ -149,7 +147,7 @@ class TransactionVerifier:
         if key in codes:
             is_fenced = codes[key] is ErrorCode.PRODUCER_FENCED
             raise KafkaError(
-                ErrorCode.INVALID_PRODUCER_EPOCH if is_fenced else codes[key], "the transaction is not open"
+                ErrorCode.INVALID_PRODUCER_EPOCH if is_fenced else codes[key], describe_refusal(codes[key])
             )
 
     # --- the coordinator ---------------------------------------------------------------------------------------------
@@ -320,3 +318,17 @@ def produce_error(code: ErrorCode, version: int) -> ErrorCode:
         return code
     # The coordinator is busy or moving. Producers retry this error.
     return ErrorCode.NOT_ENOUGH_REPLICAS
+
+
+def describe_refusal(code: ErrorCode) -> str:
+    """The message for the coordinator's error. It names that error if the producer may get an unrelated one."""
+    match code:
+        case ErrorCode.TRANSACTION_ABORTABLE | ErrorCode.INVALID_TXN_STATE:
+            return "the transaction is not open, or does not include this partition"
+        case ErrorCode.PRODUCER_FENCED | ErrorCode.INVALID_PRODUCER_EPOCH:
+            return "the producer's epoch is outdated: its transaction has ended, or another producer has its id"
+        case ErrorCode.INVALID_PRODUCER_ID_MAPPING:
+            return "the transactional id has expired, or belongs to another producer id"
+        case ErrorCode.CONCURRENT_TRANSACTIONS:
+            return "the coordinator is still completing an earlier step of this producer (CONCURRENT_TRANSACTIONS)"
+    return f"the coordinator could not verify the transaction ({code.name})"

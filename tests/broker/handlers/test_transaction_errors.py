@@ -8,7 +8,7 @@ from support.processes.data_node import data_node
 
 from millstream.broker.handlers import produce
 from millstream.broker.handlers.txn_offset_commit import coordinator_error
-from millstream.broker.transactions.verification import produce_error
+from millstream.broker.transactions.verification import describe_refusal, produce_error
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 
@@ -30,6 +30,20 @@ def test_offset_commit_looks_up_the_coordinator_again_when_its_disk_failed() -> 
 )
 def test_producer_gets_an_error_that_its_version_knows(code: str, expected: list[str]) -> None:
     assert [produce_error(ErrorCode[code], version).name for version in (10, 11, 12)] == expected
+
+
+@pytest.mark.parametrize(
+    ("code", "said"),
+    [
+        ("TRANSACTION_ABORTABLE", "is not open"),
+        ("PRODUCER_FENCED", "epoch is outdated"),
+        ("INVALID_PRODUCER_ID_MAPPING", "has expired"),
+        ("CONCURRENT_TRANSACTIONS", "still completing"),
+        ("NOT_COORDINATOR", "could not verify the transaction (NOT_COORDINATOR)"),
+    ],
+)
+def test_message_of_a_failed_verification_names_its_cause(code: str, said: str) -> None:
+    assert said in describe_refusal(ErrorCode[code])
 
 
 def test_transactional_records_of_several_producers_in_one_request_are_refused() -> None:

@@ -11,7 +11,7 @@ from support.processes.partition_host import StandaloneHost
 
 from millstream.broker.durability import PageCache
 from millstream.broker.log import LogManager
-from millstream.broker.partition import Partition, require_accepted
+from millstream.broker.partition import Partition, require_accepted, restart_at
 from millstream.broker.partition.truncation import POSSIBLE_LOSS_RETRIES, LeaderLacksRecords
 
 LEADER, EPOCH = 2, 7
@@ -80,3 +80,11 @@ def test_follower_tries_to_replace_its_leader_when_either_may_have_lost_records_
         with pytest.raises(LeaderLacksRecords):
             require_accepted(partition, 6, leader_high_watermark=6)
     require_accepted(partition, 6, leader_high_watermark=6)
+
+
+@pytest.mark.parametrize(("leader_start", "level"), [(20, "INFO"), (10, "INFO"), (4, "WARNING")])
+def test_follower_warns_only_when_it_deletes_more_than_its_leader_has_deleted(leader_start, level, caplog):
+    caplog.set_level("INFO", restart_at.__module__)
+    restart_at(follower(high_watermark=0), leader_start)
+    [line] = [each for each in caplog.records if each.name == restart_at.__module__]
+    assert (line.levelname, "deleting all records" in line.message) == (level, level == "WARNING")
