@@ -235,7 +235,7 @@ class PartitionRuntime(Generic[S, R]):
         try:
             self._append(marker, now_ms)
         except KafkaError as error:
-            _deliver(reply, error.with_traceback(None))
+            self._deliver(reply, error.with_traceback(None))
         else:
             self.shard.replay_marker(producer, control_type)
             self._reply(reply, None)
@@ -253,7 +253,6 @@ class PartitionRuntime(Generic[S, R]):
             raise KafkaError(ErrorCode.NOT_COORDINATOR, "this node is no longer the coordinator")
         reply: asyncio.Future[Any] = self._loop.create_future()
         self._unanswered[reply] = None
-        reply.add_done_callback(self._unanswered.pop)
         return reply
 
     def run_when_loaded(self, rule: Callable[[S, Decision[R]], None]) -> None:
@@ -351,12 +350,18 @@ class PartitionRuntime(Generic[S, R]):
 
     def _reply(self, to: asyncio.Future[Any], response: object) -> None:
         if self._appended_end <= self.partition.high_watermark:
-            _deliver(to, response)
+            self._deliver(to, response)
             return
-        if not self._uncommitted:
+        if _COMMIT_TIMER not in self._timers:  # it is not cancelled, so one timer serves thousands of commits
             self._timers.schedule(_COMMIT_TIMER, self._commit_timeout_ms)
         deadline_ms = self._clock.monotonic_ms() + self._commit_timeout_ms
         self._uncommitted.append((self._appended_end, deadline_ms, to, response))
+
+    def _deliver(self, to: asyncio.Future[Any], response: object) -> None:
+        self._unanswered.pop(to, None)
+        # The future is already done if the request was cancelled, for example because its client disconnected.
+        if not to.done():
+            to.set_result(response)
 
     def _committed(self, end_offset: int, code: ErrorCode) -> None:
         if self.state is State.CLOSED:
@@ -369,11 +374,9 @@ class PartitionRuntime(Generic[S, R]):
         uncommitted = self._uncommitted
         while uncommitted and uncommitted[0][0] <= end_offset:
             _, _, to, response = uncommitted.popleft()
-            _deliver(
+            self._deliver(
                 to, KafkaError(_coordinator_error(code), "too few replicas are in sync") if is_delayed else response
             )
-        if not uncommitted:
-            self._timers.cancel(_COMMIT_TIMER)
         if is_delayed and end_offset == self._appended_end:
             # The waiting clients got an error, but the records stay in the log and in the state. Keep waiting for their
             # commit, because replies to later requests depend on them.
@@ -385,7 +388,7 @@ class PartitionRuntime(Generic[S, R]):
         while self._uncommitted and self._uncommitted[0][1] <= now_ms:
             _, _, to, _ = self._uncommitted.popleft()
             code = _coordinator_error(ErrorCode.REQUEST_TIMED_OUT)
-            _deliver(to, KafkaError(code, "the coordinator's records were not committed in time"))
+            self._deliver(to, KafkaError(code, "the coordinator's records were not committed in time"))
         if self._uncommitted:
             self._timers.schedule(_COMMIT_TIMER, self._uncommitted[0][1] - now_ms)
 
@@ -401,7 +404,7 @@ class PartitionRuntime(Generic[S, R]):
             self._loading.cancel()
         self._uncommitted.clear()
         for reply in tuple(self._unanswered):
-            _deliver(reply, KafkaError(code, "this coordinator has stopped; look up the new one"))
+            self._deliver(reply, KafkaError(code, "this coordinator has stopped; look up the new one"))
 
     def _fail(self, code: ErrorCode) -> None:
         if code is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
@@ -414,12 +417,6 @@ class PartitionRuntime(Generic[S, R]):
             self.partition.when_committed(end_offset, waiter)
         except KafkaError as error:
             self._fail(error.code)
-
-
-def _deliver(to: asyncio.Future[Any], response: object) -> None:
-    # The future is already done if the request was cancelled, for example because its client disconnected.
-    if not to.done():
-        to.set_result(response)
 
 
 # --- errors of the partition, as clients of the coordinator know them ------------------------------------------------

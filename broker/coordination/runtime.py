@@ -204,9 +204,10 @@ class CoordinatorRuntime(Generic[S, R]):
         """The state of the coordinator of each partition, for diagnostics."""
         return {index: runtime.state.value for index, runtime in self._runtimes.items()}
 
-    def shards(self) -> Iterator[S]:
+    def shards(self) -> list[S]:
         """The state of all loaded partitions."""
-        return (runtime.shard for runtime in self._runtimes.values() if runtime.state is State.ACTIVE)
+        active = State.ACTIVE
+        return [runtime.shard for runtime in self._runtimes.values() if runtime.state is active]
 
 
 # --- all internal topics -------------------------------------------------------------------------------------------

@@ -100,7 +100,19 @@ class Slices:
 
     async def run(self, steps: Steps[T]) -> T:
         """Run `steps` to the end. Returns its result or raises its exception. Cancellation closes the generator."""
-        return await self.start(steps)
+        if self._new or self._begun or not self.has_time():
+            return await self.start(steps)
+        assert self._ends_at_ms is not None, "`has_time` sets it"
+        try:
+            future = self._run_slice(steps, self._ends_at_ms)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        work = _Work(steps, self._loop.create_future(), self.measure)
+        self._pause(work, future)
+        self._continue_soon()
+        result = await work.result
+        return result
 
     async def run_paced(self, steps: Steps[T], is_urgent: Callable[[], bool]) -> T:
         """Like `run`, for background work that yields no futures. It leaves most time to clients, until it `is_urgent`.
@@ -174,18 +186,26 @@ class Slices:
             work.steps.close()
             return
         try:
-            future: asyncio.Future[Any] | None = next(work.steps)
-            while future is None and self._now_ms() < ends_at_ms:
-                future = next(work.steps)
+            future = self._run_slice(work.steps, ends_at_ms)
         except StopIteration as end:
             work.result.set_result(end.value)
         except Exception as error:  # noqa: BLE001 - the caller of `run` gets it
             work.result.set_exception(error)
         else:
-            if future is None:
-                self._begun.append(work)
-            else:
-                future.add_done_callback(partial(self._resume, work))
+            self._pause(work, future)
+
+    def _run_slice(self, steps: Steps[Any], ends_at_ms: int) -> asyncio.Future[Any] | None:
+        """Returns the future that a step has yielded, or None if the time is up. Raises StopIteration at the end."""
+        future: asyncio.Future[Any] | None = next(steps)
+        while future is None and self._now_ms() < ends_at_ms:
+            future = next(steps)
+        return future
+
+    def _pause(self, work: _Work, future: asyncio.Future[Any] | None) -> None:
+        if future is None:
+            self._begun.append(work)
+        else:
+            future.add_done_callback(partial(self._resume, work))
 
     def _resume(self, work: _Work, _: asyncio.Future[Any]) -> None:
         self._begun.append(work)

@@ -95,7 +95,7 @@ class ReplicaTarget:
 
     @property
     def has_unsent_records(self) -> bool:
-        return self.may_send and self.next_offset < self.partition.log.journalled_end_offset
+        return self.may_send and self.next_offset < self.partition.log.appender.journalled_end_offset
 
     @property
     def is_awaited(self) -> bool:
@@ -134,7 +134,7 @@ class ReplicaTarget:
             or diverging_epoch(partition, request.last_fetched_epoch, request.fetch_offset).epoch != -1
         ):
             return
-        if request.fetch_offset <= partition.log.journalled_end_offset:
+        if request.fetch_offset <= partition.log.appender.journalled_end_offset:
             self._follower_has(request.fetch_offset, request.log_start_offset)
         elif request.last_fetched_epoch >= 0:
             # This node was elected while it was writing fetched records. The follower must keep its copy, and retry.
@@ -218,7 +218,7 @@ class ReplicaTarget:
     def _read_log(self, max_bytes: int, at_least_one_batch: bool) -> bytes | memoryview:
         """Read at `next_offset`, and move it to the end of the result."""
         log, offset, read = self.partition.log, self.next_offset, self.partition.read_as_replica
-        end_offset = log.journalled_end_offset
+        end_offset = log.appender.journalled_end_offset
         newest = b"" if offset == end_offset else log.read_newest(offset, end_offset, max_bytes)
         if newest is not None:
             self.next_offset = end_offset

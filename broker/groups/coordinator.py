@@ -135,6 +135,6 @@ class GroupCoordinator:
         """Each group that this node coordinates, with a copy of its committed offsets by topic and partition.
 
         Groups may change between two steps of the iterator."""
-        for shard in tuple(self._runtime.shards()):
+        for shard in self._runtime.shards():
             for group in tuple(shard.groups.values()):
                 yield group, shard.offsets.copy_of_group(group.group_id, None)

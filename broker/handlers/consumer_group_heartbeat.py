@@ -15,6 +15,7 @@ Unlike Kafka:
 
 from __future__ import annotations
 
+from millstream.broker.event_loop.taskless import taskless
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require, require_all
 from millstream.broker.metadata import GROUP_VERSION, finalized
@@ -28,6 +29,7 @@ from millstream.protocol.messages.consumer_groups import (
 from millstream.protocol.messages.groups import CONSUMER_PROTOCOL
 
 
+@taskless
 async def handle(
     services: Services, context: RequestContext, request: ConsumerGroupHeartbeatRequest
 ) -> ConsumerGroupHeartbeatResponse:

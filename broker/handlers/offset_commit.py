@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.taskless import taskless
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check
 from millstream.broker.handler_support.api_permissions import permission_of
@@ -44,6 +45,7 @@ PARTITIONS_AT_ONCE = 500
 Committed: TypeAlias = tuple[Any, Any]
 
 
+@taskless
 async def handle(services: Services, context: RequestContext, request: OffsetCommitRequest) -> OffsetCommitResponse:
     commit = Commit(services, context, request, uses_topic_ids=context.api_version >= TOPIC_ID_MIN_VERSION)
     await services.slices.run(commit.check(check(services, context, GROUP_PERMISSION, request.group_id)))
@@ -76,6 +78,8 @@ class Commit:
         # The error code of each partition, by (topic name or id, partition).
         self._codes: dict[tuple[str | bytes, int], ErrorCode] = {}
         self._accepted: dict[tuple[str | bytes, int], Committed] = {}
+        # Also counts those that are refused or repeated.
+        self._partition_count = 0
 
     def _key(self, topic: Any, partition: Any) -> tuple[str | bytes, int]:
         return topic.topic_id if self._uses_topic_ids else topic.name, partition.partition_index
@@ -91,6 +95,7 @@ class Commit:
                 topic.name = "" if known is None else known.name
             else:
                 known = image.topics_by_name.get(topic.name)
+            self._partition_count += len(topic.partitions)
             denied = refusal
             if topic.name and not refusal:
                 denied = check(self._services, self._context, TOPIC_PERMISSION, topic.name)
@@ -113,8 +118,10 @@ class Commit:
         services, accepted, replies = self._services, list(self._accepted.values()), []
         for start in range(0, len(accepted), PARTITIONS_AT_ONCE):
             some = accepted[start : start + PARTITIONS_AT_ONCE]
-            part = copy(self._request)
-            part.topics = _by_topic(some)
+            part = self._request
+            if len(some) < self._partition_count or len(part.topics) > PARTITIONS_AT_ONCE:
+                part = copy(part)
+                part.topics = _by_topic(some)
             try:
                 reply = await services.slices.run_short(partial(services.groups.offsets.commit, self._context, part))
                 replies.append((some, reply))

@@ -9,10 +9,11 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Coroutine, Generator
 from functools import partial
-from types import GeneratorType, coroutine
+from types import CoroutineType, GeneratorType, coroutine
 from typing import Any, TypeVar
 
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Measure, Slices, Steps
+from millstream.broker.event_loop.taskless import is_taskless, run_taskless
 from millstream.broker.network.pending_response import PendingResponse
 from millstream.broker.network.served_apis import Route, error_response
 from millstream.broker.request import CloseConnection, Deferred, RequestContext
@@ -20,6 +21,9 @@ from millstream.protocol import sliced_response_encoder
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 T = TypeVar("T")
+
+# Up to this size, a request with a `taskless` handler gets no task, and its response is encoded in one step.
+SHORT_REQUEST_BYTES_MAX = 4096
 
 
 class HandlerCalls:
@@ -34,6 +38,8 @@ class HandlerCalls:
         self._logger = logger
         # References to the running tasks, because asyncio keeps only weak ones.
         self._tasks: set[asyncio.Task[None]] = set()
+        # A handler can start the next request of its connection. That one gets a task, which limits the recursion.
+        self._is_in_handler = False
 
     def handle(self, pending: PendingResponse, route: Route, context: RequestContext, request: object) -> None:
         if pending.connection.quotas.are_set:
@@ -45,9 +51,8 @@ class HandlerCalls:
                 result.deliver_to(pending.respond)
             elif isinstance(result, GeneratorType):
                 self._answer_in_slices(pending, route, context, _answer_after(result, pending, route, context))
-            elif isinstance(result, Coroutine):
-                answering = self._answer_awaited(result, pending, route, context)
-                self.begin_task(self._finish(pending, route, context, answering))
+            elif isinstance(result, CoroutineType):
+                self._begin_coroutine(result, pending, route, context)
             elif pending.request_bytes > DECODED_AT_ONCE_BYTES_MAX:
                 self._answer_in_slices(pending, route, context, _answer(result, pending, route, context))
             else:
@@ -72,20 +77,43 @@ class HandlerCalls:
         except Exception as error:  # noqa: BLE001 - as above
             self._fail(pending, route, context, error)
 
-    async def _answer_awaited(
+    def _begin_coroutine(
         self, result: Coroutine[Any, Any, object], pending: PendingResponse, route: Route, context: RequestContext
+    ) -> None:
+        is_short = pending.request_bytes <= SHORT_REQUEST_BYTES_MAX and is_taskless(result)
+        answering = self._answer_awaited(result, pending, route, context, is_short)
+        if not is_short or self._is_in_handler or self._slices.measure is not None:
+            self.begin_task(answering)
+            return
+        self._is_in_handler = True
+        try:
+            run_taskless(answering, self._loop)
+        finally:
+            self._is_in_handler = False
+
+    async def _answer_awaited(
+        self,
+        result: Coroutine[Any, Any, object],
+        pending: PendingResponse,
+        route: Route,
+        context: RequestContext,
+        is_short: bool,
     ) -> None:
         context.on_appended = pending.appended
         try:
             response = await result
+            if isinstance(response, Deferred):
+                pending.deferred = response
+                response.deliver_to(partial(self._answer_deferred, pending, route, context))
+                pending.connection.start_waiting_requests()
+            elif is_short:
+                pending.respond(response)
+            else:
+                await self._in_slices(pending, _answer(response, pending, route, context))
+        except Exception as error:  # noqa: BLE001 - as above
+            self._fail(pending, route, context, error)
         finally:
             context.on_appended = None  # a `Deferred` may keep the context, which would make a reference cycle
-        if isinstance(response, Deferred):
-            pending.deferred = response
-            response.deliver_to(partial(self._answer_deferred, pending, route, context))
-            pending.connection.start_waiting_requests()
-            return
-        await self._in_slices(pending, _answer(response, pending, route, context))
 
     def _answer_deferred(
         self, pending: PendingResponse, route: Route, context: RequestContext, response: object

@@ -288,7 +288,8 @@ class Followed:
         if not self.is_current:
             return
         partition, log = self.partition, self.partition.log
-        if log.written_end_offset < log.log_end_offset:
+        end_offset = log.log_end_offset
+        if log.written_end_offset < end_offset:
             self._services.loop.call_soon(self._apply_after_write, data)
             return
         start_offset = log.log_start_offset
@@ -298,7 +299,7 @@ class Followed:
         except (KafkaError, StorageError) as error:
             self._back_off(str(error))
             return
-        if self.role.has_all != (log.log_end_offset >= data.high_watermark):
+        if self.role.has_all != (end_offset >= data.high_watermark):
             self.role.has_all = not self.role.has_all
             self._services.loop.call_soon(self._services.on_lag_changed, partition)
         if log.log_start_offset != start_offset and not self.is_storing:

@@ -112,7 +112,7 @@ class TransactionLimits:
         if len(after.partitions) > limit:
             self._warn(transactional_id, "max.transaction.partitions", limit)
             return _must_abort(after, "the transaction has too many partitions")
-        total = sum(each.open_partition_count for each in self._counted()) + len(after.partitions) - len(known)
+        total = sum([each.open_partition_count for each in self._counted()]) + len(after.partitions) - len(known)
         limit = self._config.max_open_transaction_partitions
         if total > limit:
             self._warn(transactional_id, "max.open.transaction.partitions", limit)

@@ -221,12 +221,17 @@ class MarkerSender:
     def _answered(self, job: _Job, codes: dict[TopicPartition, ErrorCode]) -> None:
         if job.is_cancelled:
             return
-        if any(code in _FENCED for code in codes.values()):
-            logger.info("another coordinator completes the transaction of %r", job.prepared.transactional_id)
-            self._forget(job)
-            return
-        job.missing -= {partition for partition, code in codes.items() if code is ErrorCode.NONE}
-        self._retry(job, [partition for partition, code in codes.items() if code is not ErrorCode.NONE])
+        failed = []
+        for partition, code in codes.items():
+            if code is ErrorCode.NONE:
+                job.missing.discard(partition)
+            elif code in _FENCED:
+                logger.info("another coordinator completes the transaction of %r", job.prepared.transactional_id)
+                self._forget(job)
+                return
+            else:
+                failed.append(partition)
+        self._retry(job, failed)
         self._finish_if_done(job)
 
     def _retry(self, job: _Job, partitions: list[TopicPartition]) -> None:

@@ -2,7 +2,7 @@
 
 The order is that of Kafka: one batch (older formats are converted) → size → checksum → allowed attributes → structure,
 timestamps and keys of every record → compression and timestamp type of the topic. The bytes are copied only if
-something changes.
+something changes. This node builds the batches of coordinators itself, so only their size and format are checked.
 
 A batch of 20 KB can take seconds and gigabytes to validate, so batches of clients have limits. On the event loop,
 `ON_LOOP` allows a few milliseconds of work. If a batch exceeds it, the caller validates the batch on a worker thread
@@ -127,20 +127,20 @@ def validate(
         )
     if size > config.max_message_bytes or size > config.segment_bytes:
         raise _too_large(size, config)
+    is_from_client = origin is AppendOrigin.CLIENT
+    if not is_from_client and (attributes & CONTROL_BIT or _keeps_format(config)):
+        return records, header, -1
     if crc32c(memoryview(records)[21:]) != crc:
         verify_crc(records, 0, header)
-    if origin is AppendOrigin.CLIENT:
-        if attributes & _TRANSACTION_BITS or base_offset or producer_id >= 0 > sequence:
-            _check_client_attributes(header)
-    elif attributes & CONTROL_BIT:
-        return records, header, -1
+    if is_from_client and (attributes & _TRANSACTION_BITS or base_offset or producer_id >= 0 > sequence):
+        _check_client_attributes(header)
     if record_count > limits.records or (attributes & 7 and size > limits.packed_bytes):
         raise BatchTooLarge(f"a batch of {size} bytes has {record_count} records, more than {limits.records}")
     checked = check_records(
         records, 0, header, decompressed_bytes_max=limits.unpacked_bytes, headers_max=limits.headers
     )
     _, _, newest_timestamp, null_key_count, records_bytes = checked
-    if attributes & 7 and records_bytes > config.max_decompressed_message_bytes and origin is AppendOrigin.CLIENT:
+    if attributes & 7 and records_bytes > config.max_decompressed_message_bytes and is_from_client:
         _check_record_sizes(records, header, config.max_decompressed_message_bytes)
     if null_key_count and config.compact:
         raise _null_keys(records, header)
@@ -166,6 +166,10 @@ def validate(
 def stored_outlines(batch: Buffer, header: BatchHeader) -> list[Outline]:
     """The records of a batch that has been validated, without their values and headers."""
     return read_outlines(read_record_block(batch, 0, header, DECOMPRESSED_BYTES_MAX), header)
+
+
+def _keeps_format(config: LogConfig) -> bool:
+    return config.target_compression is None and not config.log_append_time
 
 
 def _convert_up(records: Buffer, limits: Limits) -> Buffer:

@@ -10,6 +10,7 @@ from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import AppendOrigin, InvalidRecords, LogConfig
+from millstream.broker.log.segments.validation import validate
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import (
     Compression,
@@ -289,3 +290,12 @@ def test_control_batch_of_a_coordinator_is_accepted() -> None:
         ControlType.COMMIT, producer_id=1, producer_epoch=0, coordinator_epoch=0, timestamp_ms=NOW_MS
     )
     assert on_disk.append(marker, origin=AppendOrigin.COORDINATOR).last_offset == 0
+
+
+def test_batch_of_a_coordinator_gets_the_format_and_the_size_limit_of_its_topic():
+    data, origin = batch(bytes(1000)), AppendOrigin.COORDINATOR
+    assert validate(data, LogConfig(), origin, NOW_MS)[0] is data
+    assert validate(data, LogConfig(compression_type="gzip"), origin, NOW_MS)[1].compression is Compression.GZIP
+    assert validate(data, LogConfig(message_timestamp_type="LogAppendTime"), origin, NOW_MS)[2] == NOW_MS
+    with pytest.raises(KafkaError, match=r"max\.message\.bytes"):
+        validate(data, LogConfig(max_message_bytes=1000), origin, NOW_MS)

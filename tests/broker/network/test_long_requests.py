@@ -9,12 +9,14 @@ from typing import Any
 import pytest
 from support.network.served import Client, Served, serve, until
 
-from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.slices import Steps, finish
+from millstream.broker.event_loop.taskless import taskless
 from millstream.broker.network import Api
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DEFAULT, QuotaEntity, QuotaKey
 from millstream.protocol import decode, encode
 from millstream.protocol.api_keys import ApiKey
+from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, OffsetCommitResponse
 from millstream.protocol.messages.groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 
 VERSION = 1
@@ -162,3 +164,71 @@ def test_connection_is_closed_when_a_long_request_is_malformed() -> None:
         assert await client.is_closed()
 
     serve(Groups(), scenario)
+
+
+class Taskless(Groups):
+    """Waits for `allowed` if the first group is "waits"."""
+
+    def __init__(self):
+        super().__init__()
+        self.had_tasks = []
+        self.allowed = asyncio.Event()
+
+    @taskless
+    async def handle(self, services, context, request):
+        self.had_tasks.append(asyncio.current_task() is not None)
+        if request.groups_names[0] == "waits":
+            await asyncio.sleep(0)
+            await self.allowed.wait()
+        if "fails" in request.groups_names:
+            raise ValueError("a bug")
+        return finish(self.in_slices(request))
+
+
+def test_only_short_requests_of_a_taskless_handler_get_no_task():
+    async def scenario(served):
+        client, requests = await served.connect(), [["waits"], ["short"], MANY[:1000]]
+        for number, groups in enumerate(requests):
+            send(client, number, groups)
+        await until(lambda: served.had_tasks)
+        served.allowed.set()
+        assert [await receive(client) for _ in requests] == list(enumerate(requests))
+        assert served.had_tasks == [False, False, True]
+
+    serve(Taskless(), scenario)
+
+
+@pytest.mark.parametrize("groups", [["fails"], ["waits", "fails"]])
+def test_failure_of_a_taskless_handler_is_reported(groups, caplog):
+    async def scenario(served):
+        client = await served.connect()
+        served.allowed.set()
+        send(client, 1, groups)
+        assert await client.is_closed()
+
+    serve(Taskless(), scenario)
+    assert "a bug" in caplog.text
+
+
+class Commits(Served):
+    """Each request lets the next one start. The first does so after a pause, in which the others are queued."""
+
+    def apis(self):
+        return {ApiKey.OFFSET_COMMIT: Api(ApiKey.OFFSET_COMMIT, 2, 2, self.handle)}
+
+    @taskless
+    async def handle(self, services, context, request):
+        if not context.correlation_id:
+            await asyncio.sleep(0)
+        context.on_appended()
+        return OffsetCommitResponse()
+
+
+def test_hundreds_of_queued_commits_do_not_exhaust_the_stack():
+    async def scenario(served):
+        client = await served.connect()
+        for number in range(500):
+            client.send(ApiKey.OFFSET_COMMIT, 2, number, encode(OffsetCommitRequest(), 2))
+        assert [(await client.receive())[0] for _ in range(500)] == list(range(500))
+
+    serve(Commits(), scenario)
