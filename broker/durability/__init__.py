@@ -4,7 +4,7 @@
 |---|---|
 | `modes.py` | what each value of the setting `flush` waits for |
 | `committer.py` | collects entries for the next commit, and runs the callbacks that wait for it |
-| `commit_policy.py`, `sync_overlap.py` | when a commit begins. No I/O |
+| `sync_overlap.py` | how many commits may run at once. No I/O |
 | `commit_way.py` | which records a commit copies. No I/O |
 | `commit_threads.py` | writes and syncs the journal |
 | `segment_syncs.py` | syncs the segments of records that the journal only refers to |

@@ -15,7 +15,6 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from millstream.broker.durability.commit_policy import CommitPolicy
 from millstream.broker.durability.commit_threads import CommitThreads
 from millstream.broker.durability.commit_way import SEGMENT_ONLY_BYTES_MIN, CommitWay
 from millstream.broker.durability.segment_syncs import THREADS_MAX, SegmentSyncs
@@ -26,6 +25,9 @@ from millstream.broker.platform.volume import Volume
 from millstream.wal import Buffer, Journal, JournalPoisoned, StorageError
 
 logger = logging.getLogger(__name__)
+
+# A commit begins when this many requests wait for it, so that the event loop has others to handle during its sync.
+GATHERED_REQUESTS_MAX = 40
 
 OnDurable = Callable[[], None]
 # Returns a function for a worker thread, which syncs what one log has written to its segments.
@@ -87,7 +89,6 @@ class Committer:
         self._catch_up_waits: dict[asyncio.Future[None], None] = {}
         self.has_failed = False
         self._end_of_iteration = end_of_iteration
-        self._policy = CommitPolicy()
         self._way = CommitWay()
         self._threads = CommitThreads(
             journal,
@@ -104,7 +105,7 @@ class Committer:
         self.activity = self._threads.activity
         # Size of the entries that were appended since the last `wake`, with the data that they refer to.
         self._new_bytes = 0
-        self._is_delaying = False
+        self._gathered_requests = 0
         has_threads = platform.new_worker is WorkerThread  # a simulation has none
         self._segment_syncs = SegmentSyncs(THREADS_MAX if has_threads else 0)
         self._write_back = WriteBack(WorkerThread("write-back")) if has_threads else None
@@ -202,21 +203,17 @@ class Committer:
         """Does nothing, because every entry is synced before it is acknowledged."""
 
     def wake(self, request_count: int = 0) -> None:
-        """Commit soon, see `CommitPolicy`."""
+        """Commit soon, see `EndOfIteration.gather`. `request_count` new requests wait for nothing but the disk."""
         self._threads.appended_bytes += self._new_bytes
         self._new_bytes = 0
-        if self._policy.begins_at_once(len(self._waiting) + len(self._collected), request_count):
-            self._threads.wake()
-        elif not self._is_delaying:
-            self._is_delaying = True
-            self._loop.call_soon(self._wake_or_delay, self._loop.time())
+        self._gathered_requests += request_count
+        if self._gathered_requests >= GATHERED_REQUESTS_MAX or not self._end_of_iteration.gather(self._begin_commit):
+            self._begin_commit()
 
-    def _wake_or_delay(self, began_s: float) -> None:
-        if self._policy.waits_longer(self._end_of_iteration.has_work, self._loop.time() - began_s):
-            self._loop.call_soon(self._wake_or_delay, began_s)
-        else:
-            self._is_delaying = False
-            self._threads.wake()
+    def _begin_commit(self) -> None:
+        self._end_of_iteration.cancel_gathering(self._begin_commit)
+        self._gathered_requests = 0
+        self._threads.wake()
 
     def after_all(self, on_durable: OnDurable) -> None:
         if self._collected:

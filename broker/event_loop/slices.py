@@ -108,11 +108,10 @@ class Slices:
         except StopIteration as end:
             result: T = end.value
             return result
-        work = _Work(steps, self._loop.create_future(), self.measure)
-        self._pause(work, future)
+        rest: asyncio.Future[T] = self._loop.create_future()
+        self._pause(_Work(steps, rest, self.measure), future)
         self._continue_soon()
-        result = await work.result
-        return result
+        return await rest
 
     async def run_paced(self, steps: Steps[T], is_urgent: Callable[[], bool]) -> T:
         """Like `run`, for background work that yields no futures. It leaves most time to clients, until it `is_urgent`.

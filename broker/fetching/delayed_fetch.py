@@ -30,11 +30,6 @@ logger = logging.getLogger(__name__)
 LEADERS_GATHERED_S = 0.005
 # A fetch that needs more steps continues in slices. A partition with news takes up to three.
 STEPS_AT_ONCE = 300
-# While this many produce requests wait for the disk, each woken fetch delays the next ones, up to a limit.
-# A fetch costs as much processor time as several produce requests, so the producers would otherwise fall behind.
-BUSY_PRODUCE_REQUESTS_MIN = 12
-SPACING_S_PER_FETCH = 0.001
-SPACING_S_MAX = 0.01
 
 
 class WaitingFetches:
@@ -54,21 +49,15 @@ class WaitingFetches:
         self._end_of_iteration = end_of_iteration
         self._commit_waiter_count = commit_waiter_count
         self._woken: list[FetchWait] = []
-        self._spacing_ends_s = 0.0
 
     def wake(self, wait: FetchWait) -> None:
         if not self._woken:
-            if self._commit_waiter_count() < BUSY_PRODUCE_REQUESTS_MIN:
+            if self._commit_waiter_count() > 1:
+                # Answer the producers first. The next request of one can arrive while the others are answered.
+                self._end_of_iteration.mark_busy()
+            if not self._end_of_iteration.gather(self._resume):
                 self._end_of_iteration.add(self._resume)
-            elif self.loop.time() >= self._spacing_ends_s:
-                self._end_of_iteration.add(self._resume_spaced)
-            else:
-                self.loop.call_at(self._spacing_ends_s, self._resume_spaced)
         self._woken.append(wait)
-
-    def _resume_spaced(self) -> None:
-        self._spacing_ends_s = self.loop.time() + min(len(self._woken) * SPACING_S_PER_FETCH, SPACING_S_MAX)
-        self._resume()
 
     def _resume(self) -> None:
         woken, self._woken = self._woken, []

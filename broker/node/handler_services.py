@@ -75,6 +75,7 @@ def build_services(
         replica_sessions=ReplicaSessions(
             choose_id=choose_id,
             loop=core.loop,
+            end_of_iteration=core.end_of_iteration,
             throttle=partitions.new_throttle(replication.LEADER),
         ),
         quorum=metadata.quorum,

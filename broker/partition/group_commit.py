@@ -75,6 +75,7 @@ class GroupCommit:
         """Call `partition.write_out` at the end of this iteration. Hot path."""
         if not self._to_write and not self._waiters:
             self._end_of_iteration.add(self.write_some)
+            self._end_of_iteration.mark_busy()
         self._to_write.append(partition)
 
     def when_durable(self, waiter: Callable[[], None]) -> None:

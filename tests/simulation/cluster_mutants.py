@@ -13,7 +13,7 @@ import pytest
 from millstream.broker.controller import brokers
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.coordination import TransactionalProducer
-from millstream.broker.coordination.partition_runtime import PartitionRuntime, _deliver
+from millstream.broker.coordination.partition_runtime import PartitionRuntime
 from millstream.broker.durability import Committer
 from millstream.broker.fetching import replica_target
 from millstream.broker.groups.consumer.group import ConsumerGroup
@@ -141,7 +141,7 @@ def duplicate_batches_are_appended(patch: pytest.MonkeyPatch) -> None:
 
 def coordinators_respond_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     def reply(self: PartitionRuntime[Any, Any], to: asyncio.Future[Any], response: object) -> None:
-        _deliver(to, response)
+        self._deliver(to, response)
 
     patch.setattr(PartitionRuntime, "_reply", reply)
 

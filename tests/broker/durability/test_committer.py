@@ -6,13 +6,15 @@ import asyncio
 import errno
 import threading
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 
 import pytest
 from simulation import SimulatedFilesystem
+from support.groups.loop import VirtualTimeLoop
 
 from millstream.broker.durability import SEGMENT_ONLY_BYTES_MIN, Committer, IntervalCommitter, PageCache, Reference
-from millstream.broker.durability.commit_policy import DELAYED_ENTRIES_MIN
+from millstream.broker.durability.committer import GATHERED_REQUESTS_MAX
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.platform.platform import Platform, WorkerThread
 from millstream.wal import Journal, StorageError, SyncFailed
@@ -41,48 +43,25 @@ def test_callbacks_run_in_order_and_before_catch_up_returns() -> None:
     asyncio.run(scenario())
 
 
-@pytest.mark.parametrize(("count", "is_delayed"), [(DELAYED_ENTRIES_MIN - 1, False), (DELAYED_ENTRIES_MIN, True)])
-def test_commit_of_few_entries_begins_before_the_next_iteration(count: int, is_delayed: bool) -> None:
-    async def scenario() -> None:
+@pytest.mark.parametrize("request_count", [1, GATHERED_REQUESTS_MAX // 2])
+def test_commit_gathers_until_the_loop_is_idle_or_many_requests_wait(request_count):
+    async def scenario():
         committer = committer_on(SimulatedFilesystem(), [])
         committer.start()
-        for _ in range(count):
+        has_queued = []
+        for _ in range(2):
+            committer._end_of_iteration.mark_busy()
             committer.append(1, [b"x"], lambda: None)
-
-        committer.wake()
-
-        assert committer.journal.has_queued == is_delayed
+            committer.wake(request_count)
+            await asyncio.sleep(0)
+            has_queued.append(committer.journal.has_queued)
         await asyncio.sleep(0)  # an iteration without requests
-        assert not committer.journal.has_queued
+        has_queued.append(committer.journal.has_queued)
         committer.stop()
+        return has_queued
 
-    asyncio.run(scenario())
-
-
-def test_one_commit_serves_the_requests_of_several_iterations() -> None:
-    """`serve` calls `wake` at the end of each iteration, and the next one brings more requests."""
-
-    async def scenario() -> None:
-        committed: list[int] = []
-        committer = committer_on(SimulatedFilesystem(), [])
-        committer.start()
-        done = asyncio.get_running_loop().create_future()
-
-        def write_requests(iterations: int) -> None:
-            for _ in range(DELAYED_ENTRIES_MIN):
-                committer.append(1, [b"x"], lambda: committed.append(committer.journal.durable_sequence))
-            committer.wake()
-            if iterations > 1:
-                committer._end_of_iteration.add(lambda: write_requests(iterations - 1))
-            else:
-                committer.after_all(lambda: done.set_result(None))
-
-        write_requests(3)
-        await done
-        assert set(committed) == {3 * DELAYED_ENTRIES_MIN}
-        committer.stop()
-
-    asyncio.run(scenario())
+    with closing(VirtualTimeLoop()) as loop:
+        assert loop.run(scenario()) == [True, request_count == 1, False]
 
 
 def test_no_callback_runs_when_a_write_of_the_journal_failed() -> None:

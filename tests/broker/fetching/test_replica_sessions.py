@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 
 import pytest
 from simulation import SimulatedFilesystem
+from support.groups.loop import VirtualTimeLoop
 from support.log.batches import NOW_MS, batch
 from support.processes.partition_host import NODE_ID, StandaloneHost
 
 from millstream.broker.durability import PageCache
-from millstream.broker.event_loop.loop_iteration import GATHERED_ITERATIONS_MAX
+from millstream.broker.event_loop.loop_iteration import GATHERED_S_MAX, EndOfIteration
 from millstream.broker.fetching import Follower, ReplicaSessions
 from millstream.broker.fetching.replica_waits import WAITING_MAX
 from millstream.broker.log import LogManager
@@ -33,17 +35,19 @@ class Leader:
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
+        self._end_of_iteration = EndOfIteration(self._loop)
         logs = LogManager(SimulatedFilesystem(seed=1), "data")
         logs.load_all()
         host = StandaloneHost(PageCache(loop=self._loop), self._schedule_write)
         self.partition = Partition(logs.get_or_create("orders", TOPIC_ID, 0), host)
         self.partition.lead(PartitionImage(0, (NODE_ID, FOLLOWER), (NODE_ID, FOLLOWER), leader=NODE_ID, leader_epoch=1))
-        self._sessions = ReplicaSessions(choose_id=lambda: 7, loop=self._loop)
+        self._sessions = ReplicaSessions(choose_id=lambda: 7, loop=self._loop, end_of_iteration=self._end_of_iteration)
         self._epoch = 0
         self.fetch(0, max_wait_ms=0)
 
     def _schedule_write(self, partition: Partition) -> None:
-        self._loop.call_soon(partition.write_out)
+        self._end_of_iteration.add(partition.write_out)
+        self._end_of_iteration.mark_busy()
 
     def append(self) -> None:
         self.partition.append(batch(b"v"), now_ms=NOW_MS)
@@ -107,13 +111,15 @@ def run_with_leader(scenario: Callable[[Leader], Awaitable[None]], kind: type[Le
         async with asyncio.timeout(60):
             await scenario(kind())
 
-    asyncio.run(run())
+    with closing(VirtualTimeLoop()) as loop:
+        loop.run(run())
 
 
 def test_fetch_returns_immediately_when_there_are_records() -> None:
     async def scenario(leader: Leader) -> None:
         leader.append()
-        leader.partition.write_out()
+        for _ in range(2):  # one iteration writes the record, the next one finds no more
+            await asyncio.sleep(0)
         response = leader.fetch(0)
         assert response.done() and offsets(response.result()) == [0]
 
@@ -134,15 +140,16 @@ def test_fetch_also_returns_records_that_are_being_appended() -> None:
     run_with_leader(scenario)
 
 
-def test_fetch_returns_after_a_few_iterations_when_appends_do_not_stop() -> None:
+def test_fetch_returns_after_a_limited_time_when_appends_do_not_stop() -> None:
     """Clients wait for the follower's next fetch, because it is the acknowledgement."""
 
     async def scenario(leader: Leader) -> None:
         response = leader.fetch(0)
         while not response.done():
             leader.append()
+            asyncio.get_running_loop().now_ms += 1
             await asyncio.sleep(0)  # one event-loop iteration
-        assert 1 <= len(offsets(response.result())) <= GATHERED_ITERATIONS_MAX + 2
+        assert len(offsets(response.result())) == 1000 * GATHERED_S_MAX
 
     run_with_leader(scenario)
 
@@ -280,7 +287,7 @@ class Backlog:
             for size in sizes[index]:
                 self.append(index, size)
         self.stored = [0] * len(sizes)
-        self._sessions = ReplicaSessions(choose_id=lambda: 7, loop=loop)
+        self._sessions = ReplicaSessions(choose_id=lambda: 7, loop=loop, end_of_iteration=EndOfIteration(loop))
         self._max_bytes, self._partition_max_bytes = max_bytes, partition_max_bytes
         self._changed, self._epoch = list(range(len(sizes))), 0
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from support.fetching import Client, scene
 
+from millstream.broker.event_loop.loop_iteration import GATHERED_S_MAX
 from millstream.broker.fetching import FetchSessions
 from millstream.broker.fetching.collector import COPIED_BYTES_MAX
-from millstream.broker.fetching.delayed_fetch import BUSY_PRODUCE_REQUESTS_MIN, SPACING_S_MAX, SPACING_S_PER_FETCH
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.records import ControlType
 
@@ -112,53 +112,39 @@ def test_fetch_waits_for_min_bytes_only_when_it_has_caught_up(client) -> None:
     assert not client.answers
 
 
-def write_beside_producers(client, count):
-    """The high watermark moves while `count` produce requests wait for the disk."""
-    client.node.append(KEY, b"record")
-    for _ in range(count):
-        client.node.partitions.when_durable(lambda: None)
-    client.node.commit(KEY)
-
-
 @pytest.fixture
-def waiting_again(client):
-    """A client that has just got a record from a busy node, and waits for the next."""
-    client.send(max_wait_ms=LONG_MS)
-    write_beside_producers(client, BUSY_PRODUCE_REQUESTS_MIN)
-    assert len(client.receive()[KEY].records) == 1
-    client.send(max_wait_ms=LONG_MS)
-    return client
+def busy(client):
+    """Until the test ends, each iteration of the event loop brings records."""
+
+    def arrive():
+        nonlocal next_arrival
+        client.node.end_of_iteration.mark_busy()
+        next_arrival = client.node.metadata.loop.call_soon(arrive)
+
+    next_arrival = client.node.metadata.loop.call_soon(arrive)
+    yield
+    next_arrival.cancel()
 
 
-@pytest.mark.parametrize(
-    ("count", "spacing_s"), [(1, SPACING_S_PER_FETCH), (4, 4 * SPACING_S_PER_FETCH), (30, SPACING_S_MAX)]
-)
-def test_fetches_get_several_commits_together_while_many_producers_wait(client, count, spacing_s) -> None:
+@pytest.mark.parametrize("count", [1, 30])
+def test_fetches_get_several_commits_together_while_the_node_is_busy(client, busy, count) -> None:
     clients = [client, *(Client(client.node, KEYS, version=16) for _ in range(count - 1))]
     for each in clients:
         each.send(max_wait_ms=LONG_MS)
-    write_beside_producers(client, BUSY_PRODUCE_REQUESTS_MIN)
-    for each in clients:
-        each.receive()
-        each.send(max_wait_ms=LONG_MS)
 
     for _ in range(2):
-        write_beside_producers(client, BUSY_PRODUCE_REQUESTS_MIN)
+        write(client, KEY, 10)
         assert not any(each.answers for each in clients)
-        client.node.metadata.loop.now_s += spacing_s / 2
+        client.node.metadata.loop.now_s += 0.51 * GATHERED_S_MAX
     client.node.run_loop()
 
+    assert all(each.answers for each in clients)
     assert [len(each.receive()[KEY].records) for each in clients] == [2] * count
 
 
-def test_fetch_is_answered_at_its_deadline_while_many_producers_wait(client) -> None:
-    others = [Client(client.node, KEYS, version=16) for _ in range(30)]
-    for each in others:
-        each.send(max_wait_ms=LONG_MS)
-    write_beside_producers(client, BUSY_PRODUCE_REQUESTS_MIN)
-    client.fetch()
+def test_fetch_is_answered_at_its_deadline_while_the_node_is_busy(client, busy) -> None:
     client.send(max_wait_ms=2)
-    write_beside_producers(client, BUSY_PRODUCE_REQUESTS_MIN)
+    write(client, KEY, 10)
     assert not client.answers
 
     client.node.metadata.loop.now_s += 0.002
@@ -180,27 +166,30 @@ def test_leader_changes_do_not_postpone_the_deadline(client) -> None:
     assert client.answers
 
 
-def test_other_fetches_are_answered_when_the_first_is_abandoned_while_many_producers_wait(waiting_again) -> None:
-    first, node, responses = waiting_again, waiting_again.node, []
-    write_beside_producers(first, BUSY_PRODUCE_REQUESTS_MIN)
+def test_other_fetches_are_answered_when_the_first_is_abandoned_while_the_node_is_busy(client, busy) -> None:
+    first, node, responses = client, client.node, []
+    first.send(max_wait_ms=LONG_MS)
+    write(first, KEY, 10)
     other = Client(node, KEYS[:1], version=16)
     other.send(max_wait_ms=LONG_MS)
     write(other, KEYS[0], 10)
 
     first.pending.deliver_to(responses.append)
     first.pending.abandon()
-    node.metadata.loop.now_s += SPACING_S_PER_FETCH
+    node.metadata.loop.now_s += GATHERED_S_MAX
     node.run_loop()
 
     assert responses == [None]
     assert other.receive()[KEYS[0]].records
 
 
-@pytest.mark.parametrize(
-    ("producers", "commit_s"), [(BUSY_PRODUCE_REQUESTS_MIN - 1, 0), (1000, SPACING_S_PER_FETCH)], ids=["few", "slow"]
-)
-def test_fetch_is_answered_at_once_when_few_producers_wait_or_commits_are_slow(waiting_again, producers, commit_s):
-    client = waiting_again
-    client.node.metadata.loop.now_s += commit_s
-    write_beside_producers(client, producers)
-    assert len(client.receive()[KEY].records) == 1
+@pytest.mark.parametrize("producers", [0, 1, 2, 12, 256])
+def test_fetch_waits_for_no_timer_however_many_producers_wait_for_the_disk(client, producers):
+    for _ in range(3):
+        client.send(max_wait_ms=LONG_MS)
+        client.node.append(KEY, b"record")
+        for _ in range(producers):
+            client.node.partitions.when_durable(lambda: None)
+        client.node.commit(KEY)
+        assert client.answers
+        assert len(client.receive()[KEY].records) == 1

@@ -75,7 +75,10 @@ def test_offset_is_found_by_its_time(node) -> None:
 
 def test_follower_gets_new_records_without_waiting_for_the_old_ones_of_another_partition(node) -> None:
     async def fetch_until_old() -> list[int]:
-        sessions, indexes = ReplicaSessions(choose_id=lambda: 7, loop=node.metadata.loop), []
+        sessions, indexes = (
+            ReplicaSessions(choose_id=lambda: 7, loop=node.metadata.loop, end_of_iteration=node.end_of_iteration),
+            [],
+        )
         request = Client(node, [OLD, NEW], version=18, uses_session=True).request(max_wait_ms=600_000)
         session = sessions.open(request, Follower(OTHER_NODE, 1), "fetcher")
         while OLD[1] not in indexes:
@@ -96,7 +99,7 @@ def test_follower_gets_its_other_partitions_when_no_thread_can_load_old_records(
         raise RuntimeError("can't start new thread")
 
     async def fetch():
-        sessions = ReplicaSessions(choose_id=lambda: 7, loop=node.metadata.loop)
+        sessions = ReplicaSessions(choose_id=lambda: 7, loop=node.metadata.loop, end_of_iteration=node.end_of_iteration)
         request = Client(node, [NEW, OLD], version=18, uses_session=True).request(max_wait_ms=0)
         with monkeypatch.context() as patch:
             patch.setattr("concurrent.futures.ThreadPoolExecutor.submit", refuse)

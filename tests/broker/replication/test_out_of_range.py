@@ -19,6 +19,7 @@ from support.log.batches import NOW_MS, batch, records_of
 from support.processes.partition_host import NODE_ID, StandaloneHost
 
 from millstream.broker.durability import PageCache
+from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.fetching import Follower, ReplicaSessions
 from millstream.broker.log import LogManager
 from millstream.broker.metadata import PartitionImage
@@ -86,7 +87,7 @@ class DirectPeer:
     def __init__(self, leader: Node, loop: asyncio.AbstractEventLoop) -> None:
         self._leader = leader
         self._loop = loop
-        self._sessions = ReplicaSessions(choose_id=lambda: 7, loop=loop)
+        self._sessions = ReplicaSessions(choose_id=lambda: 7, loop=loop, end_of_iteration=EndOfIteration(loop))
         self.fetched = asyncio.Event()
 
     def begin(
