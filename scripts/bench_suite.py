@@ -26,6 +26,7 @@ from laboratory.peer import KAFKA_VERSION, java_version, why_no_peer
 from laboratory.performance_page import (
     missing,
     render,
+    render_applications,
     render_consumers,
     render_single_records,
     render_speed,
@@ -33,6 +34,7 @@ from laboratory.performance_page import (
 )
 from laboratory.scenarios import (
     ALL_SCENARIOS,
+    APPLICATION_SCENARIOS,
     COMPARISONS,
     CONSUMER_SCENARIOS,
     SCENARIOS,
@@ -46,13 +48,13 @@ from millstream.protocol import IS_COMPILED
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = (ROOT / "docs" / "PERFORMANCE.md", ROOT / "README.md")
-MAIN_RESULTS, VOLUME_RESULTS = ROOT / "docs" / "performance.json", ROOT / "docs" / "performance-volume.json"
 # Each file of results, with its scenarios and the function that fills their tables.
 GROUPS = (
-    (MAIN_RESULTS, SCENARIOS, render),
+    (ROOT / "docs" / "performance.json", SCENARIOS, render),
+    (ROOT / "docs" / "performance-applications.json", APPLICATION_SCENARIOS, render_applications),
     (ROOT / "docs" / "performance-single-records.json", SINGLE_RECORD_SCENARIOS, render_single_records),
     (ROOT / "docs" / "performance-consumers.json", CONSUMER_SCENARIOS, render_consumers),
-    (VOLUME_RESULTS, VOLUME_SCENARIOS, render_volume),
+    (ROOT / "docs" / "performance-volume.json", VOLUME_SCENARIOS, render_volume),
 )
 # The source folders. The commit is marked if one of them has uncommitted changes.
 MEASURED = ("millstream", "broker", "protocol", "raft", "wal")
@@ -128,10 +130,9 @@ def write_pages() -> None:
             continue
         for page in PAGES:
             page.write_text(fill(page.read_text(), stored))
-    stored, on_volume = results.load(MAIN_RESULTS), results.load(VOLUME_RESULTS)
-    if not missing(stored) and not missing(on_volume, VOLUME_SCENARIOS):
-        for page in PAGES:
-            page.write_text(render_speed(page.read_text(), stored, on_volume))
+    files = [results.load(path) for path, _, _ in GROUPS]
+    for page in PAGES:
+        page.write_text(render_speed(page.read_text(), files))
 
 
 def machine() -> dict[str, Any]:

@@ -55,7 +55,7 @@ def wait_for_records(turn: Turn, *, partitions: int, active: int, consumers: int
             producer.produce(turn.topic, _STAMP.pack(number, time.monotonic()), partition=number % active)
         together.wait()
         cores = (turn.server.cpu_s() - cpu_before_s) / (time.monotonic() - began_s)
-    return {**_percentiles([wait_s for reader in readers for wait_s in reader.result()]), "cores": cores}
+    return {**percentiles([wait_s for reader in readers for wait_s in reader.result()]), "cores": cores}
 
 
 def read_from_disk(turn: Turn) -> Figures:
@@ -89,7 +89,7 @@ def read_from_disk(turn: Turn) -> Figures:
         consumer.assign([TopicPartition(turn.topic, OLD_PARTITIONS, 1)])
         list(_values(consumer, sent_count))
     return {
-        **_percentiles(waits_s),
+        **percentiles(waits_s),
         "cores": cpu_s / took_s,
         "read_bytes_per_s": OLD_RECORDS * OLD_VALUE_BYTES / took_s,
     }
@@ -134,6 +134,6 @@ def _values(consumer: Consumer, count: int) -> Iterator[bytes]:
         yield record.value() or b""
 
 
-def _percentiles(waits_s: list[float]) -> Figures:
+def percentiles(waits_s: list[float]) -> Figures:
     waits_s = sorted(waits_s)
     return {f"p{rank}_us": 1e6 * waits_s[len(waits_s) * rank // 100] for rank in (50, 99)}

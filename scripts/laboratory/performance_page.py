@@ -6,21 +6,34 @@ import re
 import statistics
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
 from laboratory.noise import NOISY_CORES
 from laboratory.results import LATENCIES, Rounds, median, ratio_text, ratios, value_text
-from laboratory.scenarios import CONSUMER_SCENARIOS, SCENARIOS, SINGLE_RECORD_SCENARIOS, VOLUME_SCENARIOS, Scenario
+from laboratory.scenarios import (
+    ALL_SCENARIOS,
+    APPLICATION_SCENARIOS,
+    CONSUMER_SCENARIOS,
+    SCENARIOS,
+    SINGLE_RECORD_SCENARIOS,
+    VOLUME_SCENARIOS,
+    Scenario,
+)
 
 Stored = Mapping[str, Any]
 
 _OPERATIONS = ("start", "memory", "failover")
-# The loads that the README shows, in its order.
-_HEADLINE = ("cluster", "equal", "batches", "zstd", "latency")
-_HEADLINE_ON_VOLUME = "volume-50"
-# The loads of the README's first table, with their titles there.
-_THREE_NODES = {"headline": "acks=1", "headline-all": "acks=all"}
+# The loads of the README's table, with their titles there.
+_README_LOADS = {
+    "headline": "three nodes, 128 connections, 256 B, acks=1",
+    "headline-all": "the same with acks=all",
+    "spread": "the same with idempotence and 96 partitions",
+    "passing": "16 applications: a record to its consumer, then the next",
+    "commits": "16 applications: offset commits",
+    "transactions": "16 applications: transactions",
+    "java": "Java's producer with its default settings",
+    "batches": "batches of 40 events for 8 partitions",
+}
 # The rows of the first table.
 _LOADS = [scenario for scenario in SCENARIOS if scenario.name not in _OPERATIONS]
 
@@ -43,16 +56,20 @@ def render_consumers(page: str, stored: Stored) -> str:
 
 
 def render_single_records(page: str, stored: Stored) -> str:
-    return _fill(page, {"single-records": _single_records, "three-nodes": _three_nodes}, stored)
+    return _fill(page, {"single-records": _single_records}, stored)
 
 
 def render_volume(page: str, stored: Stored) -> str:
     return _fill(page, {"volume": _volume}, stored)
 
 
-def render_speed(page: str, stored: Stored, on_volume: Stored) -> str:
-    """The README's table, which has rows from two files of results."""
-    return _fill(page, {"speed": partial(_speed, on_volume=on_volume)}, stored)
+def render_applications(page: str, stored: Stored) -> str:
+    return _fill(page, {"applications": _applications}, stored)
+
+
+def render_speed(page: str, files: Sequence[Stored]) -> str:
+    """The README's table. It has those of its loads that one of the files of results compares with Kafka."""
+    return _fill(page, {"speed": _speed}, {name: stored for stored in files for name in stored["scenarios"]})
 
 
 def _fill(page: str, makers: Mapping[str, Callable[[Stored], str]], stored: Stored) -> str:
@@ -60,31 +77,19 @@ def _fill(page: str, makers: Mapping[str, Callable[[Stored], str]], stored: Stor
     return re.sub(pattern, lambda match: match[1] + makers[match[2]](stored) + match[3], page, flags=re.S)
 
 
-def _speed(stored: Stored, on_volume: Stored) -> str:
-    first, last = ("on {date} with commit {commit}".format(**each["about"]) for each in (stored, on_volume))
-    measured = first if first == last else f"{first}, and the last row {last}"
-    return f"{headline(stored, on_volume)}\nMeasured {measured}.\n"
-
-
-def headline(stored: Stored, on_volume: Stored) -> str:
-    """How many rows of the first table are slower, some of them with both comparisons, and a load on a volume."""
-    found = {**stored["scenarios"], **on_volume["scenarios"]}
-    slower = [
-        each for each in _LOADS if statistics.median(ratios(found[each.name], "durable", "kafka", each.metric)) < 1
-    ]
-
-    def cells(scenario: Scenario) -> list[str]:
-        rounds, metric = found[scenario.name], scenario.metric
-        both = [ratio_text(ratios(rounds, "durable", side, metric)) for side in ("kafka", "kafka-durable")]
-        ours = value_text(median(rounds, "durable", metric), metric)
-        return [scenario.title, ours, *(text or "not measured" for text in both)]
-
-    titles = ["load", "Millstream", "ratio to Kafka as shipped", "ratio, both with fsync"]
-    shown = [each for name in _HEADLINE for each in _LOADS if each.name == name]
-    [last] = [each for each in VOLUME_SCENARIOS if each.name == _HEADLINE_ON_VOLUME]
-    shown.append(replace(last, title=f"p99 of producers with {last.title}"))
-    summary = f"On a local disk, Millstream is slower than Kafka as shipped in {len(slower)} of {len(_LOADS)} loads."
-    return f"\n{summary}\n{_table(titles, [cells(each) for each in shown])}"
+def _speed(files_by_load: Mapping[str, Stored]) -> str:
+    rows, runs = [], {}
+    for name, title in _README_LOADS.items():
+        stored = files_by_load.get(name)
+        if stored is None or "kafka" not in (rounds := stored["scenarios"][name]):
+            continue
+        [rate] = [each.metric for each in ALL_SCENARIOS if each.name == name]
+        sides, metrics = ("durable", "kafka"), (rate, "p99_us")
+        figures = [value_text(median(rounds, side, each), each) for side in sides for each in metrics]
+        rows.append([title, *figures, ratio_text(ratios(rounds, *sides, rate))])
+        runs["on {date} with commit {commit}".format(**stored["about"])] = True
+    titles = ["load", "Millstream", "p99", "Kafka as shipped", "p99", "ratio of rates"]
+    return f"{_table(titles, rows)}\nMeasured {', and '.join(runs)}.\n"
 
 
 def _loads(stored: Stored) -> str:
@@ -134,15 +139,9 @@ def _volume(stored: Stored) -> str:
     return _row_for_each_metric(stored, VOLUME_SCENARIOS, {"stored_bytes_per_s": "rate", **LATENCIES})
 
 
-def _three_nodes(stored: Stored) -> str:
-    def cells(rounds: Rounds) -> list[str]:
-        metrics = ("records_per_s", "p99_us")
-        figures = [value_text(median(rounds, side, each), each) for side in ("durable", "kafka") for each in metrics]
-        return [*figures, ratio_text(ratios(rounds, "durable", "kafka", "records_per_s"))]
-
-    titles = ["three nodes, 128 connections, 256 B", "Millstream", "p99", "Kafka as shipped", "p99", "ratio of rates"]
-    rows = [[title, *cells(stored["scenarios"][name])] for name, title in _THREE_NODES.items()]
-    return _table(titles, rows) + "\nMeasured on {date} with commit {commit}.\n".format(**stored["about"])
+def _applications(stored: Stored) -> str:
+    names = {"operations_per_s": "rate", "records_per_s": "rate", **LATENCIES, "cpu_us": "CPU for each"}
+    return _row_for_each_metric(stored, APPLICATION_SCENARIOS, names)
 
 
 def _row_for_each_metric(stored: Stored, scenarios: Sequence[Scenario], names: Mapping[str, str]) -> str:

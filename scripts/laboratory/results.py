@@ -18,6 +18,8 @@ Rounds = dict[str, list[Figures]]
 UNITS = {
     "records_per_s": ("records/s", 1.0),
     "records_per_cpu_s": ("records per CPU second", 1.0),
+    "operations_per_s": ("per second", 1.0),
+    "cpu_us": ("µs", 1.0),
     "stored_bytes_per_s": ("MB/s", 1e-6),
     "read_bytes_per_s": ("MB/s", 1e-6),
     "cores": ("cores", 1.0),
@@ -43,8 +45,10 @@ def ratios(rounds: Rounds, ours: str, theirs: str, metric: str) -> list[float]:
 
 
 def ratio_text(found: list[float]) -> str:
-    """The median and the range."""
-    return f"{_ratio(statistics.median(found))} ({_ratio(min(found))}–{_ratio(max(found))})" if found else ""
+    """The median, and the range of several rounds."""
+    if len(found) < 2:
+        return "".join(map(_ratio, found))
+    return f"{_ratio(statistics.median(found))} ({_ratio(min(found))}–{_ratio(max(found))})"
 
 
 def _ratio(value: float) -> str:
@@ -66,6 +70,8 @@ def describe_turn(metric: str, figures: Figures) -> str:
         text += f", at {value_text(figures['stored_bytes_per_s'], 'stored_bytes_per_s')}"
     if "records_per_cpu_s" in figures:
         text += f", {1e6 / figures['records_per_cpu_s']:.2f} µs of CPU per record"
+    if "cpu_us" in figures:
+        text += f", {value_text(figures['cpu_us'], 'cpu_us')} of CPU each"
     text += "".join(f", {value_text(figures[name], name)}" for name in ("cores", "read_bytes_per_s") if name in figures)
     if figures["compiling_cores"]:
         text += f", the JVM compiled with {figures['compiling_cores']:.2f} cores"

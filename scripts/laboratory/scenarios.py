@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from laboratory import loads
+from laboratory.application_loads import commit_offsets, commit_transactions, pass_records, run_applications
 from laboratory.cloud_volume import SMALL_VOLUME, VolumeLimits
 from laboratory.cluster_servers import NODES, ClusterServers
 from laboratory.cluster_variants import SYNC_DELAY_MS, SecureCluster, SlowSyncCluster
@@ -149,6 +150,22 @@ SINGLE_RECORD_SCENARIOS = (
     ),
 )  # fmt: skip
 
+APPLICATION_SCENARIOS = (
+    Scenario(
+        "passing", "a record to its consumer, then the next",
+        partial(run_applications, application=pass_records), "operations_per_s",
+    ),
+    Scenario("commits", "offset commits", partial(run_applications, application=commit_offsets), "operations_per_s"),
+    Scenario(
+        "transactions", "transactions of 12 records and an offset",
+        partial(run_applications, application=commit_transactions), "operations_per_s",
+    ),
+    Scenario(
+        "spread", "`headline-all` with idempotence and 96 partitions",
+        partial(_headline, acks=ACKS_ALL, idempotent=True, partitions=96), cluster=ClusterServers,
+    ),
+)  # fmt: skip
+
 CONSUMER_SCENARIOS = (
     Scenario(
         "partitions", "one consumer of 1,000 partitions, of which one gets 50 records/s",
@@ -176,4 +193,4 @@ VOLUME_SCENARIOS = tuple(
     for mb_per_s, records_per_batch in ((20, 8), (50, 16), (90, 16))
 )  # fmt: skip
 
-ALL_SCENARIOS = (*SCENARIOS, *SINGLE_RECORD_SCENARIOS, *CONSUMER_SCENARIOS, *VOLUME_SCENARIOS)
+ALL_SCENARIOS = (*SCENARIOS, *APPLICATION_SCENARIOS, *SINGLE_RECORD_SCENARIOS, *CONSUMER_SCENARIOS, *VOLUME_SCENARIOS)

@@ -10,9 +10,9 @@ from style.source_files import ROOT
 
 from laboratory import loads, results
 from laboratory.performance_page import (
-    headline,
     missing,
     render,
+    render_applications,
     render_consumers,
     render_single_records,
     render_speed,
@@ -20,6 +20,7 @@ from laboratory.performance_page import (
 )
 from laboratory.scenarios import (
     ALL_SCENARIOS,
+    APPLICATION_SCENARIOS,
     CONSUMER_SCENARIOS,
     SCENARIOS,
     SIDES,
@@ -80,19 +81,30 @@ def test_scenario_is_missing_when_a_side_of_the_page_was_not_measured():
     assert missing({"scenarios": found}) == ["lz4", "read"]
 
 
-def test_headline_counts_the_slower_loads_and_has_both_comparisons():
-    found = even_results()
-    found["batches"]["kafka"][0]["records_per_s"] = 2.0
-    found["batches"]["kafka-durable"][0]["records_per_s"] = 0.25
-    found["latency"]["kafka"][0]["p99_us"] = 3.0
-    found["start"]["kafka"][0]["start_s"] = 0.1
-    on_volume = {"volume-50": rounds_of("p99_us", durable=[4e4], kafka=[1e4])}
+def test_table_of_the_readme_has_the_measured_loads_of_several_files():
+    def stored(name, commit, **rates):
+        rounds = {side: [{BY_NAME[name].metric: rate, "p99_us": 4e3}] for side, rate in rates.items()}
+        return {"about": {"date": "today", "commit": commit}, "scenarios": {name: rounds}}
 
-    text = headline({"scenarios": found}, {"scenarios": on_volume})
+    files = [stored("commits", "a", durable=1, kafka=2), stored("headline", "b", durable=3, kafka=1)]
 
-    assert "slower than Kafka as shipped in 1 of " in text
-    assert f"| {BY_NAME['batches'].title} | 1 records/s | 0.50 (0.50–0.50) | 4.00 (4.00–4.00) |" in text
-    assert "50 MB/s on a small cloud volume | 40 ms | 0.25 (0.25–0.25) | not measured |" in text
+    page = render_speed("<!-- speed --><!-- end -->", [*files, stored("spread", "c", durable=1)])
+
+    assert page.splitlines()[3:-1] == [
+        "| three nodes, 128 connections, 256 B, acks=1 | 3 records/s | 4 ms | 1 records/s | 4 ms | 3.00 |",
+        "| 16 applications: offset commits | 1 per second | 4 ms | 2 per second | 4 ms | 0.50 |",
+        "",
+        "Measured on today with commit b, and on today with commit a.",
+    ]
+
+
+def test_table_of_applications_counts_less_cpu_time_as_better():
+    about = {"date": "2026-01-01", "commit": "a", "rounds": 1, "cores": 2, "cpu": "x"}
+    found = {each.name: rounds_of("cpu_us", durable=[100], kafka=[200]) for each in APPLICATION_SCENARIOS}
+
+    page = render_applications("<!-- applications --><!-- end -->", {"about": about, "scenarios": found})
+
+    assert "offset commits | CPU for each | 100 µs | 200 µs | **2.00** |" in page
 
 
 @pytest.mark.parametrize(("compiling", "limit_s", "turns"), [([0.0, 0.5, 0.0, 1.0], 600.0, 3), ([1.0] * 3, 0.0, 2)])
@@ -111,7 +123,7 @@ def test_table_of_consumers_has_a_row_for_each_figure():
 
     page = render_consumers("<!-- consumers --><!-- end -->", stored)
 
-    assert page.count("| 0.1 cores | 0.5 cores | **5.00 (5.00–5.00)** |") == len(CONSUMER_SCENARIOS)
+    assert page.count("| 0.1 cores | 0.5 cores | **5.00** |") == len(CONSUMER_SCENARIOS)
 
 
 def test_table_of_single_records_says_where_kafka_was_not_measured():
@@ -120,7 +132,7 @@ def test_table_of_single_records_says_where_kafka_was_not_measured():
 
     page = render_single_records("<!-- single-records --><!-- end -->", {"about": about, "scenarios": found})
 
-    assert f"{BY_NAME['headline'].title} | median | 1 ms | 1 ms | **1.00 (1.00–1.00)** |" in page
+    assert f"{BY_NAME['headline'].title} | median | 1 ms | 1 ms | **1.00** |" in page
     assert f"{BY_NAME['secure'].title} | median | 1 ms | not measured |  |" in page
 
 
@@ -147,7 +159,9 @@ def test_sides_take_turns_in_changing_order_and_a_failed_scenario_does_not_end_t
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("name", ["lz4", "compaction", "consumers", "secure-all", "slow-syncs"])
+@pytest.mark.parametrize(
+    "name", ["lz4", "compaction", "consumers", "passing", "commits", "transactions", "secure-all", "slow-syncs"]
+)
 def test_scenario_measures_millstream(name, monkeypatch):
     monkeypatch.setattr(loads, "COMPACTED_EVENTS", 100_000)
     monkeypatch.setattr(loads, "COMPACTED_KEYS", 50_000)
@@ -167,6 +181,7 @@ def test_page_shows_the_stored_results(page):
     on_volume = results.load(ROOT / "docs" / "performance-volume.json")
 
     assert missing(stored) == missing(on_volume, VOLUME_SCENARIOS) == []
-    assert render_speed(render_volume(text, on_volume), stored, on_volume) == text
+    assert render_volume(text, on_volume) == text
+    assert render_speed(text, [results.load(path) for path in ROOT.glob("docs/performance*.json")]) == text
     assert render(text, stored) == text
     assert render_single_records(text, results.load(ROOT / "docs" / "performance-single-records.json")) == text
