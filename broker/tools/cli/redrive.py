@@ -96,7 +96,7 @@ def _give_back(letters: DeadLetterQueue, chosen: Iterator[DeadLetter], group: st
     if as_json:
         show_json({"group": group, "returned": outcome.returned, "refused": refused})
     else:
-        say(f"Gave back {counted(outcome.returned, 'record')}.")
+        say(f"Redrove {counted(outcome.returned, 'record')}.")
         if refused:
             show_rows(refused, columns={**COLUMNS, "problem": "PROBLEM"}, as_json=False)
     if refused:
