@@ -31,6 +31,7 @@ from millstream.broker.client.mirrors import STALLED, MirrorStatus, PartitionSta
 from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.transactional_producer import BatchRefused
 from millstream.broker.event_loop.background import growing_pause_s
+from millstream.broker.extensions.mirrors.daemon_thread import in_daemon_thread
 from millstream.broker.extensions.mirrors.outgoing_groups import GroupRefresher, copy_all_but_topics
 from millstream.broker.extensions.mirrors.outgoing_offsets import read_current_table
 from millstream.broker.extensions.mirrors.outgoing_rounds import Lasting, NeedsLongerTransactions, SentPartition
@@ -235,5 +236,5 @@ async def sync_now(
             own.close()
             target.close()
 
-    ends = await asyncio.to_thread(sync)
+    ends = await in_daemon_thread(sync)
     return skipped, ends

@@ -12,6 +12,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import STOPPED, DescribeMirrors, incoming_mirrors
 from millstream.broker.config import ConfigError
 from millstream.broker.controller.features import require_level
+from millstream.broker.extensions.mirrors.daemon_thread import in_daemon_thread
 from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.run import MirrorRun
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, NO_REGISTRY, MirrorSettings
@@ -54,7 +55,7 @@ async def require_registry(services: Services, settings: MirrorSettings) -> None
     from millstream.broker.extensions.mirrors.schemas import OtherRegistry, cluster_of
 
     try:
-        cluster_id = await asyncio.to_thread(cluster_of, OtherRegistry(settings))
+        cluster_id = await in_daemon_thread(cluster_of, OtherRegistry(settings))
     except ClientError as error:
         raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
     if cluster_id == services.cluster_id:  # a URL with 127.0.0.1, for example, leads to this node
@@ -230,7 +231,7 @@ async def accept_schemas(services: Services, settings: MirrorSettings, *, delete
     others = [mirror for name, mirror in image.mirrors.items() if name != deleted]
     if settings.mirror_direction == "out":
         if not any(_is_out(each) and each.settings.get(URL) == settings.texts[URL] for each in others):
-            await asyncio.to_thread(end_import, OtherRegistry(settings))
+            await in_daemon_thread(end_import, OtherRegistry(settings))
     elif SCHEMAS in image.topics_by_name and not any(_copies_schemas(image, each) for each in others):
         await _with_own_client(services, lambda own: end_import(OwnRegistry(own)))
 
@@ -279,4 +280,4 @@ async def _with_own_client(services: Services, work: Callable[[Client], None]) -
         finally:
             own.close()
 
-    await asyncio.to_thread(call)
+    await in_daemon_thread(call)
