@@ -1,9 +1,10 @@
-"""Collects what is wrong with the whole cluster, from the metadata, the active controller and each broker."""
+"""Collects what is wrong with the whole cluster, from the metadata, the active controller and each node."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 
 from millstream.broker.config import topic_value
@@ -106,8 +107,21 @@ def min_isr_by_topic(services: Services, image: MetadataImage) -> Callable[[str]
 async def _findings_of_nodes(services: Services) -> list[Finding]:
     """The findings of this node, and of all others that are in contact with the controller."""
     asking = [_ask(services, node_id) for node_id in other_nodes(services)]
+    controllers = {*services.quorum.configuration.voters} - {*services.metadata.image.brokers, services.node_id}
+    asking += [_ask_controller(services, node_id) for node_id in sorted(controllers)]
     own, *answers = await asyncio.gather(services.health.findings(), *asking)
     return [*own, *[finding for answer in answers for finding in answer]]
+
+
+async def _ask_controller(services: Services, node_id: int) -> list[Finding]:
+    request = DescribeClusterRequest(unknown_tagged_fields=[(HEALTH_TAG, NODE)])
+    try:
+        with closing(services.raft_transport.connection_to(node_id, CLIENT_ID)) as peer:
+            async with asyncio.timeout(ANSWER_TIMEOUT_MS / 1000):
+                response = await peer.send(request, DescribeClusterResponse, version=0, timeout_ms=ANSWER_TIMEOUT_MS)
+    except (PeerUnreachable, TimeoutError):
+        return []  # the findings about the quorum name a controller that is down
+    return findings_in(response.unknown_tagged_fields) or []
 
 
 async def _ask(services: Services, node_id: int) -> list[Finding]:

@@ -46,13 +46,17 @@ async def handle(
     return response
 
 
-def handle_at_controller(
+async def handle_at_controller(
     services: Services, context: RequestContext, request: DescribeClusterRequest
 ) -> DescribeClusterResponse:
     """Describe the controllers, on a controller's listener.
 
     This is the first request of an admin client with `bootstrap.controllers`. As in Kafka, it needs ALTER on the
-    cluster."""
+    cluster. A broker that asks for this node's findings gets only those."""
+    if (HEALTH_TAG, NODE) in (request.unknown_tagged_fields or ()):
+        require(services, context, CLUSTER_ACTION)
+        findings = encode_findings(await services.health.findings())
+        return DescribeClusterResponse(cluster_id=services.cluster_id, unknown_tagged_fields=[(HEALTH_TAG, findings)])
     require(services, context, ALTER_CLUSTER)
     if request.endpoint_type != ENDPOINT_CONTROLLER:
         return _wrong_endpoint_type(request, "this is a controller's listener: use --bootstrap-controller")

@@ -23,7 +23,7 @@ from millstream.broker.metadata_log.fetching_broker import FetchingBroker
 from millstream.broker.metadata_log.member_addresses import NO_ADDRESS, MemberAddresses
 from millstream.broker.metadata_log.own_node import ConnectionObserver, OwnNode
 from millstream.broker.metadata_log.witnesses import Witnesses
-from millstream.broker.network import Address, PeerConnector
+from millstream.broker.network import Address, PeerConnection, PeerConnector
 from millstream.broker.request import Deferred, Session
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import (
@@ -131,6 +131,12 @@ class RaftTransport:
         Raises PeerUnreachable."""
         peer = self._peers.get(node_id)
         return b"" if peer is None else await peer.probe()
+
+    def connection_to(self, node_id: int, client_id: str) -> PeerConnection:
+        """A new connection to the listener of a controller, for other requests than those of Raft."""
+        return self._to_controllers.connection(
+            lambda: self._addresses.address_of(node_id), client_id=client_id, node_id=node_id
+        )
 
     def heard_from(self, request: RaftMessagesRequest, session: Session) -> None:
         if request.sender_id in self._peers:

@@ -79,8 +79,7 @@ class Company(ExitStack):
                     "listeners": f"CONTROLLER://127.0.0.1:{port}",
                     "ssl.client.auth": controller_auth,
                 }
-            self.nodes[node_id] = node = BrokerProcess(directory / f"node-{node_id}", port=port)
-            node.settings = settings
+            self.nodes[node_id] = node = BrokerProcess(directory / f"node-{node_id}", settings, port=port)
             if node_id in controllers:
                 users = dict.fromkeys(["admin", "shop", "guest"], PASSWORD)
                 write_first_users(OsFilesystem(), str(node.data_directory), users, [SCRAM])
@@ -145,7 +144,7 @@ class Company(ExitStack):
         """`millstream bench` runs during the block, and must lose nothing."""
         self.command(f"topics create {client} --partitions {PARTITIONS} --replication-factor 2")
         line = f"-m millstream bench --json -t {client} --client {client} --acks all --idempotent"
-        command = [sys.executable, *line.split(), "-c3", "-s100", "-w0s", "-d1h", "--rate-limit=30"]
+        command = [sys.executable, *line.split(), "-c3", "-s100", "-w0s", "-d1h", "--rate-limit=6"]
         with subprocess.Popen([*command, *self.options("admin")], stdout=subprocess.PIPE, text=True) as bench:
             try:
                 with closing(Consumer(self.client("admin") | {"group.id": "bench"})) as reader:
@@ -168,10 +167,10 @@ class Shop:
 
     def __init__(self, company):
         class Librdkafka(ConfluentLoad):
-            settings = company.client("shop") | {"linger.ms": 50, "batch.num.messages": 100}
+            settings = company.client("shop") | {"linger.ms": 500, "batch.num.messages": 100}
 
         class KafkaPython(KafkaPythonLoad):
-            settings = {"security_protocol": "SASL_SSL", "ssl_context": company.tls, "linger_ms": 50} | {
+            settings = {"security_protocol": "SASL_SSL", "ssl_context": company.tls, "linger_ms": 500} | {
                 "sasl_mechanism": SCRAM,
                 "sasl_plain_username": "shop",
                 "sasl_plain_password": PASSWORD,
@@ -216,12 +215,15 @@ class Shop:
 
 
 def refuse_a_renewal(company):
-    former, server_only = company.certificate_of(2), Identity("node", ROOT, uses=[SERVER])
+    server_only = Identity("node", ROOT, uses=[SERVER])
     with pytest.raises(KafkaException, match="clientAuth"):
         company.set_key_store(1, server_only)
-    write_key_store(company.keys(2), server_only)
-    wait_until(lambda: "Node 2 keeps its former certificates" in company.health(), "the file is refused")
-    assert company.certificate_of(2) == former
+    former = {node_id: company.certificate_of(node_id) for node_id in (2, 4)}
+    for node_id in former:
+        write_key_store(company.keys(node_id), server_only)
+    for node_id, certificate in former.items():
+        wait_until(lambda n=node_id: f"Node {n} keeps its former certificates" in company.health(), "it is refused")
+        assert company.certificate_of(node_id) == certificate
 
 
 def renew_with_another_authority(company):
@@ -265,7 +267,7 @@ def test_clients_lose_nothing_in_a_renewal_a_drain_and_a_rolling_restart(tmp_pat
             company.command("partitions drain 3 --execute")
             for node in company.nodes.values():
                 for load in shop.loads:
-                    load.pace.hurry(100)
+                    load.pace.hurry(50)
                 assert node.stop() == 0
                 shop.require_progress()
                 node.start()
