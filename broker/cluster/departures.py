@@ -4,8 +4,11 @@ A client requests metadata within a millisecond of a crash, before the controlle
 names the dead leader, some clients ask again only a second later. So each leader is probed before an answer names it.
 The answer waits until the leader has replied or is replaced, for CONFIRMATION_S at most.
 
-A fenced broker stays listed for one session timeout, as long as Kafka lists a crashed one. librdkafka closes the
-connection to a broker that is missing from the list. It then forgets the new leader that the same answer names.
+A crashed broker stays listed for one session timeout, as in Kafka. librdkafka closes the connection to a broker that is
+missing from the list. It then forgets the new leader that the same answer names.
+
+A broker that has handed over leaves the list when it is fenced, because it has named the new leaders to its clients.
+Java's share consumers and admin clients would keep asking it.
 """
 
 from __future__ import annotations
@@ -34,7 +37,7 @@ class _Probe:
 
 
 class Departures:
-    """Checks that leaders are alive before a response names them, and keeps fenced brokers listed for a while.
+    """Checks that leaders are alive before a response names them, and keeps crashed brokers listed for a while.
 
     `probe(node_id)` returns when that node has answered, or raises PeerUnreachable.
     """
@@ -110,5 +113,5 @@ class Departures:
                 self._probes[node_id].task.cancel()
             if broker is None:
                 self._departed.pop(node_id, None)
-            elif former is not None and not former.fenced:
+            elif former is not None and not former.fenced and not broker.in_controlled_shutdown:
                 self._departed[node_id] = self._loop.time() + self._listed_ms() / 1000

@@ -1,9 +1,9 @@
 """Registration, heartbeats and controlled shutdown of this broker.
 
     start: register → send heartbeats until unfenced → serve, and keep sending heartbeats
-    stop:  hand over → request shutdown in a heartbeat → the controller moves the leadership → end
+    stop:  hand over → request shutdown in a heartbeat → the controller moves the leadership → request fencing
 
-One task sends all of these requests, so they cannot overtake each other. If the controller does not know this
+These requests are sent one at a time, so they cannot overtake each other. If the controller does not know this
 incarnation any more, the broker registers again. That happens after it was unregistered, or after another incarnation
 registered.
 """
@@ -70,6 +70,8 @@ SHUTDOWN_TIMEOUT_S = 5.0
 # How long a controlled shutdown waits until this broker's image shows the new leaders of its partitions. If it does not
 # know them, its last responses cannot name them.
 HANDOVER_SEEN_TIMEOUT_S = 2.0
+# How long a stopping broker waits to be fenced. When a whole cluster stops, no controller may be left to answer.
+FENCING_TIMEOUT_S = 0.5
 
 _MUST_REGISTER_AGAIN = (ErrorCode.BROKER_ID_NOT_REGISTERED, ErrorCode.STALE_BROKER_EPOCH)
 
@@ -224,6 +226,22 @@ class BrokerLifecycle:
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
+        if self._may_shut_down and self._has_successors:
+            await self._wait_while(lambda: self._has_successors, self._request_fencing, FENCING_TIMEOUT_S)
+
+    async def _request_fencing(self) -> None:
+        """Leave the list of brokers now. Behind a proxy, the controller cannot see that this process ends."""
+        request = BrokerHeartbeatRequest(
+            broker_id=self._node_id,
+            broker_epoch=self._broker_epoch,
+            current_metadata_offset=self._publisher.image.metadata_offset,
+            want_fence=True,
+        )
+        write_settings(request, None)
+        with contextlib.suppress(KafkaError):  # the session then expires
+            await self._channel.send(
+                request, BrokerHeartbeatResponse, version=HEARTBEAT_VERSION, timeout_ms=1000 * FENCING_TIMEOUT_S
+            )
 
     def controller_changed(self) -> None:
         """Send a heartbeat at once, because a new controller has not received any."""

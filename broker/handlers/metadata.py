@@ -225,7 +225,7 @@ def _answer(
     response = MetadataResponse(
         cluster_id=services.cluster_id, controller_id=view.controller_id(services.controller.leader_id)
     )
-    # Brokers that were fenced recently stay in the list for a while. A request without topics gets only live brokers,
+    # Brokers that have crashed recently stay in the list for a while. A request without topics gets only live brokers,
     # because it comes from a tool that will connect to each of them.
     departed = {} if request.topics == [] else services.departures.endpoints(context.session.listener_name)
     listed = {**view.endpoints, **departed}

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import Any
+
+import pytest
+from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.cluster.departures import CONFIRMATION_S
 from millstream.protocol.errors import ErrorCode
@@ -11,9 +15,11 @@ from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from simulation.clients import admin_create_topic
 from simulation.clients.connection import Connection
-from simulation.cluster import SimulatedCluster
+from simulation.cluster import CLIENT_PORT, CONTROLLER_PORT, SimulatedCluster
 from simulation.process import Process
+from simulation.proxies import Proxy
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, leader_of
+from simulation.world import World
 
 METADATA = MetadataRequest(topics=[MetadataRequestTopic(name=TOPIC)], allow_auto_topic_creation=False)
 BROKERS_ONLY = MetadataRequest(topics=[])
@@ -66,6 +72,28 @@ def test_crashed_broker_stays_listed_for_one_session_timeout() -> None:
     world.poll_until(cluster.is_ready, within_s=10, what="the broker is back")
     assert listed() == {1, 2, 3}
     world.close()
+
+
+@pytest.mark.parametrize(
+    ("has_proxy", "controllers"), mostly_exhaustive([(True, 0), (False, 0), (True, 1), (False, 1)])
+)
+def test_stopped_broker_is_not_listed_when_its_process_has_ended(has_proxy: bool, controllers: int) -> None:
+    with closing(World(seed=1)) as world:
+        cluster = SimulatedCluster(world, controllers=controllers)
+        if has_proxy:
+            Proxy(world, [node.machine.name for node in cluster.nodes.values()], (CLIENT_PORT, CONTROLLER_PORT))
+        cluster.start()
+        world.run_until(cluster.is_ready, within_s=10)
+        client = world.machine("client").start_process()
+        for stopping in cluster.brokers.values():
+            stopping.ask_to_stop()
+            world.run_until(lambda node=stopping: not node.is_running, within_s=10)
+            world.run_for(0.2)
+            others = cluster.brokers.keys() - {stopping.node_id}
+            for node_id in others:
+                assert {broker.node_id for broker in answer_of(cluster, client, node_id).brokers} == others
+            stopping.start()
+            world.run_until(cluster.is_ready, within_s=10)
 
 
 def test_metadata_waits_only_once_when_a_leader_hangs() -> None:
