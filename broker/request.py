@@ -11,6 +11,8 @@ from millstream.protocol.encoding import Detached, Encoder
 
 # The principal of clients that have neither logged in nor sent a certificate.
 ANONYMOUS = "User:ANONYMOUS"
+# How the software names of librdkafka, and of the clients that are built on it, begin.
+LIBRDKAFKA = ("librdkafka", "confluent-kafka")
 
 
 class Relogin(Protocol):

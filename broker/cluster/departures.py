@@ -1,4 +1,4 @@
-"""Crashed brokers, as clients see them in Metadata and FindCoordinator.
+"""Crashed and stopped brokers, as clients see them in Metadata and FindCoordinator.
 
 A client requests metadata within a millisecond of a crash, before the controller has fenced the broker. If the answer
 names the dead leader, some clients ask again only a second later. So each leader is probed before an answer names it.
@@ -7,8 +7,8 @@ The answer waits until the leader has replied or is replaced, for CONFIRMATION_S
 A crashed broker stays listed for one session timeout, as in Kafka. librdkafka closes the connection to a broker that is
 missing from the list. It then forgets the new leader that the same answer names.
 
-A broker that has handed over leaves the list when it is fenced, because it has named the new leaders to its clients.
-Java's share consumers and admin clients would keep asking it.
+A broker that has stopped cleanly leaves the list at once, or Java's share consumers and admin clients would keep asking
+it. Only librdkafka still gets it, with topics that have a replica there: an idle producer has missed the handover.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class _Probe:
 
 
 class Departures:
-    """Checks that leaders are alive before a response names them, and keeps crashed brokers listed for a while.
+    """Checks that leaders are alive before a response names them, and keeps fenced brokers listed for a while.
 
     `probe(node_id)` returns when that node has answered, or raises PeerUnreachable.
     """
@@ -72,7 +72,7 @@ class Departures:
             await asyncio.wait([probe.task for probe in waiting], timeout=latest_s - now_s)
 
     def endpoints(self, listener_name: str) -> dict[int, tuple[str, int]]:
-        """The (host, port) of each recently fenced broker that Metadata responses should still list, by node id."""
+        """The (host, port) of each recently fenced broker that Metadata responses may still list, by node id."""
         if not self._departed:
             return {}
         now_s, brokers = self._loop.time(), self._publisher.image.brokers
@@ -113,5 +113,5 @@ class Departures:
                 self._probes[node_id].task.cancel()
             if broker is None:
                 self._departed.pop(node_id, None)
-            elif former is not None and not former.fenced and not broker.in_controlled_shutdown:
+            elif former is not None and not former.fenced:
                 self._departed[node_id] = self._loop.time() + self._listed_ms() / 1000

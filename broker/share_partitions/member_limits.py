@@ -19,6 +19,7 @@ import logging
 from dataclasses import dataclass
 
 from millstream.broker.config.group_configs import GroupConfig
+from millstream.broker.request import LIBRDKAFKA
 
 logger = logging.getLogger(__name__)
 
@@ -26,9 +27,6 @@ logger = logging.getLogger(__name__)
 FRACTION = 4
 # The initial limit of a member that uses librdkafka.
 FIRST_RECORDS = 10
-# librdkafka and the clients that are built on it, by the name of their software. They use v1 of ShareFetch, which can
-# neither limit a delivery nor renew a lock.
-_LIBRDKAFKA = ("librdkafka", "confluent-kafka")
 # The shortened wait of a fetch, for each share session of the broker. Idle members then send 200 requests/s at most.
 WAIT_MS_PER_SESSION = 5
 WAIT_MS_MIN = 25
@@ -39,7 +37,7 @@ def fetch_wait_ms(asked_ms: int, config: GroupConfig, software_name: str, *, bro
 
     librdkafka asks one broker after the other. With a limit, it reads all partitions, and would wait at each broker
     without records between two small deliveries."""
-    if brokers > 1 and config.share_member_max_record_locks and software_name.startswith(_LIBRDKAFKA):
+    if brokers > 1 and config.share_member_max_record_locks and software_name.startswith(LIBRDKAFKA):
         return min(asked_ms, max(WAIT_MS_MIN, WAIT_MS_PER_SESSION * sessions))
     return asked_ms
 
@@ -70,7 +68,8 @@ class MemberLimits:
 
     def joined(self, group_id: str, member_id: str, config: GroupConfig, software_name: str) -> None:
         """Called when a member that cannot renew locks begins a session. Only librdkafka clients get a low limit."""
-        if software_name.startswith(_LIBRDKAFKA) and not config.share_member_max_record_locks:
+        # They use v1 of ShareFetch, which can neither limit a delivery nor renew a lock.
+        if software_name.startswith(LIBRDKAFKA) and not config.share_member_max_record_locks:
             self._lowered.setdefault((group_id, member_id), _Lowered(FIRST_RECORDS))
 
     def expired(self, group_id: str, member_id: str, count: int) -> None:

@@ -10,6 +10,7 @@ from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.cluster.departures import CONFIRMATION_S
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.api_versions import ApiVersionsRequest
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
@@ -94,6 +95,28 @@ def test_stopped_broker_is_not_listed_when_its_process_has_ended(has_proxy: bool
                 assert {broker.node_id for broker in answer_of(cluster, client, node_id).brokers} == others
             stopping.start()
             world.run_until(cluster.is_ready, within_s=10)
+
+
+def test_stopped_broker_stays_listed_only_when_librdkafka_asks_for_its_topics() -> None:
+    async def is_listed(software: str, topic: str | None) -> bool:
+        with closing(await Connection.open(cluster.bootstrap[0], "client", 0)) as connection:
+            greeting = ApiVersionsRequest(client_software_name=software, client_software_version="1")
+            await connection.call(greeting, version=3, within_s=10)
+            request = MetadataRequest(
+                topics=topic and [MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False
+            )
+            return len((await connection.call(request, version=9, within_s=10)).brokers) == 3
+
+    cluster = cluster_with_topic()
+    with closing(cluster.world) as world:
+        client = world.machine("client").start_process()
+        cluster.brokers[3].ask_to_stop()
+        world.run_until(lambda: not cluster.brokers[3].is_running, within_s=10)
+        world.run_for(0.2)
+        cases = [("librdkafka", TOPIC), ("librdkafka", "other"), ("librdkafka", None), ("apache-kafka-java", TOPIC)]
+        asked = [client.spawn(is_listed(*case)) for case in cases]
+        world.run_until(lambda: all(each.done() for each in asked), within_s=5)
+        assert [each.result() for each in asked] == [True, False, False, False]
 
 
 def test_metadata_waits_only_once_when_a_leader_hangs() -> None:
