@@ -1,1 +1,1 @@
-"""How a node keeps its event loop responsive: background tasks, work in slices, and one callback for each iteration."""
+"""How a node keeps its event loop responsive: background tasks, slices, limits, and one callback per iteration."""
