@@ -17,8 +17,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from millstream.broker.durability.commit_way import CommitWay
-from millstream.broker.durability.sync_overlap import SPACING_S_MIN
+from millstream.broker.durability.sync_overlap import SPACING_S_MIN, SyncOverlap
+from millstream.broker.platform.disk_estimate import REQUEST_BYTES
 from millstream.broker.platform.disk_reserve import SPACE_RETRY_S
 from millstream.broker.platform.native_writer import NativeWriter
 from millstream.broker.platform.platform import Platform, Worker, WorkerThread
@@ -26,9 +26,6 @@ from millstream.broker.platform.volume import Volume
 from millstream.wal import Commit, Journal, OutOfSpace, StorageError, is_out_of_space
 
 logger = logging.getLogger(__name__)
-
-# The `NativeWriter` needs a copy of the frame, which costs more than it saves from this size on.
-NATIVE_BYTES_MAX = 256 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +64,6 @@ class CommitThreads:
         self,
         journal: Journal,
         platform: Platform,
-        way: CommitWay,
         volume: Volume,
         *,
         loop: asyncio.AbstractEventLoop,
@@ -80,7 +76,6 @@ class CommitThreads:
         self._journal = journal
         self._loop = loop
         self._now_s = platform.monotonic_s
-        self._way = way
         self._volume = volume
         self._before_commit = before_commit
         self._on_committed = on_committed
@@ -95,7 +90,7 @@ class CommitThreads:
         # The commit that it is writing, and the writer in whose place it does so.
         self._delegated: tuple[_Writer, Commit] | None = None
         self._running_count = 0
-        self._overlap = way.overlap
+        self._overlap = SyncOverlap()
         self._timer: asyncio.TimerHandle | None = None
         # Whether a commit was requested that could not begin yet.
         self._is_wanted = False
@@ -167,7 +162,8 @@ class CommitThreads:
         writer.began_alone, writer.appended_bytes = is_alone, self.appended_bytes
         self._running_count += 1
         self._volume.commit_began()
-        if native and is_alone and commit.size_bytes < NATIVE_BYTES_MAX and (write := self._journal.plan_write(commit)):
+        # The `NativeWriter` needs a copy of the frame, which costs more than it saves in a large commit.
+        if native and is_alone and commit.size_bytes < REQUEST_BYTES and (write := self._journal.plan_write(commit)):
             native.begin(*write)
             self._delegated = writer, commit
             self._last_began_s = self._waiting_since_s = self._now_s()
@@ -255,7 +251,10 @@ class CommitThreads:
 
     def _end(self, writer: _Writer, commit: Commit, took_s: float) -> None:
         try:
-            self._way.commit_ended(took_s, commit.size_bytes, commit.is_plain, writer.began_alone, self._volume.is_fast)
+            # On a disk with little latency, a large commit waits for bandwidth, which overlapping syncs do not raise.
+            shows_latency = commit.size_bytes < REQUEST_BYTES or self._volume.estimate.concurrency > 1
+            if commit.is_plain and (shows_latency or not writer.began_alone):
+                self._overlap.sync_ended(took_s, writer.began_alone)
             if self._on_timed is not None:
                 self._on_timed(took_s)
             sequence = self._journal.end_commit(commit)
@@ -268,7 +267,7 @@ class CommitThreads:
         self._ended_count += 1
         new_bytes = max(writer.appended_bytes - self._committed_bytes, 0)
         self._committed_bytes += new_bytes
-        self._volume.commit_ended(new_bytes, took_s)
+        self._volume.commit_ended(new_bytes, took_s, commit.size_bytes, commit.is_plain)
         if not self._has_ended:
             if self._is_wanted:
                 self.wake()

@@ -1,55 +1,51 @@
-"""Decides which records a commit copies into the journal. It has no clock and does no I/O.
+"""Decides which records a commit copies into the journal. It has no state and does no I/O.
 
-Records that are copied into the journal are written twice. Syncing their segment writes them once, but costs further
-requests to the disk. That pays for fewer bytes if the disk is saturated, which makes commits much slower than they can
-be. Slow commits have more records each, so more of these are written once, until the disk keeps up. A busy processor
-also makes commits slow, so this does not apply while the steps of other work show that the disk is fast.
+Records that are copied are written twice. Syncing their segment writes them once, but costs requests and round trips.
+A commit takes the way that costs less by the `DiskEstimate`, and in doubt the journal: needless copies cost half of the
+bandwidth at most, while needless syncs can cost nearly all of it.
 """
 
 from __future__ import annotations
 
-import math
+from collections.abc import Callable, Iterator, Mapping
+from typing import TypeVar
 
-from millstream.broker.durability.sync_overlap import SyncOverlap
+from millstream.broker.platform.disk_estimate import CONCURRENT_SYNCS, REQUEST_BYTES_MIN, DiskEstimate
 
-# The time of a larger commit shows the bandwidth of the disk, which overlapping syncs do not raise.
-MEASURED_BYTES_MAX = 256 * 1024
+Log = TypeVar("Log")
 
-# If a log has this many bytes in a commit, its segment is synced, and the journal only refers to the records.
+# A log with this many bytes in a commit syncs its segment on any disk, because a copy would need a request, too.
 SEGMENT_ONLY_BYTES_MIN = 256 * 1000
-# The same on a saturated disk. On a cloud volume, a request costs as much as 40 KB, and a copy writes its bytes twice.
-SATURATED_SEGMENT_ONLY_BYTES_MIN = 24 * 1000
-# The disk is saturated if a commit takes this many times as long as the quickest one, and this much more.
-SATURATED_FACTOR = 3
-SATURATED_EXTRA_S = 0.002
-# It stays so for this many commits, because a small, quick one often follows each large one.
-SATURATED_COMMITS = 4
 
 
-class CommitWay:
-    """A commit below `commit_bytes_min` copies all its records."""
+def may_sync(commit_bytes: int) -> bool:
+    """Whether to ask `logs_to_sync`. A smaller commit is a single request if it copies all its records."""
+    return commit_bytes >= SEGMENT_ONLY_BYTES_MIN
 
-    def __init__(self) -> None:
-        self.overlap = SyncOverlap()
-        # If smaller commits are slow, bandwidth is not the cause, and further syncs would make them slower.
-        self.commit_bytes_min = SEGMENT_ONLY_BYTES_MIN
-        self._quickest_s = math.inf
-        self._saturated_commits = 0
 
-    @property
-    def segment_only_bytes_min(self) -> int:
-        """With this many bytes in the next commit, a log syncs its segment."""
-        return SATURATED_SEGMENT_ONLY_BYTES_MIN if self._saturated_commits else SEGMENT_ONLY_BYTES_MIN
+def logs_to_sync(sizes: Mapping[Log, int], unwritten_bytes: Callable[[Log], int], disk: DiskEstimate) -> list[Log]:
+    """The logs whose records the journal should only refer to.
 
-    def commit_ended(
-        self, took_s: float, frame_bytes: int, is_plain: bool, began_alone: bool, is_disk_fast: bool
-    ) -> None:
-        """A commit `is_plain` if it has only written one frame. One that only syncs segments has no `frame_bytes`."""
-        if is_plain and (frame_bytes < MEASURED_BYTES_MAX or not began_alone):
-            self.overlap.sync_ended(took_s, began_alone)
-        if frame_bytes and took_s < self._quickest_s:
-            self._quickest_s = took_s
-        if took_s > SATURATED_FACTOR * self._quickest_s + SATURATED_EXTRA_S and not is_disk_fast:
-            self._saturated_commits = SATURATED_COMMITS
-        elif self._saturated_commits:
-            self._saturated_commits -= 1
+    `sizes` has the bytes of each log in the commit. `unwritten_bytes` returns all that its sync would write."""
+    large = [log for log, size in sizes.items() if size >= SEGMENT_ONLY_BYTES_MIN]
+    if not disk.lacks_bandwidth:
+        return large
+    # Round trips are shared by a whole round of syncs, because commits that wait for them become larger.
+    byte_s, round_trips_s = disk.byte_s, disk.round_trips_s(1) / CONCURRENT_SYNCS
+    sync_bytes = max(disk.sync_s / byte_s, REQUEST_BYTES_MIN) + round_trips_s / byte_s
+    further = [log for log, size in sizes.items() if sync_bytes < size < SEGMENT_ONLY_BYTES_MIN]
+    commit_bytes = sum(sizes.values())
+    if 2 * sum(sizes[log] for log in large + further) < commit_bytes:
+        return large  # all producers would wait for syncs that save little
+    further.sort(key=sizes.__getitem__, reverse=True)
+    del further[disk.measured_syncs + CONCURRENT_SYNCS :]  # this limits the harm of a wrong estimate
+    return [*large, *_within_backlog({log: unwritten_bytes(log) - sizes[log] for log in further}, commit_bytes)]
+
+
+def _within_backlog(backlogs: Mapping[Log, int], bytes_max: int) -> Iterator[Log]:
+    """A sync also writes what write-back has left. All of that in one commit would stall the producers."""
+    for log in sorted(backlogs, key=backlogs.__getitem__):
+        yield log
+        bytes_max -= backlogs[log]
+        if bytes_max < 0:
+            return

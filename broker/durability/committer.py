@@ -16,10 +16,11 @@ from functools import partial
 from typing import NamedTuple, Protocol
 
 from millstream.broker.durability.commit_threads import CommitThreads
-from millstream.broker.durability.commit_way import SEGMENT_ONLY_BYTES_MIN, CommitWay
-from millstream.broker.durability.segment_syncs import THREADS_MAX, SegmentSyncs
+from millstream.broker.durability.commit_way import SEGMENT_ONLY_BYTES_MIN, logs_to_sync, may_sync
+from millstream.broker.durability.segment_syncs import SegmentSyncs
 from millstream.broker.durability.write_back import WriteBack, WriteStep
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
+from millstream.broker.platform.disk_estimate import CONCURRENT_SYNCS
 from millstream.broker.platform.platform import Platform, WorkerThread
 from millstream.broker.platform.volume import Volume
 from millstream.wal import Buffer, Journal, JournalPoisoned, StorageError
@@ -52,6 +53,10 @@ class RecordSource(Protocol):
 
     def reference(self) -> Reference | None:
         """An entry that replaces all that were appended for this log. None if the journal must have the records."""
+        ...
+
+    def unwritten_bytes(self) -> int:
+        """The bytes that a sync of this log would have to write."""
         ...
 
 
@@ -89,12 +94,12 @@ class Committer:
         self._catch_up_waits: dict[asyncio.Future[None], None] = {}
         self.has_failed = False
         self._end_of_iteration = end_of_iteration
-        self._way = CommitWay()
+        volume = volume or Volume()
+        self._disk = volume.estimate
         self._threads = CommitThreads(
             journal,
             platform,
-            self._way,
-            volume or Volume(),
+            volume,
             loop=loop,
             before_commit=self._enqueue_collected,
             on_committed=partial(end_of_iteration.run, self._resume),
@@ -107,8 +112,8 @@ class Committer:
         self._new_bytes = 0
         self._gathered_requests = 0
         has_threads = platform.new_worker is WorkerThread  # a simulation has none
-        self._segment_syncs = SegmentSyncs(THREADS_MAX if has_threads else 0)
-        self._write_back = WriteBack(WorkerThread("write-back")) if has_threads else None
+        self._segment_syncs = SegmentSyncs(CONCURRENT_SYNCS if has_threads else 0)
+        self._write_back = WriteBack(volume.write_back_threads) if has_threads else None
 
     @property
     def references(self) -> Committer:
@@ -162,7 +167,7 @@ class Committer:
         collected = self._collected
         if not collected:
             return
-        may_refer = self._collected_bytes >= self._way.commit_bytes_min
+        may_refer = may_sync(self._collected_bytes)
         self._collected, self._collected_bytes = [], 0
         referenced = self._enqueue_references(collected) if may_refer else ()
         waiting, enqueue, sequence = self._waiting, self.journal.enqueue, self.journal.next_sequence - 1
@@ -178,11 +183,11 @@ class Committer:
             if source is not None:
                 sizes[source] = sizes.get(source, 0) + size_bytes
         referenced, syncs = set(), self._segment_syncs
-        for source, size_bytes in sizes.items():
-            if size_bytes >= self._way.segment_only_bytes_min and (reference := source.reference()) is not None:
+        for source in logs_to_sync(sizes, lambda source: source.unwritten_bytes(), self._disk):
+            if (reference := source.reference()) is not None:
                 kind, payload, sync, is_optional = reference
                 syncs.add(sync)
-                self.journal.enqueue_reference(kind, [payload], syncs.run, size_bytes, is_optional=is_optional)
+                self.journal.enqueue_reference(kind, [payload], syncs.run, sizes[source], is_optional=is_optional)
                 referenced.add(source)
         return referenced
 

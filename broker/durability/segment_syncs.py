@@ -14,8 +14,6 @@ from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
 
-THREADS_MAX = 32
-
 
 class SegmentSyncs:
     """The event loop calls `add`, and the commit's thread `run`.

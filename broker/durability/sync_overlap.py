@@ -16,10 +16,9 @@ from __future__ import annotations
 
 from collections import deque
 
+from millstream.broker.platform.disk_estimate import SHORT_DELAY_S
 from millstream.wal import RUNNING_COMMITS_MAX
 
-# On a faster disk, more syncs would cost more processor time than they save waiting.
-SLOW_S = 0.002
 # A slower disk gets no more syncs, because it is close to being reported as slow (`cluster/disk_watch.py`).
 USUAL_S_MAX = 0.1
 # The least time between the starts of two syncs. Timers of the event loop are not finer.
@@ -52,7 +51,7 @@ class SyncOverlap:
     def sync_ended(self, took_s: float, began_alone: bool) -> None:
         if self.running_max > 1:
             self._judge(took_s, began_alone)
-        elif took_s < SLOW_S:
+        elif took_s < SHORT_DELAY_S:  # more syncs would cost more processor time than they save waiting
             self._count = 0
         elif began_alone:
             self._measure(took_s)

@@ -9,8 +9,10 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Hashable
+from contextlib import suppress
+from functools import partial
 
-from millstream.broker.platform.platform import Worker
+from millstream.broker.platform.platform import WorkerThread
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
@@ -20,45 +22,48 @@ WriteStep = Callable[[], int]
 
 
 class WriteBack:
-    """One thread takes a step for each log in turn. The methods run on the event loop."""
+    """Threads take a step for each log in turn. The methods run on the event loop."""
 
-    def __init__(self, worker: Worker) -> None:
-        self._worker = worker
-        self._is_running = self._is_stopping = False
-        # Both threads add to them, and only the worker removes. A log is in the queue once, while it has a step.
+    def __init__(self, threads_max: Callable[[], int]) -> None:
+        self._threads_max = threads_max
+        self._workers: list[WorkerThread] = []
+        self._is_stopping = False
+        # All threads add to them, and only the workers remove. A log is in the queue once, while it has a step.
         self._steps: dict[Hashable, WriteStep] = {}
         self._queue: deque[Hashable] = deque()
 
     def add(self, log: Hashable, step: WriteStep) -> None:
         """Repeat `step` until it writes nothing. Does nothing if `log` still has an earlier step."""
-        if self._is_running or self._start():
+        count = self._threads_max()
+        if len(self._workers) < count and not self._is_stopping:
+            self._start_worker()
+        if self._workers:
             self._enqueue(log, step)
-            self._worker.wake()
+            for worker in self._workers[:count]:
+                worker.wake()
 
     def stop(self) -> None:
-        """Waits for the running step. The last checkpoint writes the rest."""
+        """Waits for the running steps. The last checkpoint writes the rest."""
         self._is_stopping = True
-        if self._is_running:
-            self._is_running = False
-            self._worker.stop()
+        while self._workers:
+            self._workers.pop().stop()
 
-    def _start(self) -> bool:
-        if self._is_stopping:
-            return False
-        try:
-            self._worker.start(self._write)
-        except RuntimeError:  # the system's limit of threads is reached
-            return False
-        self._is_running = True
-        return True
+    def _start_worker(self) -> None:
+        with suppress(RuntimeError):  # the system's limit of threads is reached
+            worker = WorkerThread("write-back")
+            worker.start(partial(self._write, len(self._workers)))
+            self._workers.append(worker)
 
     def _enqueue(self, log: Hashable, step: WriteStep) -> None:
         if self._steps.setdefault(log, step) is step:
             self._queue.append(log)
 
-    def _write(self) -> bool:
-        while self._queue and not self._is_stopping:
-            log = self._queue.popleft()
+    def _write(self, number: int) -> bool:
+        while number < self._threads_max() and not self._is_stopping:
+            try:
+                log = self._queue.popleft()
+            except IndexError:
+                break
             step = self._steps.pop(log)
             try:
                 if step():

@@ -8,13 +8,18 @@ Otherwise the journal would do this large sync, and delay the commits of other c
 
 from __future__ import annotations
 
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import cache
 from typing import Protocol
 
 from millstream.broker.durability import SEGMENT_ONLY_BYTES_MIN
-from millstream.broker.event_loop.background import in_worker
+from millstream.broker.event_loop.background import result_of_thread
 from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.record_writer import WriterHost
+from millstream.broker.platform.cores import run_on_any_core
+from millstream.broker.platform.disk_estimate import CONCURRENT_SYNCS
 from millstream.broker.platform.volume_budget import Work
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import StorageError
@@ -69,10 +74,17 @@ class BulkRecords:
         sync = self._partition.log.begin_sync()
         if sync is not None:
             with suppress(StorageError):  # after a failure, the journal gets a copy of the records instead
-                await in_worker(sync.run_in_steps, self._work)
+                loop = asyncio.get_running_loop()
+                await result_of_thread(loop.run_in_executor(_threads(), sync.run_in_steps, self._work))
 
     def journal(self) -> None:
         """Schedule the journal entry of the appended records for the end of this event-loop iteration."""
         self._unjournalled_bytes = 0
         if self._partition.log.has_pending:
             self._host.schedule_write(self._partition)
+
+
+@cache
+def _threads() -> ThreadPoolExecutor:
+    """Many, to hide the latency of the disk. They wait for its budget, so no other work may depend on them."""
+    return ThreadPoolExecutor(CONCURRENT_SYNCS, "bulk-sync", initializer=run_on_any_core)

@@ -15,7 +15,7 @@ from millstream.broker.durability import Committer, Durability, Reference
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.log import PartitionLog, journal_entries
 from millstream.broker.partition.committed_bytes import CommittedBytes
-from millstream.broker.platform.volume_budget import SMALL_STEP_BYTES_MIN
+from millstream.broker.platform.disk_estimate import REQUEST_BYTES_MIN
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
@@ -98,7 +98,7 @@ class RecordWriter:
             if log.config.has_flush_limit:
                 self._apply_flush_limits(record_count)
             self._unwritten_bytes += size_bytes
-            if self._unwritten_bytes >= SMALL_STEP_BYTES_MIN:
+            if self._unwritten_bytes >= REQUEST_BYTES_MIN:
                 self._write_back_if_due()
         if self._refusal and not log.is_closed:
             self._refusal = ""
@@ -127,6 +127,11 @@ class RecordWriter:
         """See `RecordSource`, and `log/segments/synced_entries.py`."""
         synced = None if self._host.references() is None else self._log.synced_entry()
         return None if synced is None else Reference(journal_entries.SYNCED, *synced)
+
+    def unwritten_bytes(self) -> int:
+        """See `RecordSource`."""
+        log = self._log
+        return log.disk.unwritten_bytes(log.active.log_path) if log.is_open else 0
 
     def write_failed(self, error: StorageError) -> None:
         """Handle an error of `write_out`. Logs it, unless the previous write failed the same way."""

@@ -1,6 +1,7 @@
 """The disk of a node, as all threads share it.
 
-It makes their steps wait for `VolumeBudget`, counts them, and knows whether the segments may have lost records.
+It makes their steps wait for `VolumeBudget`, counts them, and reports all operations to the `DiskEstimate`. It also
+knows whether the segments may have lost records.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from millstream.broker.platform.disk_estimate import DiskEstimate
 from millstream.broker.platform.volume_budget import VolumeBudget, Work
 
 logger = logging.getLogger(__name__)
@@ -38,15 +40,23 @@ class Volume:
         self.sync_failure = ""
         self._commits = self.usage[Work.COMMIT]
         self._now_s = monotonic_s
-        self._budget = VolumeBudget()
+        self.estimate = DiskEstimate()
+        self._budget = VolumeBudget(self.estimate)
         self._changed = threading.Condition()
         # The steps that wait, in the order of their arrival.
         self._waiting: dict[Work, deque[object]] = {work: deque() for work in Work}
-        self.commit_began = self._budget.commit_began
         self.write_back_bytes_min = self._budget.write_back_bytes_min
+        self.write_back_threads = self._budget.write_back_threads
 
-    def commit_ended(self, size_bytes: int, took_s: float) -> None:
-        self._budget.commit_ended(self._now_s())
+    def commit_began(self) -> None:
+        self._budget.commit_began()
+        self.estimate.commit_began()
+
+    def commit_ended(self, size_bytes: int, took_s: float, frame_bytes: int = 0, is_plain: bool = False) -> None:
+        """See `DiskEstimate.commit_ended`."""
+        now_s = self._now_s()
+        self._budget.commit_ended(now_s)
+        self.estimate.commit_ended(size_bytes, frame_bytes, is_plain, took_s, now_s)
         self._commits.size_bytes += size_bytes
         self._commits.waited_s += took_s
 
@@ -54,9 +64,10 @@ class Volume:
     def committed_bytes(self) -> int:
         return self._commits.size_bytes
 
-    @property
-    def is_fast(self) -> bool:
-        return self._budget.is_fast
+    def segment_synced(self, size_bytes: int) -> None:
+        """A sync outside of any step has written this much. Any thread."""
+        with self._changed:
+            self.estimate.transferred(size_bytes, sync_count=1)
 
     def sync_threads_from_now(self) -> Callable[[], int]:
         """For a checkpoint that begins now. Any thread may call the result, see `VolumeBudget.sync_threads`."""
@@ -79,13 +90,12 @@ class Volume:
         """Wait until `work` may read or write this much. The block must not take another step, nor wait for one."""
         asked_s = self._now_s()
         self._begin(work, size_bytes)
-        began_s = self._now_s()
         try:
             yield
         finally:
             ended_s, usage = self._now_s(), self.usage[work]
             with self._changed:
-                self._budget.step_ended(work, size_bytes, ended_s - began_s)
+                self._budget.step_ended(work, size_bytes)
                 usage.size_bytes += size_bytes
                 usage.waited_s += ended_s - asked_s
                 self._changed.notify_all()

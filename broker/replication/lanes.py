@@ -19,8 +19,6 @@ from millstream.protocol.errors import KafkaError
 # The size limit of a fetch response for mirrored partitions. It limits how long other clients wait, because the event
 # loop appends a whole response without a pause.
 BULK_RESPONSE_BYTES_MAX = 4 * 1024 * 1024
-# These syncs wait for the volume's budget, so they must leave worker threads for truncations and new directories.
-BULK_SYNCS_MAX = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +89,6 @@ class BulkAppends:
         self._partitions = partitions
         self._loop = loop
         self._syncing: set[asyncio.Task[None]] = set()
-        self._workers = asyncio.Semaphore(BULK_SYNCS_MAX)
 
     def append(self, work: Work, partition: Partition, records: bytes | memoryview) -> None:
         """Like `Partition.append_as_follower`. Raises KafkaError and StorageError."""
@@ -115,7 +112,6 @@ class BulkAppends:
 
     async def _journal_synced(self, bulk: BulkRecords) -> None:
         try:
-            async with self._workers:
-                await bulk.sync()
+            await bulk.sync()
         finally:
             bulk.journal()

@@ -45,7 +45,7 @@ from simulation.users import SECURE_SETTINGS, start_users
 from simulation.workload import start_clients
 from simulation.wrong_clocks import run_clock_seed
 
-from millstream.broker.partition import record_writer
+from millstream.broker.durability import commit_way
 
 
 def run_seed(
@@ -70,7 +70,7 @@ def run_seed(
     verbose: bool,
 ) -> int:
     if large:
-        record_writer.SEGMENT_ONLY_BYTES_MIN = 300  # the clients of the simulation write small records
+        commit_way.SEGMENT_ONLY_BYTES_MIN = 300  # the clients of the simulation write small records
     if operator:
         return run_operator_seed(seed, verbose=verbose).faults
     if availability:

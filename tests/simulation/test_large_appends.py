@@ -19,7 +19,6 @@ pytestmark = [pytest.mark.timeout(600), pytest.mark.exhaustive]
 @pytest.fixture(autouse=True)
 def _low_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commit_way, "SEGMENT_ONLY_BYTES_MIN", 300)
-    monkeypatch.setattr(commit_way, "SATURATED_SEGMENT_ONLY_BYTES_MIN", 100)
 
 
 @pytest.mark.parametrize("first_seed", range(2000, 2006, 2))

@@ -22,9 +22,10 @@ from functools import partial, wraps
 from typing import Concatenate, ParamSpec, TypeVar
 
 from millstream.broker.log.files.written_file import WrittenFile
+from millstream.broker.platform.disk_estimate import REQUEST_BYTES
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.broker.platform.volume import Volume
-from millstream.broker.platform.volume_budget import STEP_BYTES_MIN, Work
+from millstream.broker.platform.volume_budget import Work
 from millstream.wal import (
     File,
     Filesystem,
@@ -384,10 +385,10 @@ class Disk:
         written = self._written_in(parent_of(path)).get(path)
         return 0 if written is None else written.unwritten_bytes
 
-    def write_back(self, path: str, work: Work) -> None:
+    def write_back(self, path: str, work: Work, bytes_min: int = REQUEST_BYTES) -> None:
         """Repeat `write_step` for what the file has now."""
         rest_bytes = self.unwritten_bytes(path)
-        while rest_bytes >= STEP_BYTES_MIN and (step_bytes := self.write_step(path, work, STEP_BYTES_MIN)):
+        while rest_bytes >= bytes_min and (step_bytes := self.write_step(path, work, bytes_min)):
             rest_bytes -= step_bytes
 
     def write_step(self, path: str, work: Work, bytes_min: int) -> int:

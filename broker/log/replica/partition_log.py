@@ -53,7 +53,8 @@ from millstream.broker.log.segments.segment import Segment
 from millstream.broker.log.segments.segment_check import report_failed_read
 from millstream.broker.log.segments.stored_slices import NEVER_STORED
 from millstream.broker.log.segments.synced_entries import SYNCED_EPOCHS_MAX, SegmentSync
-from millstream.broker.platform.volume_budget import STEP_BYTES_MIN, Work
+from millstream.broker.platform.disk_estimate import REQUEST_BYTES
+from millstream.broker.platform.volume_budget import Work
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import StorageError, SyncFailed
 
@@ -297,7 +298,7 @@ class PartitionLog:
         """Returns a function for any thread, which makes all written records durable without the journal."""
         return self._queue_sync().run
 
-    def prepare_write_back(self, bytes_min: int = STEP_BYTES_MIN) -> Callable[[], int]:
+    def prepare_write_back(self, bytes_min: int = REQUEST_BYTES) -> Callable[[], int]:
         """Returns a function for a worker thread, which does `Disk.write_step` for the active segment."""
         return partial(self._syncs().write_step, self.segments.active.log_path, Work.WRITE_BACK, bytes_min)
 

@@ -40,6 +40,7 @@ from millstream.broker.log.files.journal_entries import (
 )
 from millstream.broker.log.files.partition_directory import UNKNOWN_CREATION, LogIdentity
 from millstream.broker.log.segments.log_segments import LogSegments
+from millstream.broker.platform.disk_estimate import REQUEST_BYTES_MIN
 from millstream.broker.platform.volume_budget import Work
 from millstream.wal import Entry, StorageError, SyncFailed
 
@@ -96,7 +97,7 @@ class SegmentSync:
         for path, is_directory in dict.fromkeys(self._paths.copy()):
             if not is_directory:
                 with self._reporting_failure():
-                    self._disk.write_back(path, work)
+                    self._disk.write_back(path, work, REQUEST_BYTES_MIN)
         self.run()
 
     def write_step(self, path: str, work: Work, bytes_min: int) -> int:
@@ -122,7 +123,9 @@ class SegmentSync:
                 if is_directory:
                     self._disk.sync_directory(path)
                 else:
+                    size_bytes = self._disk.unwritten_bytes(path)
                     self._disk.sync(path)
+                    self._disk.volume.segment_synced(size_bytes)
         except BaseException as error:
             if isinstance(error, StorageError) and not isinstance(error, SyncFailed):
                 # The error can be retried, for example because a file could not be opened. Queue the paths again, so

@@ -20,11 +20,9 @@ from millstream.broker.log import LogManager
 from millstream.broker.log.files import written_file
 from millstream.broker.log.files.background_disk import BackgroundDisk
 from millstream.broker.partition.record_writer import RecordWriter
-from millstream.broker.platform.platform import WorkerThread
+from millstream.broker.platform.disk_estimate import REQUEST_BYTES, REQUEST_BYTES_MIN
 from millstream.broker.platform.volume_budget import (
     SLOW_LOG_STEPS,
-    SMALL_STEP_BYTES_MIN,
-    STEP_BYTES_MIN,
     Work,
 )
 from millstream.wal import IS_LINUX, Journal, OsFilesystem, StorageError, SyncFailed, linux
@@ -39,7 +37,6 @@ class Node:
         self.logs = LogManager(OsFilesystem(), str(directory), new_creation_id=itertools.count(1).__next__)
         self.logs.load_all()
         self.volume = self.logs.disk.volume
-        self.volume._now_s = itertools.count().__next__  # each step takes a second
         self.volume.commit_began()
         self.log = self.logs.get_or_create("t", bytes(range(16)), 0)
         self.path = self.log.active.log_path
@@ -47,7 +44,7 @@ class Node:
             self.append()
 
     def append(self):
-        self.log.appender.append_as_leader(batch(bytes(STEP_BYTES_MIN // 2)), leader_epoch=1, now_ms=NOW_MS)
+        self.log.appender.append_as_leader(batch(bytes(REQUEST_BYTES // 2)), leader_epoch=1, now_ms=NOW_MS)
         self.log.write_out()
 
 
@@ -75,17 +72,17 @@ def fail_steps(monkeypatch, number):
     monkeypatch.setattr(linux._libc(), "sync_file_range", fail)
 
 
-THREE_STEPS = [(count * STEP_BYTES_MIN, STEP_BYTES_MIN) for count in range(3)]
+THREE_STEPS = [(count * REQUEST_BYTES, REQUEST_BYTES) for count in range(3)]
 
 
 @pytest.mark.parametrize("is_closed", [False, True])
 def test_steps_write_all_but_the_end_and_move_no_recovery_point(node, ranges, is_closed):
     if is_closed:
         node.log.disk.forget(node.path)
-    assert list(iter(node.log.prepare_write_back(), 0)) == [STEP_BYTES_MIN] * 3
+    assert list(iter(node.log.prepare_write_back(), 0)) == [REQUEST_BYTES] * 3
     assert ranges == THREE_STEPS
     assert node.log.recovery_point == 0
-    assert node.volume.usage[Work.WRITE_BACK].size_bytes == 3 * STEP_BYTES_MIN
+    assert node.volume.usage[Work.WRITE_BACK].size_bytes == 3 * REQUEST_BYTES
 
 
 def test_log_that_grows_slowly_is_written_back_after_others_have_committed_much(node, ranges, tmp_path):
@@ -94,9 +91,9 @@ def test_log_that_grows_slowly_is_written_back_after_others_have_committed_much(
         committer = Committer(journal, loop=loop, end_of_iteration=EndOfIteration(loop), on_failure=pytest.fail)
         writer = RecordWriter(log, SimpleNamespace(durability=committer, references=lambda: None), lambda: None)
         committer.start()
-        for committed_bytes in (0, SLOW_LOG_STEPS * STEP_BYTES_MIN - 1, 1):
+        for committed_bytes in (0, SLOW_LOG_STEPS * REQUEST_BYTES - 1, 1):
             node.volume.commit_ended(committed_bytes, 0.001)
-            log.appender.append_as_leader(batch(bytes(SMALL_STEP_BYTES_MIN)), leader_epoch=1, now_ms=NOW_MS)
+            log.appender.append_as_leader(batch(bytes(REQUEST_BYTES_MIN)), leader_epoch=1, now_ms=NOW_MS)
             writer.write_out()
         wait_until(lambda: ranges, "a step")
         committer.stop()
@@ -108,12 +105,12 @@ def test_checkpoint_takes_only_the_steps_that_are_left(node, ranges):
     node.logs.checkpoint(0)
     assert ranges == THREE_STEPS
     assert node.log.recovery_point == 7
-    assert node.volume.usage[Work.CHECKPOINT].size_bytes >= node.log.size_bytes - STEP_BYTES_MIN
+    assert node.volume.usage[Work.CHECKPOINT].size_bytes >= node.log.size_bytes - REQUEST_BYTES
 
 
 def test_mirror_syncs_in_steps(node, ranges):
     node.log.begin_sync().run_in_steps(Work.MIRROR)
-    assert ranges == THREE_STEPS
+    assert ranges == [*THREE_STEPS, (3 * REQUEST_BYTES, node.log.size_bytes - 3 * REQUEST_BYTES)]
     assert node.log.disk.unwritten_bytes(node.path) == 0
 
 
@@ -130,7 +127,7 @@ def test_steps_continue_at_the_end_of_a_truncated_log(node, ranges):
     node.append()
     node.append()
     node.log.prepare_write_back()()
-    assert ranges == [(end, STEP_BYTES_MIN)]
+    assert ranges == [(end, REQUEST_BYTES)]
 
 
 def test_step_of_a_deleted_log_writes_nothing(node, ranges):
@@ -178,7 +175,7 @@ def test_other_systems_take_no_steps(tmp_path, monkeypatch, ranges):
 
 def test_background_work_writes_in_steps_while_it_appends(node, ranges):
     with closing(BackgroundDisk(node.log.disk, Work.COMPACTION, 1)) as disk:
-        disk.append(node.path + ".cleaned", [bytes(3 * STEP_BYTES_MIN + 5)])
+        disk.append(node.path + ".cleaned", [bytes(3 * REQUEST_BYTES + 5)])
     assert ranges == THREE_STEPS
 
 
@@ -209,7 +206,7 @@ def test_logs_take_turns_and_an_error_ends_only_the_steps_of_its_log():
 
         return step
 
-    write_back = WriteBack(WorkerThread("write-back"))
+    write_back = WriteBack(lambda: 1)
     write_back.add("a", step_of("a", 1, 0))
     write_back.add("b", step_of("b"))
     write_back.add("c", step_of("c", 1, 1, 0))
@@ -218,3 +215,17 @@ def test_logs_take_turns_and_an_error_ends_only_the_steps_of_its_log():
     assert has_ended.wait(60)
     write_back.stop()
     assert taken == ["a", "b", "c", "a", "c", "c"]
+
+
+def test_steps_of_several_logs_run_at_once_on_a_distant_disk():
+    write_back, all_run, ended = WriteBack(lambda: 3), threading.Barrier(3), []
+
+    def step():
+        ended.append(all_run.wait(60))
+        return 0
+
+    for log in "abc":
+        write_back.add(log, step)
+    wait_until(lambda: len(ended) == 3, "the steps have met")
+    write_back.stop()
+    assert sorted(ended) == [0, 1, 2]

@@ -84,8 +84,8 @@ def test_records_are_copied_when_only_all_partitions_together_have_many():
 def test_saturated_disk_writes_fewer_bytes_once_but_only_in_a_large_commit(pieces, expected):
     async def scenario():
         node = Node()
-        for took_s in (0.001, 0.1):
-            node.committer._way.commit_ended(took_s, 4096, True, True, is_disk_fast=False)
+        for took_s in (0.0001, 0.1, 0.1, 0.1):
+            node.committer._disk.commit_ended(10**6, 10**6, True, took_s, now_s=0)
         node.write(0, *[PIECE] * pieces)
         node.write(1, *[PIECE] * pieces)
         assert await node.commit() == expected

@@ -11,7 +11,6 @@ from simulation.simulated_filesystem import SimulatedFilesystem
 
 from millstream.broker.cluster import Cause, Observation
 from millstream.broker.durability.commit_threads import CommitThreads
-from millstream.broker.durability.commit_way import CommitWay
 from millstream.broker.health.disk import FULL_BYTES, Disk
 from millstream.broker.health.findings import Kind
 from millstream.broker.health.node import NodeHealth, NodeState
@@ -37,7 +36,6 @@ class Node:
         self.threads = CommitThreads(
             self.journal,
             clock,
-            CommitWay(),
             Volume(),
             loop=loop,
             before_commit=int,

@@ -14,8 +14,8 @@ import pytest
 from support.waiting import wait_until
 
 from millstream.broker.durability import Committer
-from millstream.broker.durability.commit_threads import NATIVE_BYTES_MAX
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
+from millstream.broker.platform.disk_estimate import REQUEST_BYTES
 from millstream.broker.platform.native_writer import NativeWriter
 from millstream.protocol import IS_COMPILED
 from millstream.wal import Journal, JournalLimits, OsFilesystem, StorageError
@@ -63,7 +63,7 @@ def begin(committer, payload, on_durable=int):
 @pytest.mark.parametrize("seed", range(3))
 def test_files_equal_those_that_python_writes(tmp_path, seed):
     rng = random.Random(seed)
-    sizes = rng.choices([9, 500, 3000, 9000, 2 * NATIVE_BYTES_MAX], [5, 9, 5, 3, 1], k=120)
+    sizes = rng.choices([9, 500, 3000, 9000, 2 * REQUEST_BYTES], [5, 9, 5, 3, 1], k=120)
     payloads = [rng.randbytes(rng.randrange(size)) for size in sizes]
 
     def prepare(journal):

@@ -7,74 +7,27 @@ import pytest
 from support.waiting import wait_until
 
 from millstream.broker.platform import volume as volume_module
+from millstream.broker.platform.disk_estimate import REQUEST_BYTES, WINDOW_S, DiskEstimate
 from millstream.broker.platform.volume import Volume
-from millstream.broker.platform.volume_budget import (
-    SHARED_S,
-    SHARED_STEP_BYTES_MAX,
-    STEP_BYTES_MAX,
-    STEP_BYTES_MIN,
-    VolumeBudget,
-    Work,
-)
+from millstream.broker.platform.volume_budget import STEP_BYTES_MAX, VolumeBudget, Work
 
 BACKGROUND = [work for work in Work if work is not Work.COMMIT]
 
 
 def shared_budget():
-    budget = VolumeBudget()
+    budget = VolumeBudget(DiskEstimate())
     budget.commit_began()
     return budget
 
 
-def take_steps(budget, count, *, bytes_per_s, latency_s):
-    for _ in range(count):
-        size = budget.step_bytes(0)
-        budget.step_began(Work.READ, size)
-        budget.step_ended(Work.READ, size, latency_s + size / bytes_per_s)
-
-
 def test_steps_are_small_only_while_there_are_commits():
-    budget = VolumeBudget()
+    budget = VolumeBudget(DiskEstimate())
     assert budget.step_bytes(5) == STEP_BYTES_MAX
     budget.commit_began()
-    assert budget.step_bytes(500) == STEP_BYTES_MIN
+    assert budget.step_bytes(500) == REQUEST_BYTES
     budget.commit_ended(500)
-    assert (budget.step_bytes(500 + SHARED_S / 2), budget.step_bytes(500 + SHARED_S)) == (
-        STEP_BYTES_MIN,
-        STEP_BYTES_MAX,
-    )
-
-
-def test_steps_grow_on_a_fast_disk_and_shrink_when_it_becomes_slow():
-    budget = shared_budget()
-    take_steps(budget, 10, bytes_per_s=3e9, latency_s=0.0001)
-    assert budget.step_bytes(0) == SHARED_STEP_BYTES_MAX
-    take_steps(budget, 3, bytes_per_s=125e6, latency_s=0.001)
-    assert budget.step_bytes(0) == STEP_BYTES_MIN
-
-
-def test_quick_small_reads_do_not_make_a_disk_look_fast():
-    budget = shared_budget()
-    budget.step_began(Work.READ, 4096)
-    budget.step_ended(Work.READ, 4096, 0.0001)
-    assert budget.step_bytes(0) == STEP_BYTES_MIN
-
-
-def test_fast_disk_gets_large_steps_of_write_back_although_the_processor_delays_most_steps():
-    budget, rng, sizes = shared_budget(), random.Random(0), []
-    for _ in range(200):
-        take_steps(budget, 1, bytes_per_s=1.5e9, latency_s=rng.choice((0.0001, 0.001, 0.003)))
-        budget.step_began(Work.CHECKPOINT, 100)
-        budget.step_ended(Work.CHECKPOINT, 100, 0.01)  # the sync of an index
-        sizes.append(budget.write_back_bytes_min(0))
-    assert budget.is_fast
-    assert set(sizes[50:]) == {SHARED_STEP_BYTES_MAX}
-
-
-def test_network_volume_does_not_look_fast_during_a_burst():
-    budget = shared_budget()
-    take_steps(budget, 100, bytes_per_s=3e9, latency_s=0.0007)
-    assert (budget.is_fast, budget.write_back_bytes_min(0)) == (False, STEP_BYTES_MIN)
+    assert budget.step_bytes(500 + WINDOW_S) == REQUEST_BYTES
+    assert budget.step_bytes(500 + 2 * WINDOW_S) == STEP_BYTES_MAX
 
 
 def test_many_small_reads_run_at_once():
@@ -88,20 +41,21 @@ def test_many_small_reads_run_at_once():
 def test_few_bytes_are_ahead_of_a_commit_and_no_class_starves(seed):
     rng, budget, running = random.Random(seed), shared_budget(), []
     for _ in range(2000):
-        work, size = rng.choice(BACKGROUND), rng.randint(1, STEP_BYTES_MIN)
+        work, size = rng.choice(BACKGROUND), rng.randint(1, REQUEST_BYTES)
         if budget.may_begin(work, size, 0):
             budget.step_began(work, size)
             running.append((work, size))
         else:
             assert work in dict(running), "a class waits only for its own steps"
-        assert sum(size for each, size in running if each is work) <= 2 * STEP_BYTES_MIN
+        assert sum(size for each, size in running if each is work) <= 2 * REQUEST_BYTES
         if running and rng.random() < 0.3:
-            budget.step_ended(*running.pop(rng.randrange(len(running))), 0.002)
+            budget.step_ended(*running.pop(rng.randrange(len(running))))
 
 
 def test_steps_of_a_class_begin_in_the_order_of_their_arrival(monkeypatch):
     monkeypatch.setattr(volume_module, "STEP_WAIT_S_MAX", 60)
     volume, began, threads = Volume(), [], []
+    volume.commit_began()
 
     def step(number):
         with volume.step(Work.COMPACTION, STEP_BYTES_MAX):
@@ -122,12 +76,13 @@ def test_steps_of_a_class_begin_in_the_order_of_their_arrival(monkeypatch):
 def test_step_begins_although_another_one_never_ends(monkeypatch):
     monkeypatch.setattr(volume_module, "STEP_WAIT_S_MAX", 0.001)
     volume = Volume()
+    volume.commit_began()
     with volume.step(Work.CHECK, STEP_BYTES_MAX):
         assert volume.read(Work.CHECK, lambda length, position: bytes(length), 5, 0) == bytes(5)
 
 
 def test_usage_counts_a_step_that_fails():
-    volume = Volume(iter([1, 3, 7, 7]).__next__)
+    volume = Volume(iter([1, 3, 7]).__next__)
     with pytest.raises(OSError), volume.step(Work.UPLOAD, 10):
         raise OSError
     assert volume.usage[Work.UPLOAD].size_bytes == 10
