@@ -19,6 +19,8 @@ from collections.abc import Hashable
 from contextlib import suppress
 from functools import cache
 
+from millstream.broker.platform.disk_estimate import REQUEST_BYTES
+
 logger = logging.getLogger(__name__)
 
 _MAP_FAILED = ctypes.c_void_p(-1).value
@@ -68,6 +70,16 @@ def is_cached(descriptor: int, position: int, length: int) -> bool:
     has_failed = libc.mincore(address, length, ctypes.byref(ctypes.c_char.from_buffer(pages)))
     libc.munmap(address, length)
     return not has_failed and 0 not in pages.translate(_LOWEST_BIT)
+
+
+def begin_loading(descriptor: int, position: int, length: int) -> None:
+    """Hand all requests for these bytes to the disk. The system's read-ahead has only one or two in flight."""
+    if sys.platform == "linux":
+        with suppress(OSError):
+            for start in range(0, length, REQUEST_BYTES):  # Linux shortens a longer range
+                os.posix_fadvise(
+                    descriptor, position + start, min(REQUEST_BYTES, length - start), os.POSIX_FADV_WILLNEED
+                )
 
 
 def load_without_copy(descriptor: int, position: int, length: int) -> int:

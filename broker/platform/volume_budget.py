@@ -87,13 +87,14 @@ class VolumeBudget:
         return step_bytes if committed_bytes < SLOW_LOG_STEPS * step_bytes else REQUEST_BYTES_MIN
 
     def write_back_threads(self) -> int:
-        return min(self._disk.concurrency, SYNC_THREADS_MAX)
+        """One beside readers: Linux then lets few writes run at once, and commits would wait behind all the others."""
+        return 1 if self._running_bytes[Work.READ] else min(self._disk.concurrency, SYNC_THREADS_MAX)
 
     def sync_threads(self, committed_bytes: int, now_s: float) -> int:
         """How many threads a checkpoint may use, if commits have written this much since it began."""
         if now_s >= self._shared_until_s:
             return SYNC_THREADS_MAX
-        return min(self._disk.concurrency + committed_bytes // COMMITTED_BYTES_PER_SYNC_THREAD, SYNC_THREADS_MAX)
+        return min(self.write_back_threads() + committed_bytes // COMMITTED_BYTES_PER_SYNC_THREAD, SYNC_THREADS_MAX)
 
     def may_begin(self, work: Work, size_bytes: int, now_s: float) -> bool:
         """A class may have two whole steps: the disk works on one while the other one is on its way."""

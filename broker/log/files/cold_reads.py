@@ -18,7 +18,7 @@ from typing import TypeVar
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.files.disk import Disk, NotCached
 from millstream.broker.platform.cores import run_on_any_core
-from millstream.broker.platform.page_cache import CachedRegions, load_without_copy
+from millstream.broker.platform.page_cache import CachedRegions, begin_loading, load_without_copy
 from millstream.broker.platform.volume import Volume
 from millstream.broker.platform.volume_budget import Work
 from millstream.wal import File, Filesystem
@@ -127,6 +127,8 @@ def _load(filesystem: Filesystem, volume: Volume, path: str, start: int, end: in
         is_long, end = end - start >= LONG_BYTES_MIN, min(end, file.size())
         while (size_bytes := min(end - start, volume.step_bytes)) > 0:
             with volume.step(Work.READ, size_bytes):
+                if volume.estimate.concurrency > 1 and (descriptor := file.descriptor()) is not None:
+                    begin_loading(descriptor, start, size_bytes)
                 _load_step(file, start, start + size_bytes, is_long)
             start += size_bytes
 

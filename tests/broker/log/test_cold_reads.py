@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import sys
 import threading
 from functools import partial
 from types import SimpleNamespace
@@ -53,6 +55,18 @@ def test_long_read_is_loaded_where_sendfile_needs_a_socket(node, monkeypatch) ->
     client.partition_max_bytes = 1_000_000
     assert len(client.fetch(max_wait_ms=0)[OLD].records) == 19
     assert node.disk.misses
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux gets this advice")
+@pytest.mark.parametrize(("latency_s", "is_requested"), [(0.0001, False), (0.008, True)])
+def test_whole_step_is_requested_at_once_only_from_a_distant_disk(node, monkeypatch, latency_s, is_requested) -> None:
+    advise, calls = os.posix_fadvise, []
+    monkeypatch.setattr(os, "posix_fadvise", lambda *call: calls.append(call) or advise(*call))
+    node.partitions.find(*OLD).log.disk.volume.estimate.latency_s = latency_s
+    client = Client(node, [OLD], version=16)
+    client.partition_max_bytes = 1_000_000
+    assert len(client.fetch(max_wait_ms=0)[OLD].records) == 19
+    assert (sum(length for *_, length, advice in calls if advice == os.POSIX_FADV_WILLNEED) > 900_000) == is_requested
 
 
 def test_consumer_at_the_end_gets_the_newest_records_from_memory(node) -> None:
