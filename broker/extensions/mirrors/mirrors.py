@@ -22,7 +22,7 @@ from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataDelta, MetadataImage, Mirror
 from millstream.broker.partition import Partition
-from millstream.broker.platform.memory import MemoryShares
+from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import MirrorChangeRequest, MirrorChangeResponse
 
@@ -43,7 +43,7 @@ class Mirrors:
         services: Services,
         channel: ControllerChannel,
         wait_applied: Callable[[int], Awaitable[None]],
-        memory: MemoryShares,
+        memory: MemoryShares = UNLIMITED,
     ) -> None:
         self.services = services
         self.links: dict[str, Link] = {}
