@@ -11,14 +11,13 @@ from collections.abc import Callable
 
 from simulation.blocking import SYNCS
 from simulation.cluster import CLIENT_PORT, SimulatedCluster
+from simulation.restarting_operator import RestartingOperator
 from simulation.silent_faults import SILENT_FAULTS
 from simulation.simulated_broker import SimulatedBroker
 
 # How long faults last in seconds: some end before a broker notices them, some last longer than a session.
 LASTS_S = (0.05, 0.3, 1.0, 2.5, 5.0)
 RESTART_S = (0.05, 0.3, 1.0, 3.0)
-# After healing, an operator checks the brokers in this interval. A broker that can recover by itself has done so.
-OPERATOR_INTERVAL_S = 3.0
 ROLL_INTERVAL_S = 0.1
 # A firewall forgets all connections, or those that were idle for this long.
 FORGOTTEN_AFTER_S = (0.0, 0.0, 1.0)
@@ -60,7 +59,7 @@ class Faults:
         self.record("healed")
         self.is_healed = True
         self.end_all()
-        self.world.after(OPERATOR_INTERVAL_S, self._operate)
+        RestartingOperator(self.cluster, self.record).start()
 
     def end_all(self) -> None:
         """End the current faults and start all brokers."""
@@ -78,14 +77,6 @@ class Faults:
                 broker.resume()
             if not broker.is_running:
                 broker.start()
-
-    def _operate(self) -> None:
-        """Restart the brokers whose logs ask for it, as an operator would do."""
-        for broker in self.cluster.running_nodes:
-            if broker.restart_reason:
-                self.record(f"{broker} is restarted by an operator: {broker.restart_reason}")
-                broker.kill()
-        self.world.after(OPERATOR_INTERVAL_S, self._operate)
 
     # --- restarts ---
 

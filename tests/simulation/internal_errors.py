@@ -36,6 +36,8 @@ class InternalErrors(logging.Handler):
             return
         if self.level < logging.ERROR:
             self.echo(f"{self._world.now_s:9.4f} {process} {record.levelname} {record.getMessage()}")
+        if process is not None and record.levelno >= logging.ERROR:
+            process.error_lines.append(record.getMessage())
         if not record.exc_info or record.levelno < logging.ERROR:
             return
         error = record.exc_info[1]

@@ -10,6 +10,7 @@ operator returns the files, and does what the nodes ask for. Then everything mus
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
@@ -19,7 +20,7 @@ from simulation.disk_operator import DEEDS, RARE_DEEDS, DiskOperator
 from simulation.last_seen import has_vote
 from simulation.operator_workload import start_patient_clients
 from simulation.scenario import Outcome, Scenario
-from simulation.simulated_broker import SimulatedBroker
+from simulation.simulated_broker import DATA_DIRECTORY, SimulatedBroker
 from simulation.world import SimulationStuck
 
 OUTAGES_MAX = 3
@@ -192,7 +193,7 @@ class OperatorScenario(Scenario):
         return self.cluster.is_healed() and all(has_vote(broker) for broker in brokers)
 
     def _repair_node(self, broker: SimulatedBroker) -> None:
-        damaged = broker.damaged_partitions
+        damaged = _damaged_partitions(broker)
         if broker.has_joined and not has_vote(broker):
             self._give_vote(broker)
         if len(broker.refused_starts) > self._refused_before[broker]:
@@ -203,10 +204,17 @@ class OperatorScenario(Scenario):
             self._start(broker)
         elif damaged:
             self._stop(broker)
-            assert self._operator.delete_partitions(broker, [f"{topic}-{index}" for topic, index in damaged]), (
+            assert self._operator.delete_partitions(broker, damaged), (
                 f"a partition can be read if the cluster needs its files: {damaged} of {broker}"
             )
             self._start(broker)
+
+
+def _damaged_partitions(broker: SimulatedBroker) -> list[str]:
+    """Those that stay offline until an operator acts, as the node's log says."""
+    log = "\n".join(broker.process.error_lines) if broker.is_running else ""
+    named = dict.fromkeys(re.findall(r"partition (\S+) is offline(?::| until this node)", log))
+    return [name for name in named if broker.machine.disk.exists(f"{DATA_DIRECTORY}/{name}")]
 
 
 async def _ignore_disconnect(request: Coroutine[Any, Any, ErrorCode]) -> ErrorCode | None:

@@ -98,6 +98,8 @@ class Process:
         self.start_number = start_number
         self.rng = random.Random(machine.rng.getrandbits(64))
         self.endpoints: dict[Endpoint, None] = {}
+        # The errors that it has logged, while `InternalErrors` receives the log.
+        self.error_lines: list[str] = []
         self.threads = Threads(self)
         self.loop = ProcessLoop(self)  # type: ignore[abstract]
         self.world.closing.append(self.close)

@@ -114,6 +114,10 @@ class Scenario:
     def _new_cluster(self, controllers: int) -> SimulatedCluster:
         return SimulatedCluster(self.world, controllers=controllers, settings=self.settings)
 
+    @property
+    def repeat_command(self) -> str:
+        return f"scripts/soak cluster --first-seed {self.seed} --seeds 1{self.soak_switch} --verbose"
+
     def _settings(self) -> dict[str, str]:
         rng = self.rng
         session_ms = rng.choice((800, 2000))
@@ -189,7 +193,7 @@ class Scenario:
         internal = "\n  ".join(self.world.faults)
         return (
             f"{error}\n\nseed {self.seed}, at {self.world.now_s:.3f} s of simulated time; repeat with: "
-            f"scripts/soak cluster --first-seed {self.seed} --seeds 1{self.soak_switch} --verbose\n"
+            f"{self.repeat_command}\n"
             f"settings: {settings}\nevents:\n  {events}\nbrokers:\n  {states}\nclients: {self.history.summary()}\n"
             f"internal errors:\n  {internal}"
         )

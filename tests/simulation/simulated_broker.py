@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, TypeVar
 from millstream.broker.config import BrokerConfig
 from millstream.broker.handler_support.calls import LazyHandler
 from millstream.broker.handlers import APIS, FORWARDABLE
+from millstream.broker.health.findings import Finding
 from millstream.broker.log import PartitionLog
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage, MetadataPublisher, UnknownMetadata
 from millstream.broker.metadata_log import RaftQuorum, WrongDirectory
@@ -18,7 +19,6 @@ from millstream.broker.node.node import Node
 from millstream.broker.partition import PartitionTable
 from millstream.broker.platform.platform import Platform
 from millstream.broker.transactions import Transaction
-from millstream.protocol import TopicPartition
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import iterate_batches, read_records
 from millstream.wal import CorruptionError, StorageError
@@ -278,12 +278,6 @@ class SimulatedBroker:
         return self._read(lambda node: node._metadata_services.incarnation_id)
 
     @property
-    def damaged_partitions(self) -> list[TopicPartition]:
-        """Partitions that stay offline until an operator restores or deletes their directories."""
-        logs = self._read(lambda node: node._storage.logs)
-        return [] if logs is None else [key for key in logs.offline if not logs.will_reopen(*key)]
-
-    @property
     def transactions(self) -> dict[str, Transaction]:
         """The transactional ids that this node coordinates."""
         coordinator = self._read(lambda node: node._coordinators.transactions)
@@ -319,14 +313,10 @@ class SimulatedBroker:
                 copied += [record for record in records_in(data) if first <= record.offset <= last]
         return copied + stored_records(partition.log)
 
-    @property
-    def restart_reason(self) -> str:
-        """The reason why an operator must restart the broker when the disk has space again, or an empty string."""
-        logs = self._read(lambda node: node._storage.logs)
-        if logs is None or not self.has_joined:
-            return ""
-        offline = [reason for key, reason in logs.offline.items() if not logs.will_reopen(*key)]
-        return next(iter([*offline, *(log.refusal for log in logs.logs.values() if log.refusal)]), "")
+    async def health(self) -> list[Finding]:
+        """The warnings of this node, as its admin port shows them. Run it in the node's process."""
+        assert self.node is not None
+        return await self.node._health.findings()
 
     def state(self) -> str:
         """A description of the broker for error messages."""

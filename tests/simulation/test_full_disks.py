@@ -197,3 +197,54 @@ def test_nodes_return_without_a_restart_when_their_logs_have_lacked_space(scene,
     scene.until(lambda: all(len(each.isr) == 3 for each in scene.partitions()), 60)
     scene.assert_writable()
     assert not any(broker.failure for broker in scene.brokers)
+
+
+@pytest.mark.exhaustive
+def test_full_node_stays_out_of_idle_partitions_and_no_producer_waits_for_it(scene):
+    fill(scene, scene.follower)
+    scene.until(lambda: scene.is_out(scene.follower), 1)
+    scene.world.run_for(1)
+    before = scene.partitions()
+
+    for each in before:
+        scene.world.run_for(2.7)
+        sent_s = scene.world.now_s
+        assert not scene.produce(scene.cluster.brokers[each.leader], each.partition).error_code
+        assert scene.world.now_s - sent_s < 0.1
+
+    assert scene.partitions() == before
+
+
+@pytest.mark.exhaustive
+def test_follower_stays_in_sync_when_the_retry_of_its_write_succeeds(scene):
+    before = scene.partitions()
+    scene.follower.machine.disk.fail("write", errno.EIO, path_part=f"{TOPIC}-", times=2)
+
+    assert not scene.produce(scene.third, scene.led_by(scene.third)[0]).error_code
+
+    scene.world.run_for(2)
+    assert scene.partitions() == before and not scene.findings(scene.follower)
+
+
+@pytest.mark.exhaustive
+def test_only_one_node_stops_when_two_journals_fail_together(scene):
+    for broker in (scene.controller, scene.follower):
+        fail_journal(scene, broker)
+
+    scene.world.run_for(10)
+
+    assert len(scene.cluster.running) == 2
+    scene.assert_writable()
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("scene", ["2"], indirect=True)
+def test_all_partitions_take_writes_when_each_node_loses_the_files_of_another(scene):
+    for index, broker in enumerate(scene.brokers):
+        broker.machine.disk.remove_directory(f"data/{TOPIC}-{index}")
+        scene.world.run_for(3)
+
+    scene.world.run_for(25)
+
+    assert scene.cluster.running == scene.brokers
+    scene.assert_writable()

@@ -91,3 +91,15 @@ def test_heartbeats_are_compatible_with_release_0_5_0():
     assert (read_disk_report(old), read_handover(old)) == (DiskReport(300, True, 250), None)
     assert dict(new.unknown_tagged_fields)[DISK_TAG].startswith(released)
     assert read_disk_report(new).load_bytes == 7
+
+
+def test_failed_replicas_look_like_a_refusing_disk_only_to_an_earlier_controller():
+    replicas = frozenset({(bytes(16), 3)})
+    for report in (DiskReport(failed_replicas=replicas), DiskReport(refuses_writes=True, asks_to_stop=True)):
+        request = BrokerHeartbeatRequest()
+
+        write_disk_report(request, report)
+
+        assert read_disk_report(request) == report
+        request.unknown_tagged_fields = [each for each in request.unknown_tagged_fields if each[0] == DISK_TAG]
+        assert read_disk_report(request) == DiskReport(refuses_writes=True)

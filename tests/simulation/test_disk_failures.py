@@ -1,0 +1,42 @@
+"""Each distinct operation of a disk fails once. `scripts/soak disks` fails them in all ways and places."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from simulation.checker import rule_of
+from simulation.disk_failure_mutants import MUTANTS
+from simulation.disk_failure_scenario import ACTIVITIES, DiskFailureScenario, cases, one_case_each
+from simulation.invariants_of_disk_failures import INVARIANTS
+
+# Simulated time does not depend on the load of the computer, but the limit for hanging tests does.
+pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(1800)]
+
+
+@pytest.mark.parametrize("activity", ACTIVITIES)
+def test_cluster_survives_the_failure_of_each_operation(activity):
+    chosen = one_case_each(activity)
+    assert chosen
+    for case in chosen:
+        scenario = DiskFailureScenario(case, is_brief=True)
+
+        scenario.run()
+
+        assert scenario.disks.failed, f"{case} has not happened"
+
+
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: f"{mutant.mutate.__name__}-{mutant.activity}")
+def test_case_passes_but_detects_the_mutant(mutant, monkeypatch):
+    case = next(each for each in cases(mutant.activity) if re.search(mutant.case, str(each)))
+    DiskFailureScenario(case).run()
+
+    mutant.mutate(monkeypatch)
+
+    with pytest.raises(AssertionError, match=f"^{rule_of(mutant.rule)}"):
+        DiskFailureScenario(case).run()
+
+
+def test_each_invariant_of_disk_failures_detects_a_mutant():
+    assert {mutant.rule for mutant in MUTANTS} == set(INVARIANTS)
