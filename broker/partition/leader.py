@@ -17,6 +17,9 @@ from millstream.broker.partition.min_isr import is_under_min_isr
 from millstream.broker.partition.offset_waiters import OffsetWaiters, Waiter
 from millstream.protocol.errors import ErrorCode, KafkaError
 
+# How long a leader tries to read uncommitted records for its followers. They would leave the isr after about 3 s.
+UNREADABLE_MS_MAX = 1000
+
 
 class LeaderHost(Protocol):
     """The interface through which a `LeaderRole` queries its node. `PartitionTable` implements it."""
@@ -108,6 +111,8 @@ class LeaderRole:
         self._acknowledged_end_offset = 0
         # Whether followers that lack some of them leave the in-sync set, because this node cannot wait any longer.
         self.removes_lacking = False
+        # The high watermark at which the disk could not read for a follower, and since when.
+        self._unreadable_offset, self._unreadable_ms = rules.UNKNOWN_OFFSET, 0
         self.promise = Promise(self)
         self.proposal: Proposal | None = None
         # How many proposals in a row the controller has refused, and when the last one was made.
@@ -204,6 +209,8 @@ class LeaderRole:
         end_offset = self._acknowledged_end_offset
         if self.committed.progress >= end_offset:
             return frozenset()
+        if self._unreadable_offset == self.committed.progress and not self._log.is_open:
+            return frozenset()  # no wait would bring them the records
         return self.maximal_isr & {node_id for node_id, each in self.followers.items() if each.end_offset < end_offset}
 
     @property
@@ -254,6 +261,18 @@ class LeaderRole:
             self.epoch_start_offset = self._log.log_end_offset
             self._log.leader_epochs.assign(self.leader_epoch, self.epoch_start_offset)
         self.fail_waiters(ErrorCode.KAFKA_STORAGE_ERROR)
+
+    def read_failed(self, offset: int, now_ms: int, *, is_io_error: bool) -> None:
+        """Fail the log if its disk keeps the next records to commit from the followers, so that one of them leads.
+
+        Only the first error need be an I/O error: a check then withholds the bytes as damaged."""
+        if offset != self.committed.progress or len(self.isr) == 1:
+            return
+        if offset != self._unreadable_offset:
+            if is_io_error:
+                self._unreadable_offset, self._unreadable_ms = offset, now_ms
+        elif now_ms - self._unreadable_ms >= UNREADABLE_MS_MAX:
+            self._log.fail(f"the disk cannot read the uncommitted records from offset {offset} on")
 
     def log_grew(self, former_end_offset: int, now_ms: int) -> None:
         for follower in self.followers.values():
