@@ -47,7 +47,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "Wait if a node has just started. Otherwise bring the missing nodes back.",
     ),
     Kind.STORAGE_FAILED: (
-        "The node acknowledges no writes.",
+        "The node [acknowledges no writes](storage.md#failures-of-storage).",
         f"[Repair the disk]({DISKS}#a-write-or-fsync-has-failed), then restart the node.",
     ),
     Kind.INTERNAL_TOPICS_LACK_REPLICAS: (
@@ -55,7 +55,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "Wait: [the replicas are added](../operations/scaling.md#internal-topics) when a node starts.",
     ),
     Kind.DISK_FULL: (
-        "The node refuses writes and serves reads. Other replicas take over if they can write.",
+        "The node [refuses writes](storage.md#failures-of-storage).",
         f"[Free space]({DISKS}#the-disk-is-full).",
     ),
     Kind.DISK_NEARLY_FULL: (
@@ -67,7 +67,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         f"[Check the disk]({DISKS}#the-disk-hangs-or-is-slow). The node needs no restart.",
     ),
     Kind.FILES_REMOVED: (
-        "Another program removed files. Partitions refuse writes or lack old records, or the node cannot restart.",
+        "Another program removed files.",
         f"[Put the files back]({DISKS}#files-were-removed), and restart the node.",
     ),
     Kind.JOURNAL_NOT_TRIMMED: (
