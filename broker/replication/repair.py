@@ -44,7 +44,7 @@ from millstream.protocol.messages.internal import (
     ReadReplicaResponse,
 )
 from millstream.protocol.records import BatchHeader, iterate_checked_batches
-from millstream.wal import StorageError
+from millstream.wal import StorageError, SyncFailed
 
 logger = logging.getLogger(__name__)
 
@@ -341,7 +341,9 @@ class Repair:
         """After the `with` block, remove the files of those new segments that have not replaced an old one."""
         try:
             yield
-        except (Exception, asyncio.CancelledError):
+        except (Exception, asyncio.CancelledError) as error:
+            if isinstance(error, SyncFailed) and self._log.disk.has_failed_sync(self._log.directory):
+                self._log.fail(f"it cannot be repaired: {error}")
             self._discard(news)
             raise
         self._discard(news)

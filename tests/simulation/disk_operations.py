@@ -1,4 +1,4 @@
-"""The distinct operations of a node on its disk: how they are told apart, recorded and made to fail."""
+"""The distinct operations of a node on its disk: how they are distinguished, recorded and made to fail."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Operation(NamedTuple):
 class FailingDisks:
     """Records the operations of the disks that it watches, and lets `operation` fail on each of them.
 
-    `for_good`: from then on, that disk fails this operation for all files of the kind, whoever asks for it."""
+    `for_good`: from then on, that disk fails this operation for all files of the kind, from any caller."""
 
     operation: Operation | None = None
     error: int = 0

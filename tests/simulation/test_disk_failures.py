@@ -40,3 +40,17 @@ def test_case_passes_but_detects_the_mutant(mutant, monkeypatch):
 
 def test_each_invariant_of_disk_failures_detects_a_mutant():
     assert {mutant.rule for mutant in MUTANTS} == set(INVARIANTS)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "creation: make_directory PARTITION by LogManager.get_or_create: leader EIO always",
+        "creation: read PARTITION/N.log by ColdRead.attempt: leader EIO always",
+        "repair: sync_directory PARTITION by NewSegment.finish: leader EIO once",
+    ],
+)
+def test_partition_recovers_from_failures_that_once_had_no_owner(name):
+    [case] = [each for each in cases(name.partition(":")[0]) if str(each) == name]
+
+    DiskFailureScenario(case, is_brief=True).run()

@@ -248,3 +248,15 @@ def test_all_partitions_take_writes_when_each_node_loses_the_files_of_another(sc
 
     assert scene.cluster.running == scene.brokers
     scene.assert_writable()
+
+
+@pytest.mark.exhaustive
+def test_leader_stays_when_the_retry_of_a_read_for_its_followers_succeeds(scene):
+    scene.create("new", replicas=3)
+    before = scene.partitions("new")
+    fault = scene.third.machine.disk.fail("read", errno.EIO, path_part="new-")
+
+    scene.assert_writable("new")
+
+    scene.world.run_for(3)
+    assert (fault.times, scene.partitions("new"), scene.findings(scene.third)) == (0, before, set())

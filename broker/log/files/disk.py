@@ -435,6 +435,11 @@ class Disk:
         except OSError as error:
             raise sync_error(error, "sync directory", path) from error
 
+    def has_failed_sync(self, directory: str) -> bool:
+        """Whether a sync of this log directory has failed, so that all later ones fail until a restart."""
+        written = self._written_in(directory).get(directory)
+        return written is not None and written.error is not None
+
     def forget(self, path: str) -> None:
         """Close `path` if it is open. The next sync reports it if that loses data."""
         file = self._files.pop(path, None)
