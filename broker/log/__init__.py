@@ -72,7 +72,7 @@ from millstream.broker.log.replica.truncation import (
     prepare_together,
     sync_together,
 )
-from millstream.broker.log.segments.batch_files import is_unreadable, verified_batches
+from millstream.broker.log.segments.batch_files import verified_batches
 from millstream.broker.log.segments.indexes import (
     OFFSET_ENTRY,
     TIME_ENTRY,
@@ -167,7 +167,6 @@ __all__ = [
     "is_log_file",
     "is_node_file",
     "is_partition_file",
-    "is_unreadable",
     "journal_entries",
     "limits_of",
     "looks_compacted",

@@ -86,10 +86,10 @@ def cases(activity: str) -> list[Case]:
 
 
 def one_case_each(activity: str) -> list[Case]:
-    """Each operation once. The ways and places take turns, except the one in which it may not happen."""
+    """Each operation once. The ways take turns, in the places where it was recorded: elsewhere it may not happen."""
     by_operation = defaultdict(list)
     for case in cases(activity):
-        if case.place != "one-down":
+        if case.place in ("leader", "follower"):
             by_operation[case.operation].append(case)
     return [each[5 * number % len(each)] for number, each in enumerate(by_operation.values())]
 

@@ -47,10 +47,13 @@ def test_each_invariant_of_disk_failures_detects_a_mutant():
     [
         "creation: make_directory PARTITION by LogManager.get_or_create: leader EIO always",
         "creation: read PARTITION/N.log by ColdRead.attempt: leader EIO always",
+        "creation: read PARTITION/N.log by ColdRead.attempt: leader ENOSPC always",
+        "append: datasync data/journal/N.wal by Journal.write_commit: all EIO always",
+        "append: datasync data/journal/N.wal by Journal.write_commit: one-down EIO once",
         "repair: sync_directory PARTITION by NewSegment.finish: leader EIO once",
     ],
 )
-def test_partition_recovers_from_failures_that_once_had_no_owner(name):
+def test_cluster_survives_the_hardest_cases(name):
     [case] = [each for each in cases(name.partition(":")[0]) if str(each) == name]
 
     DiskFailureScenario(case, is_brief=True).run()
