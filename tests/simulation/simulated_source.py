@@ -247,8 +247,8 @@ class _Source(Source):
 class _Thread:
     """The thread of a `SourceReader`, whose loop waits for nothing."""
 
-    def __init__(self, *, target: Callable[[], None], **options: object) -> None:
-        self._reader: Any = target.__self__  # type: ignore[attr-defined]
+    def __init__(self, *, args: list[Callable[[], None]], **options: object) -> None:
+        self._reader: Any = args[0].__self__  # type: ignore[attr-defined]
 
     def start(self) -> None:
         asyncio.get_running_loop().call_later(_request_s(), self._run)
