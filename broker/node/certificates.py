@@ -49,10 +49,12 @@ _UNDECIDED = "the controllers have not answered yet"
 
 @dataclass(frozen=True, slots=True)
 class Contexts:
-    """TLS for one listener name. `settings` contain the stores. `client` is None if nodes use another listener."""
+    """TLS for one listener name. `settings` contain the stores. `client` is None if nodes use another listener.
+
+    `server` is None if the listener `belongs_to_brokers`."""
 
     settings: SecuritySettings
-    server: ssl.SSLContext
+    server: ssl.SSLContext | None
     client: ssl.SSLContext | None
     certificates: tuple[UsedCertificate, ...]
 
@@ -177,7 +179,7 @@ class NodeCertificates:
         are_valid = [each.not_before_ms + CLOCK_SLACK_MS < now_ms < each.not_after_ms for each in new.certificates]
         circumstances = former, settings, uses, are_valid
         if last is None or last.circumstances != circumstances:
-            reason = changed_identity(former, settings)
+            reason = "" if belongs_to_brokers(config, name) else changed_identity(former, settings)
             if not reason and _listens_on(config, name):
                 reason = failed_trial(former, settings, uses)
             last = self._tried[name] = _Tried(new, circumstances, reason)
@@ -186,7 +188,7 @@ class NodeCertificates:
     def _try_on_controllers(self, name: str, new: Contexts) -> str:
         """Why the controllers refuse the change, or _UNDECIDED. Their answer causes another `reload`."""
         former = self.in_use[name]
-        if _listens_on(self._config(), name):
+        if _listens_on(self._config(), name) or belongs_to_brokers(self._config(), name):
             return ""
         verdict = self._controllers_verdict
         if verdict is None or verdict[0] != new.settings:
@@ -215,6 +217,12 @@ def securities_of(config: BrokerConfig) -> list[ListenerSecurity]:
     return [config.security_of(name) for name in dict.fromkeys([*names, *_dialed_names(config)])]
 
 
+def belongs_to_brokers(config: BrokerConfig, name: str) -> bool:
+    """Whether it is the inter-broker listener in the file of a separate controller. It needs no key or users there."""
+    of_controllers = [each.upper() for each in config.controller_listener_names or ()]
+    return not config.is_broker and name not in of_controllers and not _listens_on(config, name)
+
+
 def _with_tls(config: BrokerConfig) -> list[ListenerSecurity]:
     return [security for security in securities_of(config) if security.uses_tls]
 
@@ -229,6 +237,8 @@ def _listens_on(config: BrokerConfig, name: str) -> bool:
 
 
 def _contexts(config: BrokerConfig, name: str, settings: SecuritySettings) -> Contexts:
+    if belongs_to_brokers(config, name):
+        return Contexts(settings, None, client_context(settings), ())
     server = server_context(settings)
     client = client_context(settings) if name in _dialed_names(config) else None
     return Contexts(settings, server, client, used_certificates(settings))

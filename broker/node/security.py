@@ -20,7 +20,7 @@ from millstream.broker.config import BrokerConfig, ConfigError, ListenerSecurity
 from millstream.broker.event_loop.background import BackgroundTasks, in_worker
 from millstream.broker.metadata import MetadataImage, MetadataPublisher
 from millstream.broker.network import Listener, LoginRules, NodeUsers, TlsRules
-from millstream.broker.node.certificates import NodeCertificates, securities_of
+from millstream.broker.node.certificates import NodeCertificates, belongs_to_brokers, securities_of
 from millstream.broker.platform.clock import Clock, SystemClock
 from millstream.broker.security import (
     ITERATIONS_MIN,
@@ -113,13 +113,15 @@ class NodeSecurity:
                 return ANONYMOUS_NAME
             return security.principal_rules.user_of(subject_of(certificate))
 
-        return TlsRules(self.certificates.in_use[security.name].server, user_of)
+        context = self.certificates.in_use[security.name].server
+        assert context is not None, "a separate controller opens no listener of the brokers"
+        return TlsRules(context, user_of)
 
     def _login_rules(self, security: ListenerSecurity) -> LoginRules | None:
         """The login rules of a listener, or None if it has no logins. Raises ConfigError if nobody could log in."""
-        check_logins(security)
-        if not security.uses_sasl:
+        if not security.uses_sasl or belongs_to_brokers(self._config(), security.name):
             return None
+        check_logins(security)
         settings = security.settings
         return LoginRules(
             mechanisms={name: self._exchange(name, security) for name in settings.sasl_enabled_mechanisms},

@@ -211,3 +211,34 @@ def test_salt_of_an_unknown_user_stays_the_same_after_a_restart(tmp_path: Path) 
             salts.add(answer.auth_bytes.split(b",")[1])
             broker.restart()
     assert len(salts) == 1
+
+
+@pytest.mark.parametrize("protocol", ["SSL", "SASL_SSL"])
+def test_separate_controller_needs_no_key_or_users_for_the_listener_of_the_brokers(tmp_path, protocol):
+    trusted = tmp_path / "trusted.pem"
+    trustme.CA().cert_pem.write_to_path(trusted)
+    config = BrokerConfig.from_properties(
+        {
+            "node.id": "1",
+            "process.roles": "controller",
+            "listeners": "CONTROLLER://127.0.0.1:1",
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.voters": "1@127.0.0.1:1",
+            "inter.broker.listener.name": "INSIDE",
+            "listener.security.protocol.map": f"CONTROLLER:PLAINTEXT,INSIDE:{protocol}",
+            "ssl.truststore.location": str(trusted),
+        }
+    )
+
+    async def scenario():
+        security = NodeSecurity(lambda: config, MetadataPublisher(EMPTY_IMAGE), SystemClock())
+        security.load()
+        former = security.certificates.in_use["INSIDE"].client
+
+        trustme.CA().cert_pem.write_to_path(trusted)
+        security.reload()
+
+        assert security.certificates.in_use["INSIDE"].client.get_ca_certs() != former.get_ca_certs()
+        assert not security.certificates.refusals
+
+    asyncio.run(scenario())
