@@ -5,7 +5,7 @@ The rules and messages are those of Avro's SchemaCompatibility in Java, which Co
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from millstream.broker.extensions.schemas.avro_schema import PRIMITIVES, AvroField, AvroType
@@ -51,6 +51,8 @@ class _Comparison:
         # Cached results by the `id` of reader and writer. None marks a pair that is still being compared, so that a
         # recursive reference to it counts as compatible.
         self._results: dict[tuple[int, int], list[AvroProblem] | None] = {}
+        # By the `id` of a union: its named branches.
+        self._branches: dict[int, dict[str, AvroType]] = {}
         self._problem_count = 0
         self._expansion = Expansion("the schemas have too many differences")
 
@@ -82,13 +84,21 @@ class _Comparison:
                 for problem in self.compare(reader, branch, (*path, str(index)))
             ]
         if reader.kind == "union":
-            if any(not self.compare(branch, writer, ()) for branch in reader.branches):
+            if any(not self.compare(branch, writer, ()) for branch in self._branches_for(reader, writer)):
                 return []
             return [_missing_branch(writer, path)]
         if writer.kind in _PROMOTIONS.get(reader.kind, ()):
             return []
         types = f"reader type: {_type_name(reader)} not compatible with writer type: {_type_name(writer)}"
         return [AvroProblem("TYPE_MISMATCH", path, types)]
+
+    def _branches_for(self, union: AvroType, writer: AvroType) -> Iterator[AvroType]:
+        """The branch with the writer's name comes first, because the problems of others count towards the limits."""
+        if id(union) not in self._branches:
+            self._branches[id(union)] = {each.name: each for each in union.branches if each.name}
+        if (first := self._branches[id(union)].get(writer.name)) is not None:
+            yield first
+        yield from (each for each in union.branches if each is not first)
 
     def _compare_same_kind(self, reader: AvroType, writer: AvroType, path: _Path) -> list[AvroProblem]:
         if reader.kind in PRIMITIVES:

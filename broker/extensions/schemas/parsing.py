@@ -13,7 +13,6 @@ from importlib.util import find_spec
 from typing import Any, Protocol
 
 from millstream.broker.extensions.schemas.errors import RegistryError, invalid_schema
-from millstream.broker.extensions.schemas.expansion import Expansion
 from millstream.broker.extensions.schemas.json_text import read_json
 from millstream.broker.extensions.schemas.model_cache import ModelCache
 from millstream.broker.extensions.schemas.records import AVRO, StoredSchema
@@ -110,6 +109,8 @@ def parse(state: RegistryState, schema: StoredSchema, *, is_new: bool = False, n
 
     `is_new` is the setting `validateNewSchemas`: references must not be deleted, and Avro's defaults must be valid."""
     references = _references(state, schema, may_be_deleted=not is_new)
+    if sum(len(each) for _, each in references) > REFERENCED_CHARACTERS_MAX and not _are_in_use(state, schema):
+        raise _invalid(schema.type, f"its references are too long: more than {REFERENCED_CHARACTERS_MAX:,} characters")
     key = schema.type, schema.text, references, is_new and schema.type == AVRO, normalize
     parsed = parsed_schemas.get(key)
     if parsed is None:
@@ -173,6 +174,12 @@ def _collect(state: RegistryState, schema: StoredSchema, found: dict[str, str], 
         found[reference.name] = referred.text
 
 
+def _are_in_use(state: RegistryState, schema: StoredSchema) -> bool:
+    """Whether a stored version of the subject has all references of `schema`. Such a subject must stay usable."""
+    references = set(schema.references)
+    return any(references.issubset(each.references) for each in state.versions(schema.subject, deleted=True))
+
+
 def _parse_text(kind: str, text: str, references: References, is_new: bool, normalize: bool) -> ParsedSchema:
     if kind not in _MODULES:
         raise invalid_schema(f"Invalid schema type {kind}")
@@ -182,9 +189,6 @@ def _parse_text(kind: str, text: str, references: References, is_new: bool, norm
         )
     content: SchemaModel
     try:
-        Expansion("its references are too long", REFERENCED_CHARACTERS_MAX).add(
-            sum(len(each) for _, each in references)
-        )
         if kind == JSON:
             from millstream.broker.extensions.schemas.json_schema import parse_json_schema
 

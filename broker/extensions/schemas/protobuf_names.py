@@ -12,7 +12,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import NamedTuple
 
-from millstream.broker.extensions.schemas.expansion import Expansion
+from millstream.broker.extensions.schemas.expansion import CHARACTERS_MAX, Expansion
 from millstream.broker.extensions.schemas.protobuf_options import META, META_NAMES
 from millstream.broker.extensions.schemas.protobuf_parser import parse_proto
 from millstream.broker.extensions.schemas.protobuf_tree import Block, Field, Import, within
@@ -21,6 +21,8 @@ from millstream.broker.extensions.schemas.protobuf_tree import Block, Field, Imp
 NAME_CHARACTERS_MAX = 100_000_000
 # What a use of a name counts besides its length.
 USE_CHARACTERS = 50
+# The names may always be this many times as long as the files, whose syntax trees take more memory than that.
+EXPANSION_FACTOR = 12
 
 _EXTENSIONS = "\n".join(
     [f"extend google.protobuf.{options} {{ Meta {name} = {META}; }}" for options, name in META_NAMES.items()]
@@ -65,12 +67,14 @@ class Names:
     It counts its work, so each pass over a file needs its own. The methods raise ValueError if the names are too
     long."""
 
-    def __init__(self, files: Mapping[str, Block], main: str) -> None:
+    def __init__(self, files: Mapping[str, Block], main: str, source_characters: int = 0) -> None:
         self._files = dict(files)
         self._definitions: _Definitions = {}
         self._characters = 0
         # Counts what the pass keeps in memory.
-        self.expansion = Expansion("its names are too long, or are used too often")
+        self.expansion = Expansion(
+            "its names are too long, or are used too often", max(CHARACTERS_MAX, EXPANSION_FACTOR * source_characters)
+        )
         imported = [each.name for file in files.values() for each in file.all(Import)]
         for name in dict.fromkeys([main, *imported, *files]):
             if (file := self.file(name)) is not None:

@@ -47,6 +47,7 @@ class ProtobufSchema:
         while self._name in references:
             self._name = f"_{self._name}"
         self._trees = {self._name: self._tree}
+        self._source_characters = sum(map(len, {text, *references.values()}))
         parse_once = cache(_parse)  # several names can refer to one schema
         for name, each in references.items():
             try:
@@ -151,7 +152,7 @@ class ProtobufSchema:
         return self._reduced_trees[sorts, joins_maps]
 
     def _definitions(self) -> Names:
-        return Names(self._trees, self._name)
+        return Names(self._trees, self._name, self._source_characters)
 
 
 def parse_protobuf(text: str, references: Mapping[str, str], *, normalize: bool = False) -> ProtobufSchema:

@@ -69,6 +69,38 @@ def test_schema_with_very_many_references_to_a_large_one_is_refused():
     assert register(registry, "JSON", "{}", references=references[:20])["id"] == 2
 
 
+def test_subject_that_was_stored_with_longer_references_stays_usable():
+    registry = Registry()
+    register(registry, "AVRO", record([], "Large", doc=LONG), subject="large")
+    references = [{"name": name, "subject": "large", "version": 1} for name in NAMES[:90]]
+    registry("PUT", "/mode/s", {"mode": "IMPORT"})
+    register(registry, "AVRO", record(["Large"]), id=7, version=1, references=references)
+    registry("PUT", "/mode/s", {"mode": "READWRITE"})
+
+    assert LONG in registry("GET", "/schemas/ids/7?format=resolved")["schema"]
+    assert register(registry, "AVRO", " " + record(["Large"]), references=references)["id"] == 7
+    assert register(registry, "AVRO", record(["Large"], doc="next"), references=references)["id"] == 8
+
+
+def test_names_may_grow_with_the_length_of_distinct_references():
+    def file(name):
+        return f"{PROTO3} package {LONG[:20_000]}; /* {LONG * 9} */ message {name} {{ {fields('int32', 300)} }}"
+
+    assert parse_protobuf(PROTO3, {name: file(name) for name in "ABC"}).serialized()
+    with pytest.raises(ValueError, match="names are too long"):
+        parse_protobuf(PROTO3, {name: file("A") for name in "ABC"}).serialized()
+
+
+def test_union_of_many_different_records_can_get_a_further_one():
+    def event(number):
+        symbols = [f"REASON_{each}_OF_THE_EVENT_{number}" for each in range(100)]
+        return record([{"type": "enum", "name": f"Reason{number}", "symbols": symbols}], f"Event{number}")
+
+    registry = Registry()
+    register(registry, "AVRO", f"[{','.join(map(event, range(90)))}]")
+    assert register(registry, "AVRO", f"[{','.join(map(event, range(91)))}]")["id"] == 2
+
+
 def test_descriptor_that_repeats_a_long_key_is_refused():
     with pytest.raises(ValueError, match="characters when written in full"):
         parse_protobuf(f"option features = {{ {LONG}: {[1] * 200} }};", {}).serialized()
