@@ -20,6 +20,7 @@ from millstream.broker.fetching.collector import COPIED_BYTES_MAX
 from millstream.broker.fetching.remote_fetch import REMOTE_READS_MAX
 from millstream.broker.log import OFFSET_ENTRY
 from millstream.broker.metadata import RemoteSegment
+from millstream.wal import CorruptionError
 
 KIB, MIB = 1024, 1024 * 1024
 UNEVEN = (10, 700_000, 10, 30_000, 450_000, 200_000, 10, 950_000)
@@ -185,3 +186,29 @@ def test_lost_object_holds_up_no_other():
         assert archive.reader.unreadable() == [lost.log_path]
 
     archive.run(clients())
+
+
+@pytest.mark.parametrize("offset", [0, 2])
+def test_damaged_object_is_reported_and_read_again_when_it_is_restored(offset):
+    archive = Archive(1, KIB, (100,))
+    (remote,) = archive.segments
+
+    async def ask_each_second(seconds):
+        for _ in range(seconds):
+            with suppress(CorruptionError):
+                await archive.read(remote, offset, MIB)
+            await asyncio.sleep(1)
+
+    async def client():
+        archive.store.objects[remote.log_path] = bytes(len(archive.content))
+        await ask_each_second(10)
+        for _ in range(90):
+            await ask_each_second(1)
+            assert archive.reader.unreadable() == [remote.log_path]
+        assert len(archive.store.reads) < 20
+        archive.store.objects[remote.log_path] = archive.content
+        await ask_each_second(12)
+        assert archive.delivered_bytes
+        assert not archive.reader.unreadable()
+
+    archive.run(client())

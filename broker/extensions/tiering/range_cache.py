@@ -104,6 +104,11 @@ class RangeCache:
         self._shrink()
         return chunks
 
+    def discard(self, path: str) -> None:
+        """Drop the chunks of an object that nobody holds, so that they are downloaded again."""
+        for chunk in [each for each in self._chunks.get(path, []) if each in self._droppable]:
+            self._remove(chunk)
+
     def _overlapping(self, path: str, start: int, end: int) -> list[Chunk]:
         chunks = self._chunks.get(path, []) if start < end else []
         return chunks[bisect_right(chunks, start, key=_END) : bisect_left(chunks, end, key=_START)]

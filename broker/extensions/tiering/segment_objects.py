@@ -10,14 +10,14 @@ import logging
 from bisect import bisect_right
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from struct import Struct
 from typing import TypeVar
 
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.load_limit import LoadLimit
-from millstream.broker.extensions.tiering.failures import Failures
+from millstream.broker.extensions.tiering.failures import Failure, Failures
 from millstream.broker.extensions.tiering.loading_cache import LoadingCache
 from millstream.broker.extensions.tiering.object_store import (
     INDEXES,
@@ -105,6 +105,8 @@ class SegmentObjectReader:
         self._is_down = False
         # By the path of the segment's log file.
         self._failures = Failures[str](PAUSE_S_MAX)
+        # By that path and the offset of a read. A successful download does not show that damage has ended.
+        self._damage = Failures[tuple[str, int]](PAUSE_S_MAX)
         self._indexes = LoadingCache(self._load_indexes, size_of=_size_of, bytes_max=lambda: index_bytes_max() // 2)
         # Every fetch with read_committed needs these. They are small, so the large indexes must not displace them.
         self._transactions = LoadingCache(
@@ -122,8 +124,9 @@ class SegmentObjectReader:
 
     def unreadable(self) -> list[str]:
         """The log paths of the segments that clients ask for in vain."""
-        self._failures.keep_only(lambda _, failure: _now_s() - failure.wanted_s < UNWANTED_S)
-        return self._failures.lasting()
+        self._failures.keep_only(_is_wanted)
+        self._damage.keep_only(_is_wanted)
+        return sorted({*self._failures.lasting(), *[path for path, _ in self._damage.lasting()]})
 
     async def indexes(self, remote: SegmentObjects) -> RemoteIndexes:
         return await self._indexes.get(remote)
@@ -157,18 +160,20 @@ class SegmentObjectReader:
         in the segment `following`."""
         path, segment = remote.log_path, remote.segment
         self._failures.wanted(path, _now_s())
-        cursor = self._ahead.take(path, offset, _now_s())
-        cursor = cursor or Cursor(path, segment.size_bytes, offset, await self.position_of(remote, offset))
-        if cursor.position >= segment.size_bytes:
-            return b"", segment.end_offset
-        self._remember(remote, offset, cursor.position)
-        try:
-            records = await self._next_batches(remote, cursor, max_bytes, end_offset, at_least_one_batch)
-        except BaseException as error:
-            self._ahead.put_back(cursor, _now_s(), _read_length(cursor, max_bytes))
-            if isinstance(error, CorruptionError):
-                self._failures.failed(path, error, _now_s())
-            raise
+        with self._noting_damage(path, offset):
+            cursor = self._ahead.take(path, offset, _now_s())
+            cursor = cursor or Cursor(path, segment.size_bytes, offset, await self.position_of(remote, offset))
+            if cursor.position >= segment.size_bytes:
+                return b"", segment.end_offset
+            self._remember(remote, offset, cursor.position)
+            try:
+                records = await self._next_batches(remote, cursor, max_bytes, end_offset, at_least_one_batch)
+            except CorruptionError:
+                self._ahead.drop(cursor)
+                raise
+            except BaseException:
+                self._ahead.put_back(cursor, _now_s(), _read_length(cursor, max_bytes))
+                raise
         if following is not None and cursor.offset == following.base_offset:
             cursor.path, cursor.size_bytes = following.log_path, following.segment.size_bytes
             cursor.position = cursor.batch_bytes = 0
@@ -178,6 +183,21 @@ class SegmentObjectReader:
         else:
             self._ahead.drop(cursor)
         return records, cursor.offset
+
+    @contextmanager
+    def _noting_damage(self, path: str, offset: int) -> Iterator[None]:
+        """Damaged bytes leave the cache after each pause, because the object may have been restored."""
+        key = path, offset
+        try:
+            yield
+        except CorruptionError as error:
+            if not self._damage.pausing(key, _now_s()):
+                self._damage.keep_only(_is_wanted)
+                self._damage.began(key, _now_s())
+                self._ranges.discard(path)
+            self._damage.failed(key, error, _now_s())
+            raise
+        self._damage.succeeded(key, _now_s())
 
     async def _next_batches(
         self, remote: SegmentObjects, cursor: Cursor, max_bytes: int, end_offset: int, at_least_one_batch: bool
@@ -259,6 +279,10 @@ class SegmentObjectReader:
 
 def _now_s() -> float:
     return asyncio.get_running_loop().time()
+
+
+def _is_wanted(_: object, failure: Failure) -> bool:
+    return _now_s() - failure.wanted_s < UNWANTED_S
 
 
 def _read_length(cursor: Cursor, max_bytes: int) -> int:
