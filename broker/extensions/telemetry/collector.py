@@ -67,7 +67,7 @@ class Collector:
 
     def add(self, metrics: bytes) -> bool:
         """Queue metrics for the collector. Returns False if too many metrics are waiting already."""
-        if self._waiting_bytes + len(metrics) > self._waiting_bytes_max:
+        if self._waiting_bytes and self._waiting_bytes + len(metrics) > self._waiting_bytes_max:
             return False
         self._waiting.append(metrics)
         self._waiting_bytes += len(metrics)

@@ -13,6 +13,7 @@ from support.processes.otlp_receiver import OtlpReceiver, otlp_receiver
 
 from millstream.broker.extensions.telemetry.collector import Collector
 from millstream.broker.platform.clock import SystemClock
+from millstream.broker.platform.memory import SHARE_BYTES_MIN, MemoryShares
 
 
 @pytest.fixture
@@ -70,3 +71,14 @@ def test_grpc_port_is_named_in_one_warning(caplog: pytest.LogCaptureFixture) -> 
     [record] = caplog.records
     assert f"http://127.0.0.1:{port} is a gRPC port" in record.getMessage()
     assert "telemetry.otlp.endpoint" in record.getMessage()
+
+
+def test_push_above_the_share_of_memory_is_queued_alone(receiver: OtlpReceiver) -> None:
+    async def run() -> None:
+        loop = asyncio.get_running_loop()
+        collector = Collector(receiver.url, clock=SystemClock(), loop=loop, memory=MemoryShares(limit_bytes=0))
+        assert collector.add(bytes(SHARE_BYTES_MIN))
+        assert not collector.add(b"next")
+        await collector.stop()
+
+    asyncio.run(run())
