@@ -63,8 +63,10 @@ create_environment() {
     rm -rf "$VENV"/millstream-{root,parsers,installed-*} "$VENV"/{pyvenv.cfg,bin/activate,bin/activate.*} \
         "$VENV"/bin/python{,3,3.[0-9]*} "$VENV"/lib/*/site-packages/pip{,-[0-9]*.dist-info}
     # The module venv refuses a link, such as one to another disk.
-    mkdir -p "$VENV" && "$1" -I -m venv "$(cd -P "$VENV" && pwd)" \
-        || fail "cannot create a virtual environment; on Debian and Ubuntu, install python3-venv"
+    if ! mkdir -p "$VENV" || ! "$1" -I -m venv "$(cd -P "$VENV" && pwd)"; then
+        rm -f "$VENV/bin/python"  # or find_python would prefer it to one that the user installs next
+        fail "cannot create a virtual environment; on Debian and Ubuntu, install python3-venv"
+    fi
     printf '%s' "$ROOT" > "$VENV/millstream-root"
 }
 

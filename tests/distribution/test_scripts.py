@@ -94,6 +94,18 @@ def test_environment_is_unusable_when_another_python_is_wanted(checkout, tmp_pat
     assert shell(checkout, "is_usable", PYTHON=str(other)) == (1, "")
 
 
+def test_python_that_could_not_create_the_environment_is_not_preferred_next_time(checkout, tmp_path):
+    without_pip = tmp_path / "python"  # as on Debian without python3-venv
+    without_pip.write_text(f'#!/bin/sh\n"{sys.executable}" "$@" --without-pip\nexit 1\n')
+    without_pip.chmod(0o755)
+    next_one = tmp_path / "python3"
+    next_one.write_text("#!/bin/sh\necho next\n")
+    next_one.chmod(0o755)
+    assert shell(checkout, f"create_environment '{without_pip}'")[0] == 1
+
+    assert shell(checkout, "find_python >&2", PATH=f"{tmp_path}:{os.environ['PATH']}") == (0, "next\n")
+
+
 def test_wanted_python_is_named_when_it_does_not_run(checkout):
     status, said = shell(checkout, "ensure_environment", PYTHON="no-such-python")
 
