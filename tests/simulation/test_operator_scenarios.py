@@ -101,8 +101,10 @@ def findings(cluster: SimulatedCluster) -> list[Finding]:
         connection.close()
         return findings_in(response.unknown_tagged_fields) or []
 
-    answer = cluster.world.machine("observer").start_process().spawn(ask())
+    observer = cluster.world.machine("observer")
+    answer = observer.start_process().spawn(ask())
     cluster.world.run_until(answer.done, within_s=10, what="the request is answered")
+    observer.kill()
     return answer.result()
 
 

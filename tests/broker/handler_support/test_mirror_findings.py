@@ -28,3 +28,13 @@ def test_failed_partitions_of_a_mirror_are_one_finding() -> None:
     [finding] = mirror_findings(delta.complete(1), lambda topic: True)
     assert (finding.kind, finding.partitions, finding.count) == (Kind.MIRROR_FAILED, ("orders-0", "orders-2"), 2)
     assert finding.command == "millstream mirrors status main"
+
+
+def test_paused_promoted_and_starting_mirrors_have_not_failed() -> None:
+    delta = MetadataDelta(EMPTY_IMAGE)
+    delta.replay_all([TopicRecord("orders", ID), MirrorRecord("main", "source", {})])
+    delta.replay_all([MirrorTopicRecord(ID, "main", ID, MirrorState.MIRRORING)])
+    for index, state in enumerate([MirrorState.PAUSED, MirrorState.STOPPED, MirrorState.LOG_TRUNCATION]):
+        mirrored = MirrorPartitionRecord(ID, index, MirrorPartition(state=state))
+        delta.replay_all([PartitionRecord(ID, index, [1], [1], 1), mirrored])
+    assert not list(mirror_findings(delta.complete(1), lambda topic: True))

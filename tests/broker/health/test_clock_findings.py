@@ -1,13 +1,16 @@
 """Which clocks of other nodes count, and which nodes health names."""
 
+import pytest
 from support.clocks import ManualMachine
 
 from millstream.broker.cluster.clocks import READING_KEPT_MS, ROUND_TRIP_MS_MAX, ClockComparison
 from millstream.broker.health.clocks import clock_findings
+from millstream.broker.health.findings import Kind
 from millstream.broker.platform.clock import NOTHING_EXPIRES_MS, ExpiryClock
 
 NOW_MS = 1_800_000_000_000
 AHEAD_MS = NOW_MS + 3_600_000
+WEEK_MS = 7 * 24 * 3_600_000
 
 
 class Node:
@@ -58,3 +61,13 @@ def test_slow_answers_and_old_readings_do_not_count():
     node.read({2: node.clock.now_ms()}, ROUND_TRIP_MS_MAX + 1)
     node.others.update()
     assert node.clock.expiry_ms() == NOTHING_EXPIRES_MS
+
+
+@pytest.mark.parametrize(("passed_ms", "kinds"), [(WEEK_MS, []), (0, [Kind.CLOCK_JUMPED])])
+def test_clock_has_not_jumped_when_the_machine_has_slept(passed_ms, kinds):
+    wall_ms = uptime_ms = 0
+    clock = ExpiryClock(ManualMachine(NOW_MS, lambda: wall_ms), lambda: uptime_ms)
+
+    wall_ms, uptime_ms = WEEK_MS, passed_ms
+
+    assert [finding.kind for finding in clock_findings(1, clock, Node({}).others)] == kinds

@@ -276,3 +276,13 @@ def test_problem_of_a_running_node_is_no_result_of_an_unavailable_one():
 
     assert found[0].kind == Kind.PARTITIONS_UNDER_MIN_ISR
     assert not any(each.is_result for each in found)
+
+
+def test_replicas_that_a_move_adds_need_not_be_in_sync():
+    topic = TopicImage("orders", bytes(16), (PartitionImage(0, (1, 2, 3), (1,), 1, adding_replicas=(2, 3)),))
+
+    assert found_in(replace(image(), topics_by_name={"orders": topic})) == []
+
+
+def test_partition_without_its_preferred_leader_is_not_offline_and_an_empty_node_is_available():
+    assert found_in(image(((1, 2), (2, 1), 2))) == []

@@ -11,7 +11,7 @@ from simulation.simulated_filesystem import SimulatedFilesystem
 
 from millstream.broker.cluster import Cause, Observation
 from millstream.broker.durability.commit_threads import CommitThreads
-from millstream.broker.health.disk import FULL_BYTES, Disk
+from millstream.broker.health.disk import FULL_BYTES, Disk, DiskState
 from millstream.broker.health.findings import Kind
 from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.platform.platform import Platform
@@ -114,6 +114,11 @@ def test_nearly_full_disk_is_a_warning_and_accepts_writes():
     assert (node.kinds(), node.why_no_writes()) == ([Kind.DISK_NEARLY_FULL], "")
 
 
+@pytest.mark.parametrize(("free_mib", "size_mib"), [(20, 100), (50_000, 1_000_000)])
+def test_disk_is_not_nearly_full_when_only_its_free_bytes_or_only_their_share_are_low(free_mib, size_mib):
+    assert not DiskState(free_mib * 2**20, size_mib * 2**20).is_nearly_full
+
+
 @pytest.mark.parametrize(("error", "kind"), [(errno.EDQUOT, Kind.DISK_FULL), (errno.EROFS, Kind.STORAGE_FAILED)])
 def test_disk_that_refuses_writes_in_spite_of_free_space_is_tried_again(error, kind):
     node = Node()
@@ -199,6 +204,13 @@ def test_certificate_that_is_invalid_or_expires_within_30_days_is_found(used, st
     (finding,) = asyncio.run(node.health.findings())
 
     assert finding.sentence == f"The certificate CN=kafka in the key store /kafka.pem of node 1 {state}."
+
+
+def test_certificate_that_was_just_issued_is_valid():
+    node = Node()
+    node.certificates = [certificate(90, from_days=0)]
+
+    assert node.kinds() == []
 
 
 def test_log_says_when_a_problem_begins_and_ends(caplog):
