@@ -8,6 +8,10 @@ import sys
 from millstream.broker.platform.standard_streams import queue_standard_streams
 from millstream.broker.text import plain_text
 
+# The event loop warns of writes between the end of a TLS connection and its call of `connection_lost`. Any client can
+# cause them by leaving during a response, and `is_closing` does not always tell.
+_LATE_WRITE = "SSL connection is closed"
+
 
 class LineFormatter(logging.Formatter):
     """Writes each message in one line, and escapes control characters.
@@ -25,4 +29,5 @@ def log_to_stderr(level: str, process: str = "") -> None:
     handler.setFormatter(
         LineFormatter(f"%(asctime)s %(levelname)-7s {process and f'[{process}] '}%(name)s: %(message)s")
     )
+    handler.addFilter(lambda record: (record.name, record.msg) != ("asyncio", _LATE_WRITE))
     logging.basicConfig(level=level, handlers=[handler], force=True)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 import trustme
+from support.log import batch
 from support.network.served import LIMITS, until
 from support.processes.raw_client import RawClient
 from support.processes.secure_broker import SecureBroker
@@ -23,6 +24,8 @@ from millstream.broker.node.security import NodeSecurity
 from millstream.broker.platform.clock import SystemClock
 from millstream.broker.security import SALT_BYTES, SCRAM_MECHANISMS, ScramClient, credential_of
 from millstream.broker.security.tls import server_context
+from millstream.broker.tools.cli.app import run
+from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.sasl import SaslAuthenticateRequest, SaslHandshakeRequest
 
 SCRAM = "SCRAM-SHA-512"
@@ -242,3 +245,23 @@ def test_separate_controller_needs_no_key_or_users_for_the_listener_of_the_broke
         assert not security.certificates.refusals
 
     asyncio.run(scenario())
+
+
+@pytest.mark.exhaustive
+def test_consumer_that_leaves_during_an_encrypted_response_causes_no_warning(tmp_path):
+    asked = FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=8 << 20)
+    request = FetchRequest(max_wait_ms=0, min_bytes=0, topics=[FetchTopic(topic="t", partitions=[asked])])
+    with SecureBroker(tmp_path) as broker, RawClient(broker.addresses["PLAINTEXT"]) as producer:
+        assert run(["topics", "create", "t", "-b", broker.addresses["PLAINTEXT"]]) == 0
+        for _ in range(8):
+            assert producer.produce("t", batch(bytes(900_000))).error_code == 0
+        context = ssl.create_default_context(cafile=broker.authority)
+
+        for _ in range(10):
+            with RawClient(broker.addresses["SSL"]) as consumer:
+                consumer.socket = context.wrap_socket(consumer.socket, server_hostname="127.0.0.1")
+                consumer.send(request, version=11)
+                assert consumer.socket.recv(1)
+
+        assert broker.stop() == 0
+    assert " asyncio: " not in broker.log_text()
