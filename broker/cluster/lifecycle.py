@@ -226,7 +226,8 @@ class BrokerLifecycle:
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
-        if self._may_shut_down and self._has_successors:
+        # A controller of an earlier release would log each partition without another replica as lost.
+        if self._may_shut_down and self._has_successors and self.controller_publishes:
             await self._wait_while(lambda: self._has_successors, self._request_fencing, FENCING_TIMEOUT_S)
 
     async def _request_fencing(self) -> None:

@@ -194,7 +194,8 @@ class BrokerManager:
             self.health.heartbeat(heartbeat, image)
         committed = None
         if decision.records:
-            _warn_of_awaited_files(image, node_id, decision.records)
+            if not heartbeat.wants_fence:
+                _warn_of_awaited_files(image, node_id, decision.records)
             committed = self._changes.propose(decision.records)
         # The calls below may elect leaders. They come after the proposal, so that they do not elect a replica that this
         # heartbeat reported as lost.

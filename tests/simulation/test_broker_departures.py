@@ -97,6 +97,21 @@ def test_stopped_broker_is_not_listed_when_its_process_has_ended(has_proxy: bool
             world.run_until(cluster.is_ready, within_s=10)
 
 
+def test_clean_stop_of_the_only_replica_is_not_logged_as_a_loss(caplog: pytest.LogCaptureFixture) -> None:
+    cluster = cluster_with_topic()
+    with closing(cluster.world) as world:
+        client = world.machine("client").start_process()
+        world.run_until(client.spawn(admin_create_topic(cluster.bootstrap[0], "single", 3, 1)).done, within_s=10)
+
+        cluster.brokers[3].ask_to_stop()
+        world.run_until(lambda: not cluster.brokers[3].is_running, within_s=10)
+        world.run_for(0.2)
+
+        [topic] = answer_of(cluster, client, 1, MetadataRequest(topics=[MetadataRequestTopic(name="single")])).topics
+        assert {partition.leader_id for partition in topic.partitions} == {1, 2, -1}
+        assert "lost records" not in caplog.text
+
+
 def test_stopped_broker_stays_listed_only_when_librdkafka_asks_for_its_topics() -> None:
     async def is_listed(software: str, topic: str | None) -> bool:
         with closing(await Connection.open(cluster.bootstrap[0], "client", 0)) as connection:
