@@ -136,7 +136,7 @@ def test_fast_path_declines_when_the_log_accepts_no_more_records(end):
     append_generally(on_disk, batch(b"first"))
     assert append_plain(on_disk, batch(b"x")) == 1
 
-    getattr(on_disk.log.appender, end)("a reason")
+    getattr(on_disk.log, end)("a reason")
 
     assert append_plain(on_disk, batch(b"x")) == NOT_PLAIN
 
