@@ -45,10 +45,12 @@ from millstream.raft.membership import Change, ChangeKind, ConfigurationError, a
 from millstream.raft.messages import (
     NO_DIRECTORY,
     NO_NODE,
+    AppendRequest,
     AppendResponse,
     Configuration,
     Entry,
     EntryKind,
+    Heartbeat,
     HeartbeatResponse,
     Message,
     SnapshotChunk,
@@ -73,6 +75,7 @@ from millstream.raft.storage import MemoryStorage, Storage, limit_bytes
 __all__ = [
     "NO_DIRECTORY",
     "NO_NODE",
+    "AppendRequest",
     "AppendResponse",
     "Change",
     "ChangeKind",
@@ -82,6 +85,7 @@ __all__ = [
     "Entry",
     "EntryKind",
     "HardState",
+    "Heartbeat",
     "HeartbeatResponse",
     "MemoryStorage",
     "Message",

@@ -13,10 +13,10 @@ Failures, recoveries and ticks go in. Health, the report to the controller, the 
 | HANGING_DISK | all | an answer | never |
 | FULL_JOURNAL | all | the commit that waits for space | never |
 | JOURNAL | all | a restart | if the controller confirms it |
-| METADATA_LOG | all | a restart | at once, unless it is the only broker |
+| METADATA_LOG | all | a restart | if the controllers continue without it, and it is not the only broker |
 
 The controller moves what cannot be written to other replicas (`controller/failed_replicas.py`). A node without its
-metadata log cannot wait for that: it has lost its vote, finds no new controller, and would name outdated leaders.
+metadata log cannot see that, and would name outdated leaders. So it stays only while no metadata can change.
 """
 
 from __future__ import annotations
@@ -157,12 +157,13 @@ class StorageFailures:
         due = (each.reason for each, wait_ms in self._awaiting_restart() if self._now_ms - each.first_ms >= wait_ms)
         return "" if self.unsaved else next(due, "")
 
-    def reason_to_stop(self, *, is_registered: bool, has_other_brokers: bool, is_confirmed: bool) -> str:
+    def reason_to_stop(self, *, is_registered: bool, is_left_behind: bool, is_confirmed: bool) -> str:
         """Why the node stops now, or "".
 
         `is_registered`: it is a broker that has joined its cluster. Any other node has no clients to serve.
+        `is_left_behind`: the controllers continue without its metadata log, and the cluster has other brokers.
         `is_confirmed`: the controller has answered its wish: other brokers have taken over."""
-        if not is_registered or (has_other_brokers and Cause.METADATA_LOG in self._of_node):
+        if not is_registered or (is_left_behind and Cause.METADATA_LOG in self._of_node):
             return self.final_reason
         return self.wish_to_stop if is_confirmed else ""
 

@@ -32,11 +32,13 @@ from millstream.broker.platform.clock import ExpiryClock, SystemClock, read_upti
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.raft import (
     NO_NODE,
+    AppendRequest,
     AppendResponse,
     Change,
     Configuration,
     ConflictingHistory,
     Entry,
+    Heartbeat,
     HeartbeatResponse,
     Message,
     RaftNode,
@@ -55,6 +57,8 @@ from millstream.wal import CorruptionError, Filesystem, StorageError
 logger = logging.getLogger(__name__)
 
 STOP_TIMEOUT_S = 1.0
+# A leader without a majority resigns within two election timeouts. The third allows for late messages.
+RESIGNED_AFTER_TIMEOUTS = 3
 # Committed entries are applied to the image in groups of up to this size. The future of a proposal completes only when
 # the whole group of its entry is applied.
 APPLY_BATCH_BYTES_MAX = 64 << 10
@@ -111,6 +115,10 @@ class RaftQuorum:
         self._ticker: asyncio.TimerHandle | None = None
         self._failure: KafkaError | None = None
         self._reason: BaseException | None = None
+        self._failed_s = math.inf
+        # Whether this node has failed, and its image may be wrong or outdated. A voter whose disk has failed has a
+        # current image until the others have a majority without it.
+        self.is_left_behind = False
         self._is_running = False
         self._stopping = False
 
@@ -357,7 +365,10 @@ class RaftQuorum:
 
     def step(self, message: Message) -> None:
         """Process a message of another node."""
-        if not self._is_running or self._readies.has_stopped:
+        if not self._is_running:
+            return
+        if self._readies.has_stopped:
+            self.is_left_behind |= self._shows_majority_of_others(message)
             return
         if isinstance(message, VoteRequest) and not self._elections.may_answer(message):
             return
@@ -382,8 +393,17 @@ class RaftQuorum:
             return
         self._readies.schedule()
 
+    def _shows_majority_of_others(self, message: Message) -> bool:
+        """Whether a leader was elected, has committed, or has stayed in office without this failed node."""
+        if not isinstance(message, AppendRequest | Heartbeat):
+            return False
+        _, stable_index, _ = self._node.indexes
+        failed_ms = 1000 * (asyncio.get_running_loop().time() - self._failed_s)
+        has_stayed = failed_ms > RESIGNED_AFTER_TIMEOUTS * self._settings.election_timeout_ms
+        return message.term > self.term or message.committed > stable_index or has_stayed
+
     def peer_connected(self, node_id: int) -> None:
-        if self._is_running:
+        if self._is_running and not self._readies.has_stopped:
             self._elections.schedule()
         self.watch.peer_connected(node_id)
 
@@ -403,7 +423,7 @@ class RaftQuorum:
 
     def _tick(self) -> None:
         self._ticker = asyncio.get_running_loop().call_later(self._settings.tick_ms / 1000, self._tick)
-        if self._elections.are_allowed():
+        if self._elections.are_allowed() and not self._readies.has_stopped:
             if not self._storage.last_index():
                 self._elections.schedule()  # a node without a log may have just finished waiting for the other voters
             self._node.tick()
@@ -479,6 +499,10 @@ class RaftQuorum:
         trace = None if isinstance(error, StorageError) else error
         logger.error("%s: this node leaves the metadata quorum: %s", self._directory, error, exc_info=trace)
         self._readies.has_stopped = True
+        self._elections.stop()
+        self._failed_s = asyncio.get_running_loop().time()
+        is_of_disk = isinstance(error, StorageError) and not isinstance(error, CorruptionError)
+        self.is_left_behind = not is_of_disk or self._node_id not in self.configuration.voters
         self._refuse(failure)
         self.watch.notify(self)
         self.watch.wake()

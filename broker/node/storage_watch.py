@@ -107,7 +107,7 @@ class StorageWatch:
         self._partitions.refuse_writes(self._failures.refusal)
         reason = self._failures.reason_to_stop(
             is_registered=self._core.dynamic_config.static.is_broker and not self._state.waits_for_controller,
-            has_other_brokers=self._metadata.lifecycle.has_other_brokers,
+            is_left_behind=self._metadata.quorum.is_left_behind and self._metadata.lifecycle.has_other_brokers,
             is_confirmed=self._is_confirmed(),
         )
         if reason and status.state is not Status.FAILED:

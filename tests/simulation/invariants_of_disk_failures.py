@@ -41,9 +41,7 @@ class Aftermath:
 
 
 def the_cluster_never_stops_itself(seen: Aftermath) -> str | None:
-    """A node without its metadata log is the exception: it has lost its vote, and only a restart returns it."""
-    stopped = {node_id: reason for node_id, reason in seen.stopped.items() if "data/metadata" not in reason}
-    return f"these nodes have stopped: {stopped}" if len(seen.failed) - len(stopped) < ENOUGH else None
+    return f"these nodes have stopped: {seen.stopped}" if len(seen.failed) - len(seen.stopped) < ENOUGH else None
 
 
 def a_partition_with_enough_healthy_replicas_takes_writes_within_ten_seconds(seen: Aftermath) -> str | None:

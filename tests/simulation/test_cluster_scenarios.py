@@ -6,9 +6,10 @@ import errno
 import logging
 from random import Random
 
-from millstream.broker.cluster import Cause
+import pytest
+from support.exhaustive import mostly_exhaustive
+
 from millstream.protocol.errors import ErrorCode
-from millstream.wal import StorageError
 from simulation.clients import ClientContext, IdempotentProducer, admin_create_topic, admin_move_replicas
 from simulation.cluster import SimulatedCluster
 from simulation.history import History
@@ -228,16 +229,37 @@ def move_replicas(cluster: SimulatedCluster, at: SimulatedBroker, replicas: list
     client.machine.kill()
 
 
-def test_node_stops_after_a_storage_failure_when_no_other_broker_is_active() -> None:
-    """It must not wait for other brokers: without writing its metadata log, it cannot learn that they are back."""
+def fail_metadata_log(cluster: SimulatedCluster, broker: SimulatedBroker) -> None:
+    broker.machine.disk.fail("write", errno.EIO, path_part="metadata", times=-1)
+    client = cluster.world.machine("operator").start_process()
+    client.spawn(admin_create_topic(cluster.bootstrap[broker.node_id - 1], "another", 1, 1))
+
+
+@pytest.mark.parametrize("node_id", mostly_exhaustive([1, 2, 3]))
+def test_node_without_its_metadata_log_stops_when_the_others_have_a_majority(node_id: int) -> None:
     cluster = cluster_with_topic()
-    world, (survivor, stopping, killed) = cluster.world, cluster.brokers.values()
+    failed = cluster.brokers[node_id]
+
+    fail_metadata_log(cluster, failed)
+
+    cluster.world.run_until(lambda: "data/metadata" in failed.failure, within_s=0.5, what="the broker stops")
+    cluster.world.close()
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("node_id", [1, 2])
+def test_node_without_its_metadata_log_runs_until_the_others_have_a_majority(node_id: int) -> None:
+    """Its image never shows that the third node is back."""
+    cluster = cluster_with_topic()
+    world, failed, killed = cluster.world, cluster.brokers[node_id], cluster.brokers[3]
     killed.kill()
-    world.run_until(lambda: survivor.image.brokers[killed.node_id].fenced, within_s=20)
-    stopping.ask_to_stop()
-    world.run_until(lambda: not survivor.image.brokers[stopping.node_id].is_active, within_s=20)
-    assert survivor.process is not None and survivor.node is not None
-    survivor.process.loop.call_soon(survivor.node._commit_failed, Cause.METADATA_LOG, StorageError("no space"))
-    world.run_until(lambda: not survivor.is_running, within_s=5, what="the broker stops")
-    assert "no space" in survivor.failure
+    world.run_until(lambda: failed.image.brokers[killed.node_id].fenced, within_s=20)
+
+    fail_metadata_log(cluster, failed)
+    world.run_for(8)
+    assert failed.is_running and not failed.failure
+
+    killed.start()
+    world.run_until(lambda: not failed.is_running, within_s=5, what="the broker stops")
+    assert "data/metadata" in failed.failure
     world.close()

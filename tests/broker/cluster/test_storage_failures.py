@@ -51,10 +51,10 @@ def report(failures):
     return failures.report(NOTHING, lambda key: True)
 
 
-def stops(failures, *, is_confirmed=False, is_registered=True, has_other_brokers=True):
+def stops(failures, *, is_confirmed=False, is_registered=True, is_left_behind=True):
     return bool(
         failures.reason_to_stop(
-            is_registered=is_registered, has_other_brokers=has_other_brokers, is_confirmed=is_confirmed
+            is_registered=is_registered, is_left_behind=is_left_behind, is_confirmed=is_confirmed
         )
     )
 
@@ -70,7 +70,7 @@ def test_each_cause_has_the_effects_of_its_row(failures, cause):
 
     assert (*early, stops(failures, is_confirmed=True)) == TABLE[cause]
     assert stops(failures) == (cause is Cause.METADATA_LOG)
-    assert not stops(failures, has_other_brokers=False)
+    assert not stops(failures, is_left_behind=False)
     assert stops(failures, is_registered=False) == (cause in (Cause.JOURNAL, Cause.METADATA_LOG))
 
 
