@@ -17,7 +17,8 @@ T = TypeVar("T")
 
 # Work that alternates between the event loop and a worker thread. The generator runs on the event loop, and yields each
 # function that blocks. Its exception is raised at the `yield`. State may change there, as at an `await`.
-WorkerSteps: TypeAlias = Generator[Callable[[], object], None, T]
+# A yielded number is a pause in seconds.
+WorkerSteps: TypeAlias = Generator[Callable[[], object] | float, None, T]
 
 logger = logging.getLogger(__name__)
 
@@ -195,7 +196,7 @@ async def _alternate(steps: WorkerSteps[T]) -> T:
         work = next(steps)
         while True:
             try:
-                await in_worker(work)
+                await (in_worker(work) if callable(work) else asyncio.sleep(work))
             except Exception as error:  # noqa: BLE001 - the generator gets it
                 work = steps.throw(error)
             else:

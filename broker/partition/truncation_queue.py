@@ -65,13 +65,18 @@ class TruncationQueue:
         while self._waiting:
             waiting, self._waiting = self._waiting, []
             made: _Queued = []
+            lacks_space = False
             for batch, together in _batches(waiting):
                 errors = await self._with_space(self._prepare, batch, together)
                 batch = [item for item, error in zip(batch, errors, strict=True) if _may_continue(item[0], error)]
                 for partition, steps in batch:
                     if partition.log.segments.is_swapping or not steps.is_prepared:
                         self.add(partition, steps)
-                    elif _truncate(partition, steps):
+                    elif self._may_wait(partition, error := _truncate(partition, steps)):
+                        partition.log.disk.reserve.release()
+                        self.add(partition, steps)
+                        lacks_space = True
+                    elif _may_continue(partition, error):
                         made.append((partition, steps))
             for batch, together in _batches(made):
                 errors = await self._with_space(self._sync, batch, together)
@@ -82,6 +87,11 @@ class TruncationQueue:
                         partition.truncation_synced()
                     else:
                         self.add(partition, steps)
+            if lacks_space:
+                await asyncio.sleep(SPACE_RETRY_S)
+
+    def _may_wait(self, partition: Partition, error: StorageError | None) -> bool:
+        return isinstance(error, OutOfSpace) and partition.log.is_open and not self._is_stopping
 
     async def _with_space(
         self, step: Callable[[_Queued, _Queued], list[StorageError | None]], batch: _Queued, together: _Queued
@@ -89,9 +99,8 @@ class TruncationQueue:
         """Run `step` on the worker thread, and repeat it for each truncation that lacks space."""
         errors = await in_worker(step, batch, together)
         for index, item in enumerate(batch):
-            log = item[0].log
-            while isinstance(errors[index], OutOfSpace) and log.is_open and not self._is_stopping:
-                log.disk.reserve.release()
+            while self._may_wait(item[0], errors[index]):
+                item[0].log.disk.reserve.release()
                 await asyncio.sleep(SPACE_RETRY_S)
                 [errors[index]] = await in_worker(step, [item], [])
         return errors
@@ -123,7 +132,7 @@ def truncate_now(partition: Partition, steps: Truncation) -> None:
     disk = partition.log.disk
     while (
         _may_continue(partition, _run(steps.prepare, disk))
-        and _truncate(partition, steps)
+        and _may_continue(partition, _truncate(partition, steps))
         and _may_continue(partition, _run(steps.sync, disk))
     ):
         if steps.is_done:
@@ -139,15 +148,15 @@ def _run(step: Callable[[Disk], None], disk: Disk) -> StorageError | None:
     return None
 
 
-def _truncate(partition: Partition, steps: Truncation) -> bool:
+def _truncate(partition: Partition, steps: Truncation) -> StorageError | None:
     if steps.restarts:
         partition.log.disk.reserve.release()  # a full disk needs room for the new segment
     try:
         steps.make()
     except StorageError as error:
-        return _may_continue(partition, error)
+        return error
     partition.log_truncated()
-    return True
+    return None
 
 
 def _may_continue(partition: Partition, error: StorageError | None) -> bool:

@@ -26,6 +26,7 @@ from millstream.broker.log.segments.compaction_swap import (
     end_swapping_all,
     remove_cleaned,
     swap_segment,
+    with_space,
 )
 from millstream.broker.log.segments.indexes import NO_TIMESTAMP, AbortedTransaction
 from millstream.broker.log.segments.segment import RELATIVE_OFFSET_MAX, Damage, Segment
@@ -125,11 +126,11 @@ def swap_repaired(log: PartitionLog, news: Sequence[NewSegment]) -> WorkerSteps[
     with log.segments.swapping():
         try:
             if len(news) > 1:
-                yield partial(begin_swapping_all, disk, log.directory)
+                yield from with_space(log.segments, partial(begin_swapping_all, disk, log.directory), blocks=True)
             for new in news:
                 kept_paths.append((yield from swap_segment(log.segments, [new.old])))
             if len(news) > 1:
-                yield partial(end_swapping_all, disk, log.directory)
+                yield from with_space(log.segments, partial(end_swapping_all, disk, log.directory), blocks=True)
         except StorageError as error:
             log.fail(f"repaired segments could not be put in place: {error}")
             raise

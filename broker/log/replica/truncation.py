@@ -30,7 +30,7 @@ from millstream.broker.log.files.recovery_point import Lowering, lower_together,
 from millstream.broker.log.producers.producer_state import ProducerStates
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.leader_epochs import LeaderEpochs
-from millstream.wal import StorageError
+from millstream.wal import OutOfSpace, StorageError
 
 
 class Truncation:
@@ -100,6 +100,17 @@ class Truncation:
         return lowering is None or files is None or files.has_lowered(lowering)
 
     def make(self) -> None:
+        """Raises StorageError. After OutOfSpace, the log has all its records, and the round can be repeated."""
+        log, segments, size_bytes = self.log, list(self.log.segments), self.log.active.size_bytes
+        try:
+            self._make()
+        except OutOfSpace as error:
+            has_files = list(log.segments) == segments and all(log.disk.exists(each.log_path) for each in segments)
+            if has_files and log.disk.size(log.active.log_path) == size_bytes:
+                raise
+            raise StorageError(str(error)) from error
+
+    def _make(self) -> None:
         log = self.log
         if self._empties_first:
             self._shorten(log.segments[0].base_offset)

@@ -17,14 +17,16 @@ is discarded: after a crash, all of them are swapped.
 
 On a running node, `swap_segment` does these steps while the log is read. A worker thread does step 1, all syncs, and
 frees the space of the old files. The event loop does the renames of steps 2 and 3, so readers always find their files.
+A step that lacks space is repeated until the node stops. The log stays open meanwhile.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import logging
+from collections.abc import Callable, Sequence
 from functools import partial
 
-from millstream.broker.event_loop.background import WorkerSteps
+from millstream.broker.event_loop.background import WorkerSteps, is_interrupted
 from millstream.broker.log.files.disk import Disk, parent_of
 from millstream.broker.log.files.own_files import partition_files
 from millstream.broker.log.segments.batch_files import scan_headers
@@ -41,7 +43,10 @@ from millstream.broker.log.segments.segment import (
     Segment,
     build_indexes,
 )
-from millstream.wal import CorruptionError
+from millstream.broker.platform.disk_reserve import SPACE_RETRY_S
+from millstream.wal import CorruptionError, OutOfSpace
+
+logger = logging.getLogger(__name__)
 
 CLEANED_SUFFIX = ".cleaned"
 SWAP_SUFFIX = ".swap"
@@ -84,25 +89,47 @@ def swap_segment(segments: LogSegments, old: list[Segment]) -> WorkerSteps[str]:
     directory, first, kept_path = segments.directory, old[0], ""
     worker_disk, log_path = Disk(segments.disk.filesystem, 2), first.log_path
     worker_disk.reserve = segments.disk.reserve
-    yield partial(begin_swap, worker_disk, directory, first.base_offset)
+    yield from with_space(segments, partial(begin_swap, worker_disk, directory, first.base_offset), blocks=True)
     if first.damage:
         kept_path = _name_for_damaged(segments.disk, log_path)
-        segments.move_file(first, kept_path)
+        yield from with_space(segments, partial(segments.move_file, first, kept_path))
         yield partial(worker_disk.sync_directory, directory)
     # Rename the old files instead of removing them, because freeing the space of a large file is slow.
     removed = old[1:] if kept_path else old
     for segment in reversed(removed):
-        segments.move_file(segment, segment.log_path + DELETED_SUFFIX)
-    segments.disk.rename(log_path + SWAP_SUFFIX, log_path)
+        yield from with_space(segments, partial(segments.move_file, segment, segment.log_path + DELETED_SUFFIX))
+    yield from with_space(segments, partial(segments.disk.rename, log_path + SWAP_SUFFIX, log_path))
     new = segments.replace(old, index_suffix=SWAP_SUFFIX)
     yield partial(worker_disk.sync_directory, directory)  # before the indexes are renamed, see `finish_swap`
-    new.rename_indexes()
+    yield from with_space(segments, partial(new.rename_indexes, SWAP_SUFFIX))
     segments.summarize(new)
     paths = [segment.log_path for segment in removed] + [path for segment in old[1:] for path in segment.paths]
-    yield partial(_remove_replaced, worker_disk, directory, paths)
+    yield from with_space(segments, partial(_remove_replaced, worker_disk, directory, paths), blocks=True)
     if first.damage and not new.damage:
-        segments.disk.remove(first.marker_path)
+        yield from with_space(segments, partial(segments.disk.remove, first.marker_path))
     return kept_path
+
+
+def with_space(segments: LogSegments, step: Callable[[], None], *, blocks: bool = False) -> WorkerSteps[None]:
+    """Repeat a step of a swap while it lacks space. One that `blocks` runs on the worker thread.
+
+    Raises StorageError, and OutOfSpace only after an interruption."""
+    has_warned = False
+    while True:
+        try:
+            if blocks:
+                yield step
+            else:
+                step()
+            return
+        except OutOfSpace as error:
+            if is_interrupted():
+                raise
+            if not has_warned:
+                logger.warning("a swap of segments waits for disk space: %s", error)
+            has_warned = True
+        yield segments.disk.reserve.release
+        yield SPACE_RETRY_S
 
 
 def _remove_replaced(disk: Disk, directory: str, paths: list[str]) -> None:

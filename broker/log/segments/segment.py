@@ -440,11 +440,11 @@ class Segment:
         self._max_timestamp, self.offset_of_max_timestamp = self.time_index.last()
         self.is_age_confirmed = self._has_read_summary = self.transaction_index.is_checked = True
 
-    def rename_indexes(self) -> None:
-        """Give the files of `adopt_indexes` their final names. Raises StorageError."""
+    def rename_indexes(self, suffix: str) -> None:
+        """Give the files of `adopt_indexes` their final names. Raises StorageError, and can then be repeated."""
         for index in (self.transaction_index, self.offset_index, self.time_index):
-            path = index.path.rpartition(".")[0]
-            self.disk.rename_if_exists(index.path, path)
+            path = index.path.removesuffix(suffix)
+            self.disk.rename_if_exists(path + suffix, path)
             index.path = path
 
     def flush_indexes(self) -> None:

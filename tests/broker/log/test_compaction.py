@@ -7,10 +7,12 @@ import errno
 import itertools
 import logging
 import threading
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
 from simulation import SimulatedCrash, SimulatedFilesystem
+from support.groups.loop import VirtualTimeLoop
 from support.log import keyed_batch, records_of
 from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk, run_blocking
@@ -483,3 +485,31 @@ def test_cancelled_swap_ends_after_one_group_and_the_next_run_compacts_the_rest(
     assert restarted.compact(NOW_MS)
     assert len(everything(restarted.log)) < count < 50
     assert latest_of(restarted.log) == latest
+
+
+@pytest.mark.parametrize("end", ["space", "stop"])
+@pytest.mark.parametrize("suffix", [".log.cleaned", ".log", ".log.swap", ".timeindex.swap"])
+def test_swap_waits_while_a_rename_lacks_space(suffix: str, end: str) -> None:
+    def refuse(name: str, path: str) -> None:
+        if name == "rename" and path.endswith(suffix):
+            raise OSError(errno.ENOSPC, "full")
+
+    on_disk = compactible()
+    latest = fill(on_disk, keys=5, rounds=10)
+    compaction = written_compaction(on_disk)
+    on_disk.disk.before_operation = refuse
+    with closing(VirtualTimeLoop()) as loop:
+        swap = loop.create_task(run_with_worker(on_disk.cleaner.swap(compaction)))
+        loop.advance(500)
+        assert on_disk.log.is_open and not swap.done()
+        assert latest_of(on_disk.log) == latest
+        on_disk.logs.checkpoint(0)
+
+        if end == "space":
+            on_disk.disk.before_operation = None
+        else:
+            swap.cancel()
+        loop.run(asyncio.wait([swap]))
+
+    assert on_disk.log.is_open == compaction.result.swapped == (end == "space")
+    assert latest_of(compactible(on_disk.disk.power_loss()).log) == latest

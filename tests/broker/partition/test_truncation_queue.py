@@ -200,7 +200,8 @@ def test_truncation_runs_immediately_when_the_queue_is_stopped(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("has_space", [True, False], ids=["space", "stop"])
-def test_truncation_waits_on_a_full_disk(has_space: bool) -> None:
+@pytest.mark.parametrize(("operation", "path_part"), [("write", ""), ("truncate", ".log")])
+def test_truncation_waits_on_a_full_disk(has_space: bool, operation: str, path_part: str) -> None:
     on_disk = LogOnDisk()
     for _ in range(6):
         on_disk.log.appender.append_as_leader(batch(b"v"), leader_epoch=1, now_ms=NOW_MS)
@@ -211,7 +212,7 @@ def test_truncation_waits_on_a_full_disk(has_space: bool) -> None:
         host.run = queue.add
         partition = Partition(on_disk.log, host)
         partition.follow(2, 5)
-        on_disk.disk.fail("write", errno.ENOSPC, times=-1)
+        on_disk.disk.fail(operation, errno.ENOSPC, path_part=path_part, times=-1)
         truncate_to_leader(partition, 1, KEPT, leader_high_watermark=KEPT)
         loop.advance(1000)
         assert partition.is_truncating

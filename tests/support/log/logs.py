@@ -29,7 +29,8 @@ def run_blocking(steps: WorkerSteps[T], meanwhile: Callable[[], object] = lambda
         while True:
             meanwhile()
             try:
-                work()
+                if callable(work):
+                    work()
             except StorageError as error:
                 work = steps.throw(error)
             else:
