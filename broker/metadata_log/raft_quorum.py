@@ -346,7 +346,7 @@ class RaftQuorum:
         Raises KafkaError NOT_CONTROLLER if no leader confirmed the commit index.
         """
         try:
-            if not self._is_running:
+            if not self._is_running or self._readies.has_stopped:
                 raise Refused(Refusal.NOT_LEADER, NO_NODE)
             read_id = self._node.read_index()
         except Refused as refused:

@@ -185,6 +185,9 @@ class Node:
         """Move leadership to other brokers after a `failure`. Call it instead of `stop`, and then end the process.
 
         The logs are not closed, so the next start recovers them."""
+        quorum = self._metadata_services.quorum
+        if quorum.is_left_behind and quorum.leader_id is None:
+            return  # it would find no controller, and the end of its process moves the leadership
         await self._metadata_services.lifecycle.shut_down()
 
     async def stop(self) -> None:

@@ -176,6 +176,7 @@ def test_late_fetch_response_is_ignored_when_the_replica_was_removed_and_added_a
     producer.stop()
     world.network.slowness = 1
     world.run_until(work.done, within_s=30)
+    world.run_until(lambda: follower.table.find(TOPIC, 0) is not None, within_s=1, what="the last move ends")
     world.poll_until(cluster.is_quiet, within_s=30, what="the replicas agree")
     assert follower.records(TOPIC, 0) == leader.records(TOPIC, 0)
     world.close()
@@ -242,7 +243,8 @@ def test_node_without_its_metadata_log_stops_when_the_others_have_a_majority(nod
 
     fail_metadata_log(cluster, failed)
 
-    cluster.world.run_until(lambda: "data/metadata" in failed.failure, within_s=0.5, what="the broker stops")
+    cluster.world.run_until(lambda: not failed.is_running, within_s=1, what="the broker stops")
+    assert "data/metadata" in failed.failure
     cluster.world.close()
 
 

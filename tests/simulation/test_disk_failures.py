@@ -50,6 +50,7 @@ def test_each_invariant_of_disk_failures_detects_a_mutant():
         "creation: read PARTITION/N.log by ColdRead.attempt: leader ENOSPC always",
         "append: datasync data/journal/N.wal by Journal.write_commit: all EIO always",
         "append: datasync data/journal/N.wal by Journal.write_commit: one-down EIO once",
+        "creation: datasync data/metadata/N.wal by Journal.commit: all EIO always",
         "repair: sync_directory PARTITION by NewSegment.finish: leader EIO once",
     ],
 )

@@ -53,9 +53,7 @@ def report(failures):
 
 def stops(failures, *, is_confirmed=False, is_registered=True, is_left_behind=True):
     return bool(
-        failures.reason_to_stop(
-            is_registered=is_registered, is_left_behind=is_left_behind, is_confirmed=is_confirmed
-        )
+        failures.reason_to_stop(is_registered=is_registered, is_left_behind=is_left_behind, is_confirmed=is_confirmed)
     )
 
 
