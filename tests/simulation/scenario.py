@@ -129,6 +129,8 @@ class Scenario:
             "controller.quorum.election.timeout.ms": rng.choice(("400", "1000")),
             "log.roll.ms": rng.choice(("1000", "5000")),
             "leader.imbalance.check.interval.seconds": rng.choice(("2", "300")),
+            # The producers' timestamps are years old, and a full disk applies retention at once.
+            "log.retention.ms": "-1",
         }
 
     def run(self) -> Outcome:
