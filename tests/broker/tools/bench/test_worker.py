@@ -14,12 +14,14 @@ from millstream.broker.tools.bench import worker
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.plans import worker_specs
 from millstream.broker.tools.bench.spec import ConnectionPlan
+from millstream.broker.tools.python_command import python_command
 
 pytestmark = pytest.mark.slow
 
 WRITE_LARGE_MESSAGES = """
 import signal
 from millstream.broker.tools.bench.worker import write_message
+from millstream.broker.tools.python_command import python_command
 
 signal.signal(signal.SIGTERM, lambda *_: None)
 for number in range(20):
@@ -45,9 +47,7 @@ def test_worker_prints_an_error_when_the_broker_refuses_the_connection() -> None
     plans = [ConnectionPlan(connection_id=1, host="127.0.0.1", port=port, partitions=[0])]
     (spec,) = worker_specs(BenchOptions(bootstrap_servers=f"127.0.0.1:{port}"), plans)
 
-    done = subprocess.run(
-        [sys.executable, "-m", worker.__name__], input=spec.to_json() + "\n", capture_output=True, text=True
-    )
+    done = subprocess.run(python_command(worker.__name__), input=spec.to_json() + "\n", capture_output=True, text=True)
 
     assert done.returncode == 1
     assert done.stderr.splitlines() == [
