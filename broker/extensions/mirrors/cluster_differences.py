@@ -11,7 +11,7 @@ from collections.abc import Collection
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs, list_configured
-from millstream.broker.client.errors import check
+from millstream.broker.client.errors import NoBroker, check
 from millstream.broker.extensions.mirrors.remarks import Remarks, Skip, name_first
 from millstream.broker.extensions.mirrors.setting_rules import Configs, Difference, differences
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, MirrorSettings
@@ -99,8 +99,9 @@ def _allows_more(difference: Difference) -> bool:
 def _broker_settings(client: Client) -> Configs:
     if ApiKey.DESCRIBE_CONFIGS not in client.any().api_versions:
         return {}
-    broker = str(client.retry(client.brokers)[0])
-    return {each.name: each for each in describe_configs(client, ResourceType.BROKER, broker)}
+    if not (brokers := client.retry(client.brokers)):
+        raise NoBroker("the cluster lists no broker, as while its last one starts or stops")
+    return {each.name: each for each in describe_configs(client, ResourceType.BROKER, str(brokers[0]))}
 
 
 def _quotas(skip: Skip, source: Client, target: Client) -> None:
