@@ -145,7 +145,9 @@ def test_expired_token_is_removed_at_the_next_check(interval_ms, kept):
 
 @pytest.mark.parametrize(("backoff_ms", "end_offset"), [("100", 1), ("60000", 0)])
 def test_follower_tries_again_within_its_backoff(backoff_ms, end_offset):
-    cluster, leader, follower, _ = test_repair.start({"replica.fetch.backoff.ms": backoff_ms}, batches=0)
+    # The minimum keeps the follower in the ISR. A change of the partition would begin its pauses again.
+    settings = {"replica.fetch.backoff.ms": backoff_ms, "min.insync.replicas": "3"}
+    cluster, leader, follower, _ = test_repair.start(settings, batches=0)
     follower.machine.disk.fail("write", errno.ENOSPC, path_part=f"{TOPIC}-0", times=-1)
     topic = TopicProduceData(name=TOPIC, partition_data=[PartitionProduceData(records=batch(b"value"))])
     call(cluster, leader, ProduceRequest(acks=1, timeout_ms=5000, topic_data=[topic]), 9)
