@@ -21,7 +21,7 @@ from millstream.broker.durability.sync_overlap import SPACING_S_MIN, SyncOverlap
 from millstream.broker.platform.disk_estimate import REQUEST_BYTES
 from millstream.broker.platform.disk_reserve import SPACE_RETRY_S
 from millstream.broker.platform.native_writer import NativeWriter
-from millstream.broker.platform.platform import Platform, Worker, WorkerThread
+from millstream.broker.platform.platform import Platform, Worker
 from millstream.broker.platform.volume import Volume
 from millstream.wal import Commit, Journal, OutOfSpace, StorageError, is_out_of_space
 
@@ -85,7 +85,7 @@ class CommitThreads:
         self._new_worker = partial(platform.new_worker, "journal-committer")
         self._writers = [_Writer(self._new_worker())]
         self._idle = self._writers.copy()
-        self._has_real_threads = platform.new_worker is WorkerThread
+        self._has_real_threads = platform.has_threads
         self._native: NativeWriter | None = None
         # The commit that it is writing, and the writer in whose place it does so.
         self._delegated: tuple[_Writer, Commit] | None = None

@@ -21,7 +21,7 @@ from millstream.broker.durability.segment_syncs import SegmentSyncs
 from millstream.broker.durability.write_back import WriteBack, WriteStep
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.platform.disk_estimate import CONCURRENT_SYNCS
-from millstream.broker.platform.platform import Platform, WorkerThread
+from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.volume import Volume
 from millstream.wal import Buffer, Journal, JournalPoisoned, StorageError
 
@@ -111,9 +111,8 @@ class Committer:
         # Size of the entries that were appended since the last `wake`, with the data that they refer to.
         self._new_bytes = 0
         self._gathered_requests = 0
-        has_threads = platform.new_worker is WorkerThread  # a simulation has none
-        self._segment_syncs = SegmentSyncs(CONCURRENT_SYNCS if has_threads else 0)
-        self._write_back = WriteBack(volume.write_back_threads) if has_threads else None
+        self._segment_syncs = SegmentSyncs(CONCURRENT_SYNCS if platform.has_threads else 0)
+        self._write_back = WriteBack(volume.write_back_threads) if platform.has_threads else None
 
     @property
     def references(self) -> Committer:

@@ -235,7 +235,7 @@ class Node:
             boot_id=self._platform.read_boot_id(),
             on_log_failed=partial(log_failed, self._state.failures),
             reserve=self._reserve,
-            volume=Volume(self._platform.monotonic_s),
+            volume=Volume(self._platform.monotonic_s, has_threads=self._platform.has_threads),
         )
         self._publisher.subscribe(self._storage.on_metadata_update)
         self._reserve.restore()

@@ -39,7 +39,7 @@ COPIED_SHARE_MAX = 0.4
 
 
 class DiskEstimate:
-    """One thread reports the commits, and one at a time calls `transferred`. Any thread may read."""
+    """One thread reports the commits, and one at a time the steps and syncs. Any thread may read."""
 
     def __init__(self) -> None:
         # Both are 0 until they are measured. The disk may have more bandwidth than it has shown.
@@ -51,8 +51,9 @@ class DiskEstimate:
         self._rates: deque[float] = deque(maxlen=REMEMBERED_WINDOWS)
         self._latencies_s: deque[float] = deque(maxlen=REMEMBERED_WINDOWS)
         self._byte_costs_s = deque([0.0] * COMPARED_COMMITS, maxlen=COMPARED_COMMITS)
-        self._record_bytes_per_s = 0.0
+        self.record_bytes_per_s = 0.0
         self._syncing_commits = 0
+        self._running_steps = 0
         # Two counters of `transferred`, and their values when the last commit began.
         self._other_bytes = self._sync_count = 0
         self._before_commit = (0, 0)
@@ -67,7 +68,7 @@ class DiskEstimate:
     @property
     def lacks_bandwidth(self) -> bool:
         """Whether the records arrive too fast to be written twice. False if that must be measured again."""
-        rate = max(self._record_bytes_per_s, self._record_bytes / WINDOW_S)
+        rate = max(self.record_bytes_per_s, self._record_bytes / WINDOW_S)
         is_current = self._syncing_commits < SYNCING_COMMITS_MAX
         return is_current and rate > COPIED_SHARE_MAX * self.bytes_per_s and self.byte_s > 0
 
@@ -79,6 +80,13 @@ class DiskEstimate:
     def round_trips_s(self, sync_count: int) -> float:
         """How long a commit waits for so many syncs if only the latency limits them."""
         return math.ceil(sync_count / CONCURRENT_SYNCS) * SYNC_ROUND_TRIPS * self.latency_s
+
+    def step_began(self) -> None:
+        self._running_steps += 1
+
+    def step_ended(self, size_bytes: int) -> None:
+        self._running_steps -= 1
+        self.transferred(size_bytes)
 
     def transferred(self, size_bytes: int, sync_count: int = 0) -> None:
         """A step or the sync of a segment has ended."""
@@ -94,10 +102,12 @@ class DiskEstimate:
         self._frame_bytes += frame_bytes
         other_bytes = self._other_bytes - self._before_commit[0]
         if frame_bytes:
+            # A wait behind steps must not raise the latency, because that would allow more and larger steps.
+            had_disk_alone = not other_bytes and not self._running_steps
             if took_s < self.latency_s or not self.latency_s:
                 self.latency_s = self._quickest_s = took_s
-            elif took_s < self._quickest_s and is_plain and frame_bytes <= REQUEST_BYTES and not other_bytes:
-                self._quickest_s = took_s  # a wait behind steps must not count, because it would make them larger
+            elif took_s < self._quickest_s and is_plain and frame_bytes <= REQUEST_BYTES and had_disk_alone:
+                self._quickest_s = took_s
         if is_plain or not (sync_count := self._sync_count - self._before_commit[1]):
             self._measure_bytes(frame_bytes, took_s - self.latency_s)
         elif record_bytes >= sync_count * REQUEST_BYTES:
@@ -122,13 +132,13 @@ class DiskEstimate:
         length_s = now_s - self._window_began_s
         self._rates.append((self._frame_bytes + self._other_bytes - self._bytes_before_window) / length_s)
         self.bytes_per_s = max(self._rates)
-        self._record_bytes_per_s = self._record_bytes / length_s
+        self.record_bytes_per_s = self._record_bytes / length_s
         if self._quickest_s < math.inf:
             self._latencies_s.append(self._quickest_s)
             self.latency_s = min(self._latencies_s)
         if self._measured_at_s <= self._window_began_s:
             self.measured_syncs = 0
-            if 2 * self._record_bytes_per_s > self.bytes_per_s:
+            if 2 * self.record_bytes_per_s > self.bytes_per_s:
                 self.sync_s -= self.sync_s / COMPARED_COMMITS
         self._begin_window(now_s)
 

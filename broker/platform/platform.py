@@ -117,3 +117,8 @@ class Platform:
     memory: MemoryShares = field(default_factory=MemoryShares)
     # Opens the object store at a URL, with options. None selects the default, `extensions/tiering/cloud_store.py`.
     open_object_store: Callable[[str, Mapping[str, str]], Any] | None = None
+
+    @property
+    def has_threads(self) -> bool:
+        """False in a simulation."""
+        return self.new_worker is WorkerThread

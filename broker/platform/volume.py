@@ -34,7 +34,8 @@ class Usage:
 class Volume:
     """The event loop reports commits, and reads `usage`. Only other threads may take steps."""
 
-    def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, monotonic_s: Callable[[], float] = time.monotonic, *, has_threads: bool = True) -> None:
+        """A simulation has no threads, and the latency of its disk must not start any."""
         self.usage = {work: Usage() for work in Work}
         # The first failed sync of a log, or "". Until a restart, only the journal is sure to have all records.
         self.sync_failure = ""
@@ -47,6 +48,7 @@ class Volume:
         self._waiting: dict[Work, deque[object]] = {work: deque() for work in Work}
         self.write_back_bytes_min = self._budget.write_back_bytes_min
         self.write_back_threads = self._budget.write_back_threads
+        self.sync_threads_min: Callable[[], int] = self._budget.sync_threads_min if has_threads else lambda: 1
 
     def commit_began(self) -> None:
         self._budget.commit_began()
@@ -87,7 +89,9 @@ class Volume:
 
     @contextmanager
     def step(self, work: Work, size_bytes: int) -> Iterator[None]:
-        """Wait until `work` may read or write this much. The block must not take another step, nor wait for one."""
+        """Wait until `work` may read or write this much. The block must not take another step, nor wait for one.
+
+        A step without bytes, such as the sync of a directory, never waits."""
         asked_s = self._now_s()
         self._begin(work, size_bytes)
         try:
@@ -116,7 +120,7 @@ class Volume:
         ticket, waiting = object(), self._waiting[work]
 
         def may_begin() -> bool:
-            return waiting[0] is ticket and self._budget.may_begin(work, size_bytes, self._now_s())
+            return not size_bytes or (waiting[0] is ticket and self._budget.may_begin(work, size_bytes, self._now_s()))
 
         with self._changed:
             waiting.append(ticket)

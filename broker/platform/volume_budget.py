@@ -21,6 +21,7 @@ import math
 from enum import Enum
 
 from millstream.broker.platform.disk_estimate import (
+    CONCURRENT_SYNCS,
     REQUEST_BYTES,
     REQUEST_BYTES_MIN,
     SHORT_DELAY_S,
@@ -30,8 +31,11 @@ from millstream.broker.platform.disk_estimate import (
 
 STEP_BYTES_MAX = 2 * 1024 * 1024
 # Logs that grow slowly are written back in smaller steps. With many of them, the system would otherwise find hundreds
-# of megabytes after its own delay, and write them all at once.
+# of megabytes after its own delay, and write them all at once. A distant disk waits longer, because a small step takes
+# as long there as a large one.
 SLOW_LOG_STEPS = 128
+# The least time between two small steps of a log. More of them would take the processor from a busy node's producers.
+SLOW_LOG_S_MIN = 3.0
 # File systems combine concurrent syncs, but further threads take requests to the disk and the GIL from commits.
 SYNC_THREADS_MAX = 8
 COMMITTED_BYTES_PER_SYNC_THREAD = 64 * 1024 * 1024
@@ -59,6 +63,7 @@ class VolumeBudget:
         self._disk = disk
         self._shared_until_s = -math.inf
         self._write_back_bytes = REQUEST_BYTES
+        self._slow_log_bytes = SLOW_LOG_STEPS * REQUEST_BYTES
         self._running_bytes = dict.fromkeys(Work, 0)
 
     def commit_began(self) -> None:
@@ -83,8 +88,7 @@ class VolumeBudget:
         """The bytes that a log needs for a step, if commits of all logs have written this much since its last one.
 
         Larger steps take less processor time."""
-        step_bytes = self._write_back_bytes
-        return step_bytes if committed_bytes < SLOW_LOG_STEPS * step_bytes else REQUEST_BYTES_MIN
+        return self._write_back_bytes if committed_bytes < self._slow_log_bytes else REQUEST_BYTES_MIN
 
     def write_back_threads(self) -> int:
         """One beside readers: Linux then lets few writes run at once, and commits would wait behind all the others."""
@@ -96,6 +100,14 @@ class VolumeBudget:
             return SYNC_THREADS_MAX
         return min(self.write_back_threads() + committed_bytes // COMMITTED_BYTES_PER_SYNC_THREAD, SYNC_THREADS_MAX)
 
+    def sync_threads_min(self) -> int:
+        """So many threads hide the round trips of a checkpoint's syncs, however few logs it has.
+
+        Until a checkpoint ends, commits extend the journal's files, and each of them waits for those round trips."""
+        if self._running_bytes[Work.READ]:
+            return 1
+        return min(max(int(self._disk.round_trips_s(1) / SHORT_DELAY_S), 1), CONCURRENT_SYNCS)
+
     def may_begin(self, work: Work, size_bytes: int, now_s: float) -> bool:
         """A class may have two whole steps: the disk works on one while the other one is on its way."""
         running_bytes = self._running_bytes[work]
@@ -105,9 +117,12 @@ class VolumeBudget:
 
     def step_began(self, work: Work, size_bytes: int) -> None:
         self._running_bytes[work] += size_bytes
+        self._disk.step_began()
 
     def step_ended(self, work: Work, size_bytes: int) -> None:
         self._running_bytes[work] -= size_bytes
-        self._disk.transferred(size_bytes)
+        self._disk.step_ended(size_bytes)
         # Computed here, so that no append has to. It is less than a step, because a commit may have to write it.
         self._write_back_bytes = self._bytes_within(SHORT_DELAY_S / 2)
+        step_bytes = min(self._write_back_bytes * self._disk.concurrency, STEP_BYTES_MAX)
+        self._slow_log_bytes = max(SLOW_LOG_STEPS * step_bytes, int(SLOW_LOG_S_MIN * self._disk.record_bytes_per_s))

@@ -182,7 +182,8 @@ class Node:
             elif self._committed_bytes - ended_bytes >= JOURNAL_BYTES_PER_CHECKPOINT:
                 logs, began_bytes = list(range(self._load.partitions)), self._committed_bytes
                 ended_bytes = began_bytes
-            if logs and self._syncer_count < self.budget.sync_threads(self._committed_bytes - began_bytes, self.now_s):
+            count = self.budget.sync_threads(self._committed_bytes - began_bytes, self.now_s)
+            while logs and self._syncer_count < max(count, self.budget.sync_threads_min()):
                 self._syncer_count += 1
                 self._resume(self._sync_logs(logs), self.now_s)
 
@@ -194,7 +195,9 @@ class Node:
                 yield from self._step(Work.CHECKPOINT, size_bytes)
                 if self._unwritten[log] < SPLIT_BYTES:
                     break
+            self.budget.step_began(Work.CHECKPOINT, 0)
             yield from self._sync(0)
+            self.budget.step_ended(Work.CHECKPOINT, 0)
         self._syncer_count -= 1
 
     def _read(self, number):

@@ -84,7 +84,8 @@ class Checkpoint:
         """Run a `step` that waits for the disk for all logs."""
         done_count = 0
         while works := self.work[done_count : done_count + threads_max() * LOGS_PER_THREAD]:
-            _run_in_threads(step, works, math.ceil(len(works) / LOGS_PER_THREAD))
+            count = max(math.ceil(len(works) / LOGS_PER_THREAD), self._volume.sync_threads_min())
+            _run_in_threads(step, works, min(count, len(works)))
             done_count += len(works)
 
     def _publish(self, disk: Disk) -> None:

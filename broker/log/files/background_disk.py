@@ -37,7 +37,9 @@ class BackgroundDisk(Disk):
 
     def sync(self, path: str) -> bool:
         self.write_back(path, self._work)
-        if not (rest_bytes := self.unwritten_bytes(path)):
+        with self.volume.step(self._work, self.unwritten_bytes(path)):
             return super().sync(path)
-        with self.volume.step(self._work, rest_bytes):
-            return super().sync(path)
+
+    def sync_directory(self, path: str) -> bool:
+        with self.volume.step(self._work, 0):
+            return super().sync_directory(path)

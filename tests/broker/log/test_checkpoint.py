@@ -15,6 +15,7 @@ from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import PartitionLog
 from millstream.broker.log.checkpoint.checkpointing import LOGS_PER_THREAD
 from millstream.broker.log.checkpoint.log_checkpoint import LogCheckpoint
+from millstream.broker.platform.volume import Volume
 from millstream.broker.platform.volume_budget import COMMITTED_BYTES_PER_SYNC_THREAD
 from millstream.wal import StorageError
 
@@ -199,6 +200,29 @@ def test_checkpoint_syncs_each_log_once_and_in_as_many_threads_as_the_volume_all
     node.logs.begin_checkpoint(0).run()
     assert sorted(path for path, _ in syncs) == sorted(log.active.log_path for log in logs)
     assert sum(thread is threading.current_thread() for _, thread in syncs) == alone_count
+
+
+@pytest.mark.parametrize(
+    ("latency_s", "has_threads", "concurrent_count"),
+    [(0.008, True, 12), (0.0007, True, 1), (0.008, False, 1)],
+    ids=["distant disk", "usual disk", "simulation"],
+)
+def test_checkpoint_syncs_few_logs_at_once_only_on_a_distant_disk(latency_s, has_threads, concurrent_count):
+    node, threads, together = LogOnDisk(), set(), threading.Barrier(concurrent_count, timeout=60)
+    node.logs.checkpoint(0)
+    volume = node.logs.disk.volume = Volume(has_threads=has_threads)
+    volume.commit_ended(100, latency_s, frame_bytes=100, is_plain=True)
+    for partition in range(12):
+        append(node.logs.get_or_create("few", TOPIC_ID, partition), b"x")
+
+    def meet(operation, path):
+        if "sync" in operation and path.endswith(".log"):
+            threads.add(threading.current_thread())
+            together.wait()
+
+    node.disk.before_operation = meet
+    node.logs.begin_checkpoint(0).run()
+    assert len(threads) == concurrent_count
 
 
 def log_with_two_deleted_segments() -> LogOnDisk:

@@ -8,8 +8,8 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 from support.queued_disk import Disk, Load, Node, always_copy, always_sync
 
-from millstream.broker.platform.disk_estimate import REMEMBERED_WINDOWS, REQUEST_BYTES, WINDOW_S
-from millstream.broker.platform.volume_budget import STEP_BYTES_MAX, Work
+from millstream.broker.platform.disk_estimate import REMEMBERED_WINDOWS, REQUEST_BYTES, REQUEST_BYTES_MIN, WINDOW_S
+from millstream.broker.platform.volume_budget import SLOW_LOG_S_MIN, SLOW_LOG_STEPS, STEP_BYTES_MAX, Work
 
 USUAL, FEW_IOPS, DISTANT = Disk(125, 3000, 0.7), Disk(100, 500, 2), Disk(125, 3000, 8)
 LOCAL = Disk(1500, 100_000, 0.1, burst_s=0)
@@ -31,15 +31,16 @@ def any_load(rng, mb_s):
 
 
 def settled(node, disk, load, after_s=0):
-    """Write-back comes in waves, so a run needs enough bytes for several."""
-    seconds = 4 if load.readers else max(200 / load.mb_s, 3)
+    """Write-back comes in waves, so a run needs enough bytes and time for several."""
+    wave_s = min(load.partitions * REQUEST_BYTES / 1e6 / load.mb_s, SLOW_LOG_S_MIN)
+    seconds = 4 if load.readers else max(200 / load.mb_s, 3, 3 * wave_s)
     node.run(disk, load, after_s or seconds)
     return node.run(disk, load, seconds)
 
 
 @pytest.mark.parametrize("seed", mostly_exhaustive(range(100)))
 def test_node_carries_what_either_way_alone_carries_with_ease(seed, request):
-    if seed == 56:
+    if seed == 49:
         reason = "above half of the bandwidth, commits just too small to sync leave a backlog that stalls later ones"
         request.applymarker(pytest.mark.xfail(reason=reason, strict=True))
     rng, node = random.Random(seed), Node(seed)
@@ -126,9 +127,20 @@ def test_light_load_is_written_back_in_large_steps_only_on_a_fast_disk(disk, exp
 def test_distant_disk_is_written_back_by_several_threads_unless_it_is_read():
     node, load = Node(), Load(30, 1000, 16)
     assert settled(node, DISTANT, load).carries(load)
-    assert node.budget.write_back_threads() > 1
+    assert node.budget.sync_threads_min() > node.budget.write_back_threads() > 1
     node.budget.step_began(Work.READ, REQUEST_BYTES)
-    assert node.budget.write_back_threads() == 1
+    assert node.budget.sync_threads_min() == node.budget.write_back_threads() == 1
+
+
+@pytest.mark.parametrize(
+    ("disk", "mb_s", "expected"),
+    [(USUAL, 10, REQUEST_BYTES_MIN), (DISTANT, 10, REQUEST_BYTES), (USUAL, 30, REQUEST_BYTES)],
+)
+def test_slow_logs_get_fewer_small_steps_on_a_distant_disk_or_a_busy_node(disk, mb_s, expected):
+    node = Node()
+    node.run(disk, Load(mb_s), 2)
+    assert node.budget.write_back_bytes_min(SLOW_LOG_STEPS * REQUEST_BYTES) == expected
+    assert node.budget.write_back_bytes_min(SLOW_LOG_STEPS * STEP_BYTES_MAX) == REQUEST_BYTES_MIN
 
 
 def test_estimate_follows_a_disk_that_becomes_distant():
@@ -136,3 +148,9 @@ def test_estimate_follows_a_disk_that_becomes_distant():
     node.run(USUAL, Load(2), 1)
     node.run(DISTANT, Load(2), 2 * MEMORY_S)
     assert node.estimate.latency_s == pytest.approx(0.008)
+
+
+def test_waits_behind_a_checkpoint_do_not_count_as_latency():
+    node = Node()
+    node.run(Disk(70, 330, 0.6, burst_s=0.3, step="sync"), Load(10, 1000, 16), 4 * MEMORY_S)
+    assert node.budget.sync_threads_min() == 1
