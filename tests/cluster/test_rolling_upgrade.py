@@ -1,6 +1,6 @@
 """Rolling upgrades: nodes of an earlier and of the current version in one cluster, on the same data directories.
 
-The earlier version is the former commit by default. To test another one:
+The earlier version is the last release by default. To test another one:
 MILLSTREAM_UPGRADE_FROM=v0.3.0 scripts/test tests/cluster/...
 """
 
