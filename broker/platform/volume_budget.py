@@ -8,7 +8,7 @@ held back. All other work comes in steps, and each class of work may have only a
 
 | the disk | bytes in a step | threads of a checkpoint |
 |---|---|---|
-| has had no commit for two windows | `STEP_BYTES_MAX` | `SYNC_THREADS_MAX` |
+| has had no commit for two windows | `STEP_BYTES_MAX` | `SYNC_THREADS_MAX`, or more with latency |
 | is shared with commits | what it moves in its latency and a short delay | more with latency and a growing journal |
 | is shared, but fast | `STEP_BYTES_MAX` | the same |
 
@@ -21,7 +21,6 @@ import math
 from enum import Enum
 
 from millstream.broker.platform.disk_estimate import (
-    CONCURRENT_SYNCS,
     REQUEST_BYTES,
     REQUEST_BYTES_MIN,
     SHORT_DELAY_S,
@@ -31,13 +30,15 @@ from millstream.broker.platform.disk_estimate import (
 
 STEP_BYTES_MAX = 2 * 1024 * 1024
 # Logs that grow slowly are written back in smaller steps. With many of them, the system would otherwise find hundreds
-# of megabytes after its own delay, and write them all at once. A distant disk waits longer, because a small step takes
-# as long there as a large one.
+# of megabytes after its own delay, and write them all at once. On a distant disk they wait longer, because a small
+# step takes as long there as a large one.
 SLOW_LOG_STEPS = 128
 # The least time between two small steps of a log. More of them would take the processor from a busy node's producers.
 SLOW_LOG_S_MIN = 3.0
 # File systems combine concurrent syncs, but further threads take requests to the disk and the GIL from commits.
 SYNC_THREADS_MAX = 8
+# On a distant disk, they mostly wait. Each can need one of the `OTHER_DESCRIPTORS`.
+DISTANT_SYNC_THREADS_MAX = 16
 COMMITTED_BYTES_PER_SYNC_THREAD = 64 * 1024 * 1024
 
 
@@ -106,7 +107,7 @@ class VolumeBudget:
         Until a checkpoint ends, commits extend the journal's files, and each of them waits for those round trips."""
         if self._running_bytes[Work.READ]:
             return 1
-        return min(max(int(self._disk.round_trips_s(1) / SHORT_DELAY_S), 1), CONCURRENT_SYNCS)
+        return min(max(int(self._disk.round_trips_s(1) / SHORT_DELAY_S), 1), DISTANT_SYNC_THREADS_MAX)
 
     def may_begin(self, work: Work, size_bytes: int, now_s: float) -> bool:
         """A class may have two whole steps: the disk works on one while the other one is on its way."""

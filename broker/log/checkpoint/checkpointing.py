@@ -10,8 +10,9 @@ checkpoint takes its work over.
 from __future__ import annotations
 
 import math
+import threading
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.checkpoint.checkpoint_files import CheckpointFiles
@@ -21,7 +22,7 @@ from millstream.broker.log.files.partition_directory import DelayedDeletions, Pa
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.wal import StorageError, SyncFailed
 
-# The logs that one thread syncs in a round. Before each round, the volume says how many threads there may be.
+# The most logs that one thread syncs in a round. Before each round, the volume says how many threads there may be.
 LOGS_PER_THREAD = 64
 
 
@@ -102,14 +103,26 @@ def _run_in_threads(step: Callable[[LogCheckpoint], None], works: list[LogCheckp
     if count == 1:
         _run_step(step, works)
         return
-    with ThreadPoolExecutor(count, "checkpoint") as threads:
-        done = [threads.submit(_run_step, step, works[first::count]) for first in range(count)]
-    failures = [failure for part in done if isinstance(failure := part.exception(), StorageError)]
-    # Raise a SyncFailed in preference to other errors: those can be retried, but a failed sync cannot.
-    for failure in sorted(failures, key=lambda failure: not isinstance(failure, SyncFailed)):
-        raise failure
-    for part in done:
-        part.result()
+    failures: list[BaseException] = []
+
+    def run_part(first: int) -> None:
+        try:
+            _run_step(step, works[first::count])
+        except BaseException as error:  # noqa: BLE001 - raised below
+            failures.append(error)
+
+    with ExitStack() as running:
+        for first in range(count):
+            thread = threading.Thread(target=run_part, args=[first], name="checkpoint")
+            try:
+                thread.start()
+            except RuntimeError:  # the system's limit of threads is reached
+                run_part(first)
+            else:
+                running.callback(thread.join)
+    if failures:
+        # Raise a SyncFailed in preference to other errors: those can be retried, but a failed sync cannot.
+        raise max(failures, key=lambda failure: isinstance(failure, SyncFailed))
 
 
 def _run_step(step: Callable[[LogCheckpoint], None], works: list[LogCheckpoint]) -> None:

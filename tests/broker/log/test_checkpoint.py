@@ -225,6 +225,22 @@ def test_checkpoint_syncs_few_logs_at_once_only_on_a_distant_disk(latency_s, has
     assert len(threads) == concurrent_count
 
 
+def test_checkpoint_syncs_each_log_when_the_system_starts_no_more_threads(monkeypatch):
+    def refuse(thread):
+        raise RuntimeError("can't start new thread")
+
+    node, synced = LogOnDisk(), []
+    node.logs.checkpoint(0)
+    logs = [node.logs.get_or_create("many", TOPIC_ID, partition) for partition in range(LOGS_PER_THREAD + 1)]
+    for log in logs:
+        append(log, b"x")
+    node.disk.before_operation = lambda operation, path: synced.append(path) if "sync" in operation else None
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", refuse)
+        node.logs.begin_checkpoint(0).run()
+    assert [synced.count(log.active.log_path) for log in logs] == [1] * len(logs)
+
+
 def log_with_two_deleted_segments() -> LogOnDisk:
     node = LogOnDisk()
     for _ in range(2):
