@@ -3,7 +3,7 @@
 | limit | estimate | learned from |
 |---|---|---|
 | latency | `latency_s` | the quickest commit |
-| bandwidth | `bytes_per_s` | the window in which all work together has moved the most bytes |
+| bandwidth | `bytes_per_s` | the window in which all work has moved the most bytes, until busy ones disagree |
 | | `byte_s`: what a further byte costs now | the last commits that consisted of large requests |
 | requests | `sync_s`: what the sync of a further file costs | the time of commits that their bytes do not explain |
 
@@ -36,6 +36,8 @@ CONCURRENT_SYNCS = 32
 SYNC_ROUND_TRIPS = 4
 # Records can be written twice up to this share of the bandwidth. The rest of one half is for metadata and bursts.
 COPIED_SHARE_MAX = 0.4
+# A window shows the disk's limit if commits ran for this share of it, and it has this share of the second best rate.
+BUSY_SHARE_MIN = 0.75
 
 
 class DiskEstimate:
@@ -100,6 +102,7 @@ class DiskEstimate:
         """A commit `is_plain` if it has only written one frame. Any other one has run alone. Hot path."""
         self._record_bytes += record_bytes
         self._frame_bytes += frame_bytes
+        self._committing_s += took_s
         other_bytes = self._other_bytes - self._before_commit[0]
         if frame_bytes:
             # A wait behind steps must not raise the latency, because that would allow more and larger steps.
@@ -113,7 +116,7 @@ class DiskEstimate:
         elif record_bytes >= sync_count * REQUEST_BYTES:
             self._measure_bytes(record_bytes, took_s - self.round_trips_s(sync_count))
         elif self.bytes_per_s:
-            self._measure_syncs(sync_count, took_s - (frame_bytes + other_bytes) / self.bytes_per_s, now_s)
+            self._measure_syncs(sync_count, frame_bytes + other_bytes, took_s, now_s)
         if now_s >= self._window_began_s + WINDOW_S:
             self._end_window(now_s)
 
@@ -122,8 +125,10 @@ class DiskEstimate:
             self._byte_costs_s.append((waited_s - SHORT_DELAY_S) / size_bytes if waited_s > SHORT_DELAY_S else 0.0)
             self._syncing_commits = 0
 
-    def _measure_syncs(self, count: int, unexplained_s: float, now_s: float) -> None:
-        sync_s = max(unexplained_s - self.round_trips_s(count), 0) / count
+    def _measure_syncs(self, count: int, size_bytes: int, took_s: float, now_s: float) -> None:
+        unexplained_s = max(took_s - size_bytes / self.bytes_per_s - self.round_trips_s(count), 0)
+        # A backlog needs requests, too. If a few syncs got the blame for them, commits would copy, and it would grow.
+        sync_s = unexplained_s / max(count, size_bytes / REQUEST_BYTES)
         self.sync_s += (sync_s - self.sync_s) / (COMPARED_COMMITS if self.measured_syncs else 1)
         self.measured_syncs, self._measured_at_s = count, now_s
         self._syncing_commits += 1
@@ -131,6 +136,8 @@ class DiskEstimate:
     def _end_window(self, now_s: float) -> None:
         length_s = now_s - self._window_began_s
         self._rates.append((self._frame_bytes + self._other_bytes - self._bytes_before_window) / length_s)
+        if self._committing_s > BUSY_SHARE_MIN * length_s and len(self._rates) > COMPARED_COMMITS:
+            self._forget_best_window()
         self.bytes_per_s = max(self._rates)
         self.record_bytes_per_s = self._record_bytes / length_s
         if self._quickest_s < math.inf:
@@ -142,8 +149,15 @@ class DiskEstimate:
                 self.sync_s -= self.sync_s / COMPARED_COMMITS
         self._begin_window(now_s)
 
+    def _forget_best_window(self) -> None:
+        """It may have had a burst, or steps whose bytes the system had already written. A stall proves nothing."""
+        *_, second, best = sorted(self._rates)
+        if BUSY_SHARE_MIN * second < self._rates[-1] < best:
+            self._rates.remove(best)
+
     def _begin_window(self, now_s: float) -> None:
         self._window_began_s = now_s
         self._bytes_before_window = self._other_bytes
         self._frame_bytes = self._record_bytes = 0
+        self._committing_s = 0.0
         self._quickest_s = math.inf

@@ -154,3 +154,11 @@ def test_waits_behind_a_checkpoint_do_not_count_as_latency():
     node = Node()
     node.run(Disk(70, 330, 0.6, burst_s=0.3, step="sync"), Load(10, 1000, 16), 4 * MEMORY_S)
     assert node.budget.sync_threads_min() == 1
+
+
+def test_steps_that_the_system_had_already_written_do_not_hide_a_lack_of_bandwidth():
+    node = Node()
+    node.run(USUAL, Load(50), 2)
+    node.estimate.transferred(200_000_000)
+    assert settled(node, USUAL, Load(90), after_s=1).carries(Load(90))
+    assert node.estimate.bytes_per_s < 1.25e6 * USUAL.mb_s
