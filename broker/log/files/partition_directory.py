@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import b64decode, urlsafe_b64encode
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
 
@@ -76,7 +76,8 @@ def decode_metadata(data: bytes, path: str) -> bytes:
     """Returns the topic id. Raises CorruptionError if the file is damaged."""
     try:
         lines = dict(line.split(": ", 1) for line in data.decode().splitlines())
-        topic_id = urlsafe_b64decode(lines["topic_id"] + "==")
+        # From Python 3.15 on, `urlsafe_b64decode` warns of "+" and "/", and it will drop them.
+        topic_id = b64decode(lines["topic_id"].replace("-", "+").replace("_", "/") + "==")
     except (ValueError, KeyError) as error:
         raise CorruptionError(f"{path} has no valid topic id") from error
     if lines.get("version") != "0" and has_damaged_metadata_version(data):
