@@ -23,6 +23,8 @@ from histories.session import Draft
 
 KAFKA = Broker(kafka_version="4.4.0")
 KAFKA_SETTINGS = {"message.max.bytes": "40000", "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000"}
+# Other features change these, and `mirrors verify` fails if Kafka has other values.
+VERIFIED_SETTINGS = ("group.share.min.record.lock.duration.ms",)
 CLIENT_ID = "millstream-mirror"
 QUOTAS = ("producer_byte_rate=6000", "consumer_byte_rate=6000")
 # `verify` reads everything again, which would take minutes.
@@ -48,7 +50,9 @@ class Migration(Feature):
 
     async def prepare(self) -> None:
         run, random = self.run, self.random
-        kafka = Cluster(run.directory / "kafka", KAFKA, Shape(1), KAFKA_SETTINGS)
+        ours = run.cluster.nodes[0].settings
+        settings = KAFKA_SETTINGS | {name: ours[name] for name in VERIFIED_SETTINGS if name in ours}
+        kafka = Cluster(run.directory / "kafka", KAFKA, Shape(1), settings)
         self._old = old = Run(run.directory, kafka, run.clients, pause_s=0.3)
         old.history, old.now = run.history, run.now
         await kafka.start()
