@@ -150,6 +150,11 @@ class RaftQuorum:
         return self._applied.index
 
     @property
+    def stored_index(self) -> int:
+        """The last entry that is durable on this node. While the disk is stalled, later ones may be applied."""
+        return self._storage.last_index()
+
+    @property
     def configuration(self) -> Configuration:
         return self._soft.configuration
 

@@ -207,6 +207,7 @@ class Node:
         await self._partition_services.stop()
         self._optional.close()
         await self._metadata_services.stop()
+        self._core.ticker.unsubscribe(self._metadata_offset.write_if_due)
         for listener in self._listeners.for_metadata:
             await listener.stop()
         self._security.close()
@@ -223,7 +224,9 @@ class Node:
         if self._found.must_find_cluster:
             forget_votes(self._found, self._filesystem)
         self._identity = ClusterIdentity(self._filesystem, config, make_uuid=self._core.new_uuid)
-        self._metadata_offset = MetadataOffsetCheckpoint(self._filesystem, config.data_directory)
+        self._metadata_offset = MetadataOffsetCheckpoint(
+            self._filesystem, config.data_directory, lambda: self._metadata_services.quorum.stored_index
+        )
         if not (self._found.has_own_partitions and self._metadata_offset.is_covered_by(self._found.metadata)):
             self._metadata_offset.set_uncertain()
         self._storage = open_storage(
@@ -299,6 +302,7 @@ class Node:
 
     def _start_background_tasks(self, config: BrokerConfig) -> None:
         self._failover.start()
+        self._core.ticker.subscribe(self._metadata_offset.write_if_due)
         self._housekeeping.start(self._background)
         if config.is_broker:
             self._internal_replicas.start()

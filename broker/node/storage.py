@@ -215,13 +215,18 @@ class MetadataOffsetCheckpoint:
     it lacks new topics. The offset is written before partitions are created. So a metadata log that ends before this
     offset at a start is too old.
 
+    A node with a stalled disk applies metadata before its own log has it. Such an offset is written only when
+    `log_end()` has reached it. Otherwise a start after a crash would take the log for an old backup.
+
     `UNCERTAIN` means that the metadata lacks partitions for such a reason, or that they may belong to another cluster.
     It stays until all partitions in the directory are assigned to this node.
     """
 
-    def __init__(self, filesystem: Filesystem, directory: str) -> None:
+    def __init__(self, filesystem: Filesystem, directory: str, log_end: Callable[[], int]) -> None:
         """Reads the file. Raises StorageError."""
         self._filesystem = filesystem
+        self._log_end = log_end
+        self._is_written = True
         self._path = f"{directory}/{METADATA_OFFSET}"
         content = (read_atomic(filesystem, self._path) or b"").strip()
         # The file may be missing, because older releases do not write it. Offset 0 accepts any metadata.
@@ -238,8 +243,8 @@ class MetadataOffsetCheckpoint:
 
     def set_certain(self, image: MetadataImage) -> None:
         """Store the offset of this metadata, which assigns all partitions in the directory to this node."""
-        self._offset = image.metadata_offset
-        self._write()
+        self._offset, self._is_written = image.metadata_offset, False
+        self.write_if_due()
 
     def on_metadata_update(self, delta: MetadataDelta, image: MetadataImage) -> None:
         """Store the offset of new metadata that changes partitions.
@@ -248,10 +253,13 @@ class MetadataOffsetCheckpoint:
         if image.metadata_offset > self._offset and (delta.created_topics or delta.partition_changes):
             self.set_certain(image)
 
-    def _write(self) -> None:
-        """Write the offset.
+    def write_if_due(self) -> None:
+        """Write a new offset if this node's metadata log has it. Call it periodically.
 
         There is no sync, because new partitions are not synced before their first record either."""
+        if self._is_written or self._offset > self._log_end():
+            return
+        self._is_written = True
         try:
             file = self._filesystem.open(self._path, create=True)
             try:

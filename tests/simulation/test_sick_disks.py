@@ -11,6 +11,7 @@ from support.log.batches import batch
 
 from millstream.broker.health.findings import Kind
 from millstream.broker.metadata_log.quorum import UNACKNOWLEDGED_APPENDS_MAX
+from millstream.broker.node.storage import METADATA_OFFSET
 from millstream.broker.platform.data_directory import PROBE_FILE
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.committed_offsets import (
@@ -21,8 +22,10 @@ from millstream.protocol.messages.committed_offsets import (
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from millstream.wal import read_atomic
 from simulation.blocking import SYNCS, WRITES
 from simulation.clients import ClientContext, IdempotentProducer, admin_create_topic
+from simulation.clients.admin import delete_request
 from simulation.clients.connection import Connection, Disconnected
 from simulation.cluster import SimulatedCluster
 from simulation.history import History
@@ -360,3 +363,38 @@ def test_node_that_keeps_failing_leads_only_what_no_other_can(scene):
 
     assert not scene.led_by(second)
     assert scene.led_by(second, "pairs")
+
+
+@pytest.mark.parametrize("role", mostly_exhaustive(["follower", "controller"]))
+def test_node_that_was_killed_while_its_disk_hung_replicates_a_recreated_topic(scene, role):
+    sick = getattr(scene, role)
+    scene.assert_writable()
+    sick.machine.disk_delays.hang(SYNCS)
+    scene.create("written", replicas=3)
+    scene.create("queued", replicas=3)
+    assert "queued" in sick.image.topics_by_name
+    sick.kill()
+    sick.machine.disk_delays.release()
+    scene.until(lambda: scene.is_out(sick), 5)
+    assert not scene.call(scene.third, delete_request(TOPIC), 6).responses[0].error_code
+    address = scene.cluster.bootstrap[scene.third.node_id - 1]
+    assert scene.run(admin_create_topic(address, TOPIC, 3, 3)) is ErrorCode.NONE
+
+    sick.start()
+
+    scene.until(lambda: all(sick.node_id in each.isr for each in scene.partitions()), 20)
+
+
+def test_offset_of_metadata_that_was_applied_during_a_hang_is_stored_afterwards(scene):
+    sick = scene.follower
+    sick.machine.disk_delays.hang(SYNCS)
+    scene.create("other", replicas=3)
+    assert "other" in sick.image.topics_by_name
+    applied = sick.image.metadata_offset
+
+    def stored():
+        return int(read_atomic(sick.machine.disk, f"{sick.node.data_directory}/{METADATA_OFFSET}"))
+
+    assert stored() < applied
+    sick.machine.disk_delays.release()
+    scene.until(lambda: stored() >= applied, 1)

@@ -143,7 +143,7 @@ def at(offset: int) -> MetadataImage:
 
 
 def checkpoint(disk: SimulatedFilesystem) -> MetadataOffsetCheckpoint:
-    return MetadataOffsetCheckpoint(disk, "data")
+    return MetadataOffsetCheckpoint(disk, "data", log_end=lambda: 7)
 
 
 def new_disk() -> SimulatedFilesystem:
