@@ -208,6 +208,7 @@ class Node:
         self._optional.close()
         await self._metadata_services.stop()
         self._core.ticker.unsubscribe(self._metadata_offset.write_if_due)
+        self._metadata_offset.write_if_due()
         for listener in self._listeners.for_metadata:
             await listener.stop()
         self._security.close()

@@ -16,6 +16,7 @@ it if the node ends before that, because the next start would find a new journal
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -48,6 +49,8 @@ METADATA_OFFSET = "metadata-offset-checkpoint"
 # The value of `metadata-offset-checkpoint` while no metadata is known to be new enough for the partitions on disk. It
 # is higher than any offset of the metadata log.
 UNCERTAIN = 10**20 - 1
+# How many of the newest offsets wait until the metadata log has them. A later offset replaces an earlier one anyway.
+UNWRITTEN_OFFSETS_MAX = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,7 +229,7 @@ class MetadataOffsetCheckpoint:
         """Reads the file. Raises StorageError."""
         self._filesystem = filesystem
         self._log_end = log_end
-        self._is_written = True
+        self._unwritten: deque[int] = deque(maxlen=UNWRITTEN_OFFSETS_MAX)
         self._path = f"{directory}/{METADATA_OFFSET}"
         content = (read_atomic(filesystem, self._path) or b"").strip()
         # The file may be missing, because older releases do not write it. Offset 0 accepts any metadata.
@@ -239,11 +242,13 @@ class MetadataOffsetCheckpoint:
     def set_uncertain(self) -> None:
         """Store `UNCERTAIN`, which is durable on return. Raises StorageError."""
         self._offset = UNCERTAIN
+        self._unwritten.clear()
         write_atomically(self._filesystem, self._path, _encode(UNCERTAIN))
 
     def set_certain(self, image: MetadataImage) -> None:
         """Store the offset of this metadata, which assigns all partitions in the directory to this node."""
-        self._offset, self._is_written = image.metadata_offset, False
+        self._offset = image.metadata_offset
+        self._unwritten.append(self._offset)
         self.write_if_due()
 
     def on_metadata_update(self, delta: MetadataDelta, image: MetadataImage) -> None:
@@ -254,16 +259,18 @@ class MetadataOffsetCheckpoint:
             self.set_certain(image)
 
     def write_if_due(self) -> None:
-        """Write a new offset if this node's metadata log has it. Call it periodically.
+        """Write the newest offset that this node's metadata log has. Call it periodically, and at a stop.
 
         There is no sync, because new partitions are not synced before their first record either."""
-        if self._is_written or self._offset > self._log_end():
+        due = None
+        while self._unwritten and self._unwritten[0] <= self._log_end():
+            due = self._unwritten.popleft()
+        if due is None:
             return
-        self._is_written = True
         try:
             file = self._filesystem.open(self._path, create=True)
             try:
-                file.pwrite(_encode(self._offset), 0)
+                file.pwrite(_encode(due), 0)
             finally:
                 file.close()
         except OSError as error:

@@ -385,16 +385,33 @@ def test_node_that_was_killed_while_its_disk_hung_replicates_a_recreated_topic(s
     scene.until(lambda: all(sick.node_id in each.isr for each in scene.partitions()), 20)
 
 
-def test_offset_of_metadata_that_was_applied_during_a_hang_is_stored_afterwards(scene):
+def checkpointed_offset(broker):
+    return int(read_atomic(broker.machine.disk, f"{broker.config.data_directory}/{METADATA_OFFSET}"))
+
+
+@pytest.mark.parametrize("stops", [False, True])
+def test_offset_of_metadata_that_was_applied_during_a_hang_is_stored_afterwards(scene, stops):
     sick = scene.follower
     sick.machine.disk_delays.hang(SYNCS)
     scene.create("other", replicas=3)
     assert "other" in sick.image.topics_by_name
     applied = sick.image.metadata_offset
+    assert checkpointed_offset(sick) < applied
+    if stops:
+        sick.ask_to_stop()
+        scene.world.run_for(2)
 
-    def stored():
-        return int(read_atomic(sick.machine.disk, f"{sick.node.data_directory}/{METADATA_OFFSET}"))
-
-    assert stored() < applied
     sick.machine.disk_delays.release()
-    scene.until(lambda: stored() >= applied, 1)
+
+    scene.until(lambda: checkpointed_offset(sick) >= applied, 5)
+
+
+def test_stored_metadata_offset_advances_while_the_disk_stays_behind(scene):
+    slow, applied = scene.follower, []
+    slow.machine.disk_delays.slow_down(SYNCS, 0.6)
+
+    for number in range(12):
+        scene.create(f"topic-{number}", replicas=3)
+        applied.append(slow.image.metadata_offset)
+
+    assert applied[-5] <= checkpointed_offset(slow) < applied[-1]
