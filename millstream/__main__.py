@@ -59,5 +59,19 @@ def _fail(message: str) -> int:
     return 1
 
 
+def _drop_working_directory_from_path() -> None:
+    """`python -m` searches it first, so a user's file could replace a module such as `random`.
+
+    It stays if Millstream is installed there, because its dependencies may be there too."""
+    try:
+        here = os.getcwd()
+    except OSError:
+        return  # it was removed, and is not in the path
+    was_added = sys.path[0] == here and not getattr(sys.flags, "safe_path", False)
+    if was_added and here != os.path.dirname(os.path.dirname(__file__)):
+        del sys.path[0]
+
+
 if __name__ == "__main__":
+    _drop_working_directory_from_path()
     sys.exit(main())
