@@ -127,6 +127,9 @@ class LiveScreen:
         else:
             free_lines = self._console.height - OTHER_LINES - len(state.nodes) - len(self._messages)
             shown, hidden = _most_important(state.partitions, max(ROWS_MIN, min(ROWS_MAX, free_lines)))
+            while len(shown) > ROWS_MIN and len(self._console.render_lines(_partition_table(shown))) > 1 + free_lines:
+                # Long names take several lines.
+                shown, hidden = _most_important(state.partitions, max(ROWS_MIN, len(shown) * 2 // 3))
             parts.append(_partition_table(shown) if shown else Text("no topics yet", style="dim"))
             parts += [Text(line, style="dim") for line in _summaries(hidden, state.internal)]
         parts += [Text(message) for message in self._messages]
@@ -173,8 +176,9 @@ def _condition(partitions: list[PartitionState]) -> str:
 
 def _partition_table(partitions: list[PartitionState]) -> Table:
     table = Table(box=None, header_style="bold", pad_edge=False)
-    for heading in ("PARTITION", "LEADER", "EPOCH", "IN SYNC", "END OFFSET"):
-        table.add_column(heading, justify="left" if heading in ("PARTITION", "IN SYNC") else "right", no_wrap=True)
+    table.add_column("PARTITION", overflow="fold")
+    for heading in ("LEADER", "EPOCH", "IN SYNC", "END OFFSET"):
+        table.add_column(heading, justify="left" if heading == "IN SYNC" else "right", no_wrap=True)
     for partition in partitions:
         table.add_row(
             f"{partition.topic}-{partition.index}",

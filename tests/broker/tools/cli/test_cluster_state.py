@@ -1,6 +1,8 @@
 """What `millstream cluster start` shows of the partitions."""
 
-from millstream.broker.tools.cli.cluster_screen import ROWS_MAX, PlainScreen
+import os
+
+from millstream.broker.tools.cli.cluster_screen import ROWS_MAX, LiveScreen, PlainScreen
 from millstream.broker.tools.cli.cluster_state import ClusterState, PartitionState
 
 
@@ -27,3 +29,19 @@ def test_partition_without_a_leader_is_shown_before_those_with_a_small_isr(capfd
     PlainScreen().show(ClusterState({1: "running"}, 1, small_isr + partitions("without", 1, leader=-1)))
 
     assert "without-0: leader none" in capfd.readouterr().err
+
+
+def test_live_table_shows_long_names_whole_and_leaves_room_for_the_prompt(capsys, monkeypatch):
+    topic = "shop-application-KSTREAM-AGGREGATE-STATE-STORE-0000000003-repartition"
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("LINES", "24")
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb"), open(terminal) as stdin:
+        monkeypatch.setattr("sys.stdin", stdin)
+        screen = LiveScreen("quit")
+        screen.show(ClusterState({1: "running"}, 1, partitions(topic, 50)))
+        screen.close()
+
+    lines = capsys.readouterr().out.splitlines()
+    assert f"{topic}-1" in "".join(line.partition(" ")[0] for line in lines)
+    assert len(lines) <= 24
