@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
@@ -59,7 +60,11 @@ def parse_proto(text: str) -> Block:
     """The syntax tree of a file. Raises ValueError with the line and the reason."""
     text = text.removeprefix("\ufeff")
     # As for protoc, a lone CR ends no comment in a file whose lines end with LF. Tools may add one LF at the end.
-    return _Parser(text, "\r" if "\r" in text.strip() and "\n" not in text.strip() else "\n").file()
+    file = _Parser(text, "\r" if "\r" in text.strip() and "\n" not in text.strip() else "\n").file()
+    if not file.members and "\r" in text:
+        with suppress(ValueError):  # with mixed line ends, a comment may have hidden all definitions
+            return _Parser(text, "\r").file()
+    return file
 
 
 def integer(text: str) -> int:

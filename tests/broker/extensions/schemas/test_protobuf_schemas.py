@@ -323,7 +323,12 @@ def test_comments_end_with_any_kind_of_line(line_end, end):
         format_proto(line_end.join(["// one", "// two", "three"]) + end)
 
 
+def test_mixed_line_ends_do_not_make_a_schema_empty():
+    assert format_proto("// A licence.\n" + f"// An order.\n{CANONICAL}".replace("\n", "\r")) == CANONICAL
+
+
 def test_stray_carriage_return_ends_no_comment():
+    assert format_proto("// No\rorder.\n// Nothing.\n") == format_proto("// Nothing.\n")
     assert format_proto(f"// An\rorder.\n{CANONICAL}") == CANONICAL
 
 
