@@ -80,6 +80,16 @@ def test_environment_is_used_when_the_checkout_is_reached_through_a_link(checkou
     assert shell(tmp_path / "link", "ensure_environment", PYTHON=sys.executable) == (0, "")
 
 
+@pytest.mark.parametrize("name", ["serve", "bench", "cluster"])
+def test_script_runs_when_it_is_called_through_a_link(checkout, tmp_path, name):
+    (tmp_path / name).symlink_to(shutil.copy(ENVIRONMENT.with_name(name), checkout / "scripts"))
+    (checkout / ".venv" / "millstream-installed-program").rename(checkout / ".venv" / "millstream-installed-test")
+    (packages_of(checkout) / "millstream.py").write_text("import sys; print(sys.argv[1])")
+    environment = {**os.environ, "PYTHON": "", "PYTHONPATH": "", "KAFKA_ADMIN_PORT": "0"}
+
+    assert subprocess.check_output([tmp_path / name, "--help"], env=environment, text=True) == f"{name}\n"
+
+
 def test_environment_is_unusable_when_its_packages_belong_to_another_python(checkout):
     packages_of(checkout).parent.rename(checkout / ".venv" / "lib" / "python3.10")
 
