@@ -334,6 +334,8 @@ def delete_topics(
 
     --matching leaves out internal topics. `millstream topics list --matching` shows what it would delete.
 
+    A broker that is down meanwhile keeps its copies, in directories whose names end with `-stray`.
+
     \b
     Examples:
       millstream topics delete orders payments
