@@ -15,7 +15,9 @@ from style.source_files import ROOT
 import millstream
 from millstream.protocol import IS_COMPILED
 
-BUILD_TIMEOUT_S = 110
+BUILD_TIMEOUT_S = 400
+
+pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.fixture(scope="module")

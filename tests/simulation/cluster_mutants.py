@@ -404,7 +404,7 @@ MUTANTS = (
     Mutant(
         followers_of_a_new_leader_acknowledge_unsynced_records,
         ("slow_disk", "slow_disk", "isolate", "stop", "pause"),
-        25,
+        32,
     ),
     Mutant(followers_acknowledge_unsynced_records, ("power_loss", "slow_disk", "kill")),
     Mutant(diverging_logs_are_not_truncated, ("isolate", "kill", "slow_network"), 30),
@@ -439,7 +439,7 @@ MUTANTS = (
                 3,
                 rules=(transactions.a_transactional_producer_id_and_epoch_are_given_once,),
             ),
-            Mutant(new_coordinators_do_not_send_missing_markers, ("kill",), 11),
+            Mutant(new_coordinators_do_not_send_missing_markers, ("kill",), 13),
             Mutant(
                 consumers_read_committed_up_to_the_high_watermark,
                 ("kill",),
@@ -451,14 +451,14 @@ MUTANTS = (
             Mutant(
                 producer_snapshots_have_no_coordinator_epoch,
                 CRASHES,
-                9,
+                43,
                 rules=(transactions.replicas_have_the_same_producers,),
             ),
-            Mutant(aborted_offsets_are_committed, ("kill",), 3, rules=(transactions.every_input_is_copied_once,)),
+            Mutant(aborted_offsets_are_committed, ("kill",), 7, rules=(transactions.every_input_is_copied_once,)),
             Mutant(
                 records_of_replaced_producers_are_appended,
                 ("kill",),
-                3,
+                5,
                 rules=(transactions.a_replaced_producer_writes_nothing,),
             ),
             Mutant(one_partition_gets_no_markers, ("kill",), rules=(transactions.no_transaction_stays_open,)),

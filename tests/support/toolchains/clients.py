@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from pathlib import Path
 
@@ -68,8 +69,10 @@ def rskafka() -> list[str]:
         run("cargo", "fetch", "--quiet", directory=directory / "project")
 
     def build(directory: Path) -> None:
-        target = str(directory / "target")
-        run("cargo", "build", "--quiet", "--offline", "--target-dir", target, directory=directory / "project")
+        # lz4 and zstd force optimizations and inlining, which would take a third of the build's time.
+        flags = "-O0 -DZSTD_NO_INLINE -DLZ4_FORCE_INLINE=static"
+        environment = {**os.environ, "CFLAGS": flags, "CARGO_TARGET_DIR": str(directory / "target")}
+        run("cargo", "build", "--quiet", "--offline", directory=directory / "project", environment=environment)
 
     directory = installed("rskafka", [project / "Cargo.toml", project / "src" / "main.rs"], fetch=fetch, build=build)
     return [str(directory / "target" / "debug" / "rskafka-client")]

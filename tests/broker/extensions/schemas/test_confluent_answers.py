@@ -113,7 +113,7 @@ def test_requests_are_answered_as_in_the_table() -> None:
         assert short(answer, left_out) == row.get("here", row["confluent"]), row
 
 
-def test_look_ups_in_a_registry_of_the_last_release_have_the_same_answers() -> None:
+def test_look_ups_in_a_registry_of_an_earlier_release_have_the_same_answers() -> None:
     released = read_table("released_registry")
     registry = Registry()
     registry.log = [(key.encode(), value.encode()) for key, value in released["records"]]
