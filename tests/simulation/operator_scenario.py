@@ -198,16 +198,23 @@ class OperatorScenario(Scenario):
             self._give_vote(broker)
         if len(broker.refused_starts) > self._refused_before[broker]:
             self._stop(broker)
-            assert self._operator.replace_disk(broker), (
+            assert self._succeeds_soon(lambda: self._operator.replace_disk(broker)), (
                 f"a node starts if it has the files that the cluster needs: {broker} says {broker.failure}"
             )
             self._start(broker)
         elif damaged:
             self._stop(broker)
-            assert self._operator.delete_partitions(broker, damaged), (
+            assert self._succeeds_soon(lambda: self._operator.delete_partitions(broker, damaged)), (
                 f"a partition can be read if the cluster needs its files: {damaged} of {broker}"
             )
             self._start(broker)
+
+    def _succeeds_soon(self, repair: Callable[[], bool]) -> bool:
+        """The operator counts only applied metadata as safe, and followers apply that of a stop a moment later."""
+        if repair():
+            return True
+        self.world.run_for(1)
+        return repair()
 
 
 def _damaged_partitions(broker: SimulatedBroker) -> list[str]:
