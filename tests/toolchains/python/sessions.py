@@ -19,6 +19,8 @@ PRODUCER_SETTINGS = {
     "transactional.id": "transactional_id",
     "transaction.timeout.ms": "transaction_timeout_ms",
 }
+# Otherwise `send_offsets_to_transaction` can hang after a restart of any broker (librdkafka's issue 5511).
+SENDS_OFFSETS = {"connections.max.idle.ms": 5000, "topic.metadata.refresh.interval.ms": 1000}
 
 
 class Session:
@@ -29,11 +31,13 @@ class Session:
 
     def open(self, command):
         common = {"bootstrap.servers": command["bootstrap"], "log_level": 4}
+        if "," not in command["bootstrap"]:
+            common["metadata.recovery.strategy"] = "none"  # a consumer can hang while it bootstraps again
         if "subscribe" in command or "assign" in command:
             self.open_consumer(command, common)
         if "idempotent" in command:
             settings = {name: command[argument] for name, argument in PRODUCER_SETTINGS.items() if argument in command}
-            self.producer = Producer(common | settings)
+            self.producer = Producer(common | settings | (SENDS_OFFSETS if "subscribe" in command else {}))
         if "transactional_id" in command:
             self.producer.init_transactions(INIT_TIMEOUT_S)
 
