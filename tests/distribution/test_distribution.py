@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -15,9 +16,7 @@ from style.source_files import ROOT
 import millstream
 from millstream.protocol import IS_COMPILED
 
-BUILD_TIMEOUT_S = 400
-
-pytestmark = pytest.mark.timeout(600)
+BUILD_TIMEOUT_S = 110
 
 
 @pytest.fixture(scope="module")
@@ -28,7 +27,10 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def build_wheel(built: Path, environment: dict[str, str]) -> Path:
     """Build it from the source distribution, so that both are tested. Nothing is downloaded."""
-    command = [sys.executable, "-m", "build", "--no-isolation", "--outdir", str(built), str(ROOT)]
+    # From a copy, because setuptools works in the source directory, and several workers may build at once.
+    omitted = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "data", "cluster-data")
+    source = shutil.copytree(ROOT, built / "source", symlinks=True, ignore=omitted)
+    command = [sys.executable, "-m", "build", "--no-isolation", "--outdir", str(built), str(source)]
     outcome = subprocess.run(
         command, env={**os.environ, **environment}, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S
     )
@@ -121,7 +123,7 @@ def install(wheel: Path, environment: Path) -> None:
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", str(environment)], check=True)
     python = str(environment / "bin" / "python")
     pip = [sys.executable, "-m", "pip", "--python", python, "--disable-pip-version-check"]
-    subprocess.run([*pip, "install", "--quiet", "--no-deps", str(wheel)], check=True)
+    subprocess.run([*pip, "install", "--quiet", "--no-deps", "--no-compile", str(wheel)], check=True)
     [site_packages] = environment.glob("lib/python*/site-packages")
     # This does not include editable installations of the current environment.
     (site_packages / "dependencies.pth").write_text(sysconfig.get_paths()["purelib"] + "\n")

@@ -12,7 +12,7 @@ from support.waiting import wait_until
 
 from millstream.broker.tools.cli.app import run
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 TOPIC = "orders"
 TIMEOUT_S = 120.0
