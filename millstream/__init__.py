@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 __all__ = ["AsyncCluster", "Cluster", "ClusterError"]
 # scripts/write_docs.py copies it into the chart and the Dockerfile.
-__version__ = "0.7.0"
+__version__ = "0.8.0-dev"
 
 
 def __getattr__(name: str) -> object:
