@@ -1,0 +1,79 @@
+"""A leader that may be replaced at any moment loses no record of acks=1."""
+
+from __future__ import annotations
+
+import pytest
+from support.log.batches import batch
+
+from millstream.protocol.errors import ErrorCode
+
+
+def handing_over(node, **options):
+    """The node stops, and broker 2 lacks an acknowledged record."""
+    orders = node.create("orders", isr=[1, 2], **options)
+    assert orders.produce(batch(b"a"), acks=1).error is ErrorCode.NONE
+    node.ask_to_stop()
+    return orders
+
+
+def test_acks_1_is_refused_in_a_handover_while_too_few_replicas_are_in_sync(scripted_node):
+    orders = handing_over(scripted_node(), min_isr=3)
+
+    assert orders.produce(batch(b"b"), acks=1).error is ErrorCode.NOT_ENOUGH_REPLICAS
+    assert orders.stored() == [b"a"]
+
+
+def test_acks_1_waits_for_the_in_sync_replicas_in_a_handover(scripted_node):
+    orders = handing_over(scripted_node())
+
+    produced = orders.produce(batch(b"b"), acks=1)
+
+    assert produced.is_waiting
+    orders.follower(2, 2)
+    assert produced.error is ErrorCode.NONE
+
+
+def test_acks_1_waits_for_the_in_sync_replicas_when_the_handover_begins_during_the_fsync(scripted_node):
+    orders = scripted_node().create("orders")
+    orders.produce(batch(b"a"), acks=1)
+    orders.node.hold_syncs()
+    produced = orders.produce(batch(b"b"), acks=1)
+
+    orders.node.ask_to_stop()
+    orders.node.release_syncs()
+
+    assert produced.is_waiting
+
+
+def test_acks_1_waits_for_the_in_sync_replicas_when_the_leader_is_elected_during_a_handover(scripted_node):
+    node = handing_over(scripted_node()).node
+
+    assert node.create("payments").produce(batch(b"a"), acks=1).is_waiting
+
+
+@pytest.mark.parametrize("min_isr", [2, 3])
+def test_leader_asks_to_be_replaced_only_when_the_successor_has_all_acknowledged_records(scripted_node, min_isr):
+    orders = scripted_node().create("orders", isr=[1, 2], min_isr=min_isr)
+    follower = orders.follower(2)
+    orders.node.run(0.6)  # the partition becomes idle
+    orders.produce(batch(b"a"), acks=1)
+
+    orders.node.ask_to_stop()
+    orders.node.run(0.5)
+
+    assert not orders.node.image.brokers[1].in_controlled_shutdown
+    follower.acknowledge(1)
+    orders.node.run(0.5)
+    assert orders.node.image.brokers[1].in_controlled_shutdown
+
+
+def test_follower_that_does_not_copy_the_acknowledged_records_is_no_successor(scripted_node):
+    orders = scripted_node().create("orders")
+    orders.produce(batch(b"a"), acks=1)
+    orders.follower(2, 0)
+    orders.follower(3, 1)
+
+    orders.node.ask_to_stop()
+    orders.node.run(16)
+
+    assert {2, 3}.intersection(orders.assigned.isr) == {3}

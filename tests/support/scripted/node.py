@@ -1,0 +1,174 @@
+"""The node under test, its disk, and the decisions of its controller."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import ExitStack, closing, suppress
+
+from simulation.blocking import SYNCS
+from simulation.clients import Connection
+from simulation.clients.connection import Disconnected
+from simulation.cluster import CLIENT_PORT, CONTROLLER_PORT, SETTINGS, SimulatedCluster
+from simulation.internal_errors import InternalErrors
+from simulation.world import World
+
+from millstream.broker.metadata import RESOURCE_TOPIC, records
+from millstream.broker.metadata.features import SUPPORTED
+from millstream.protocol.messages.controller import BrokerHeartbeatRequest
+from support.scripted.partition import ScriptedPartition
+from support.scripted.peers import Leader
+from support.scripted.wire import Client
+
+PEER_IDS = (2, 3)
+# Enough for some round trips and syncs, and far below every timeout.
+SETTLE_S = 0.05
+HEARTBEAT_S = 1.0
+
+
+class ScriptedNode(ExitStack):
+    """Node 1, with default settings. Brokers 2 and 3 send heartbeats, and otherwise only what the test tells them.
+
+    They answer no probes, so the controller does not choose them as successors in a handover.
+    The node is its own controller, unless that `is_separate`. The end of the `with` block reports internal errors."""
+
+    def __init__(self, settings=None, *, is_separate=False):
+        super().__init__()
+        self.world = world = World(seed=1)
+        self.enter_context(InternalErrors(world))
+        self.callback(world.close)
+        self.callback(self._check_faults)
+        own = dict.fromkeys(SETTINGS) | (settings or {})
+        cluster = SimulatedCluster(
+            world,
+            controllers=int(is_separate),
+            voting_brokers=() if is_separate else [1],
+            own_settings={1: own, 4: own},
+        )
+        self._broker = cluster.brokers[1]
+        self._controller = cluster.controllers.get(4, self._broker)
+        self._clients = world.machine("clients").start_process()
+        self.leaders = {node_id: Leader(self, cluster.brokers[node_id].machine) for node_id in PEER_IDS}
+        self.broker_epochs = {}
+
+    def join(self):
+        if self._controller is not self._broker:
+            self._controller.start()
+        self.start()
+        self.register(*PEER_IDS)
+        self._clients.spawn(self._send_heartbeats())
+        return self
+
+    def _check_faults(self):
+        assert not self.world.faults, self.world.faults
+
+    # --- the process ---
+
+    def start(self):
+        self._broker.start()
+        self.world.run_until(lambda: self._broker.has_joined, within_s=30, what="the node has joined")
+        self.run()
+
+    def run(self, duration_s=SETTLE_S):
+        self.world.run_for(duration_s)
+
+    def ask_to_stop(self):
+        """Send SIGTERM, which begins a handover."""
+        self._broker.ask_to_stop()
+        self.run()
+
+    def kill(self):
+        self._broker.kill()
+        self._broker.machine.disk_delays.release()
+
+    def cut_power(self):
+        self._broker.power_loss()
+        self._broker.machine.disk_delays.release()
+
+    @property
+    def is_running(self):
+        return self._broker.is_running
+
+    # --- the disk ---
+
+    @property
+    def disk(self):
+        return self._broker.machine.disk
+
+    def hold_syncs(self, path_part="journal"):
+        """With "metadata", the node's own controller commits nothing."""
+        self._broker.machine.disk_delays.hang(SYNCS, path_part=path_part)
+
+    def release_syncs(self):
+        self._broker.machine.disk_delays.release()
+        self.run()
+
+    def finish_one_sync(self, path_part="journal"):
+        """End the sync that is held, and hold the next."""
+        self._broker.machine.disk_delays.release()
+        self.run(0)
+        self.hold_syncs(path_part)
+        self.run()
+
+    def stored(self, topic):
+        return self._broker.records(topic, 0)
+
+    # --- the network ---
+
+    def connect(self):
+        return Client(self._clients, (self._broker.machine.name, CLIENT_PORT))
+
+    def send(self, request, version, select=lambda response: response):
+        """Each request has a connection of its own, so that it waits for no other."""
+        call = self.connect().send(request, version, select)
+        self.run()
+        return call
+
+    def lose_controller(self):
+        assert self._controller is not self._broker
+        self.world.network.cut(self._broker.machine.name, self._controller.machine.name)
+
+    # --- the controller ---
+
+    @property
+    def image(self):
+        return self._controller.image
+
+    def decide(self, *changes):
+        """Commit metadata records, as if the controller had decided so."""
+        controller = self._controller
+        controller.process.loop.call_soon(controller.node._metadata_services.controller.proposals.submit, changes)
+        self.run()
+
+    def register(self, *node_ids, fenced=False):
+        """Register a new run of these brokers."""
+        epoch = self.image.metadata_offset + 1
+        self.broker_epochs |= dict.fromkeys(node_ids, epoch)
+        self.decide(*(_registration(node_id, epoch, fenced) for node_id in node_ids))
+
+    def create(self, topic, *, leader=1, replicas=(1, 2, 3), isr=None, min_isr=2, configs=None):
+        """Returns the only partition of a new topic."""
+        topic_id = bytes([128 + self.image.metadata_offset]) * 16
+        configs = {"min.insync.replicas": min_isr, **(configs or {})}
+        self.decide(
+            records.TopicRecord(topic, topic_id),
+            records.PartitionRecord(topic_id, 0, list(replicas), list(isr or replicas), leader),
+            *(records.ConfigRecord(RESOURCE_TOPIC, topic, key, str(value)) for key, value in configs.items()),
+        )
+        return ScriptedPartition(self, topic, topic_id)
+
+    async def _send_heartbeats(self):
+        address = self._controller.machine.name, CONTROLLER_PORT
+        while True:
+            with suppress(Disconnected), closing(await Connection.open(address, "test", 0)) as link:
+                for node_id, epoch in self.broker_epochs.items():
+                    request = BrokerHeartbeatRequest(broker_id=node_id, broker_epoch=epoch)
+                    await link.call(request, version=1, within_s=HEARTBEAT_S)
+            await asyncio.sleep(HEARTBEAT_S)
+
+
+def _registration(node_id, epoch, fenced):
+    endpoint = records.BrokerEndpoint("PLAINTEXT", f"node-{node_id}", CLIENT_PORT)
+    incarnation_id = bytes([node_id, epoch]) * 8
+    return records.BrokerRegistrationRecord(
+        node_id, epoch, incarnation_id, [endpoint], fenced=fenced, features=dict(SUPPORTED)
+    )
