@@ -141,15 +141,16 @@ def _move_start(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord
 def _trim(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
     """Decide on TRIM: drop the remote records from `request.offset` on.
 
-    After an unclean election, these records differ from the new leader's log."""
+    These records differ from the leader's newer ones, or from those of a mirror's source."""
     end = request.offset
-    if end >= log.end_offset:
+    if end >= log.next_offset:
         return []
     records = _delete(request, [segment for segment in log.segments if segment.start_offset >= end])
+    records += _delete(request, log.copying)
     for segment in log.segments:
         if segment.start_offset < end < segment.end_offset:
             records.append(_with_state(request, shortened(segment, end), RemoteState.COPIED))
-    return [*records, _offsets(request, min(log.log_start_offset, end), end)]
+    return [*records, _offsets(request, min(log.log_start_offset, end), min(log.end_offset, end))]
 
 
 def shortened(segment: RemoteSegment, end_offset: int) -> RemoteSegment:

@@ -81,6 +81,15 @@ class RemoteLog(msgspec.Struct, frozen=True):
             return None
         return max(self.segments[0].start_offset, self.log_start_offset)
 
+    @property
+    def next_offset(self) -> int:
+        """The offsets below this one were used, by records that were uploaded or deleted."""
+        return max(self.end_offset, self.log_start_offset)
+
+    @property
+    def readable(self) -> tuple[RemoteSegment, ...]:
+        return tuple(segment for segment in self.segments if segment.end_offset > self.log_start_offset)
+
     def find(self, offset: int) -> RemoteSegment | None:
         """Returns the segment from which the record at `offset` can be read."""
         start_offset = self.start_offset

@@ -20,6 +20,7 @@ from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.table import PartitionTable
 from millstream.broker.partition.truncation import require_accepted, restart_at, truncate_to_leader
 from millstream.broker.partition.truncation_queue import TruncationQueue, truncate_now
+from millstream.broker.partition.whole_log import WholeLog
 
 __all__ = [
     "HIGH_WATERMARKS",
@@ -41,6 +42,7 @@ __all__ = [
     "ReplicaFiles",
     "TieredStorage",
     "TruncationQueue",
+    "WholeLog",
     "high_watermarks_of",
     "incomplete_partitions",
     "require_accepted",

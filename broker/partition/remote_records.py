@@ -84,6 +84,10 @@ class TieredStorage(Protocol):
         """Retention may delete local segments up to this offset. None if the partition is not tiered."""
         ...
 
+    async def truncate(self, partition: Partition, offset: int) -> None:
+        """Give up the remote records from `offset` on, as the leader. Raises KafkaError."""
+        ...
+
     async def delete_records_before(self, partition: Partition, offset: int) -> bool:
         """Delete the local and remote records before `offset`. Returns False if the partition is not tiered.
 

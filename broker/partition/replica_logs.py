@@ -104,7 +104,7 @@ class ReplicaLogs:
                 log.catch_up_source.begin_catch_up(assigned.leader)
             if is_missing and len(assigned.replicas) == 1 and remote_log is not None:
                 # Continue after the records in object storage. Otherwise, new records would replace them.
-                log.truncate_fully_and_start_at(remote_log.end_offset)
+                log.truncate_fully_and_start_at(remote_log.next_offset)
             if creation_id is not None:
                 self._name_directory(key)
             elif is_missing:

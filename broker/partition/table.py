@@ -49,6 +49,8 @@ OnLeadership = Callable[[Partition, int | None], None]
 # Called when a partition's role, leader or leader epoch changed, when it was removed, and when it began or
 # ceased to be mirrored.
 OnRole = Callable[[Partition], None]
+# Whether an elected replica is ready to lead. If not, it has no role until `truncation_finished`.
+PrepareLeader = Callable[[Partition, PartitionImage], bool]
 # Whether this node may lead a partition of the topic with this id, although no controller answers.
 HasLease = Callable[[bytes, PartitionImage], bool]
 
@@ -117,6 +119,7 @@ class PartitionTable:
         self.by_encoded_topic: dict[bytes, dict[int, Partition]] = {}
         self._on_leadership: list[OnLeadership] = []
         self._on_role: list[OnRole] = []
+        self._prepare_leader: PrepareLeader = lambda partition, assigned: True
         self._on_write_failed: list[Callable[[Partition, StorageError], None]] = []
         self._on_isr_change: list[Callable[[Partition], None]] = []
         # Whether this node has given up all leadership, for example because it has failed. It then leads nothing,
@@ -183,6 +186,9 @@ class PartitionTable:
 
     def on_role(self, callback: OnRole) -> None:
         self._on_role.append(callback)
+
+    def before_leading(self, prepare: PrepareLeader) -> None:
+        self._prepare_leader = prepare
 
     def on_write_failed(self, callback: Callable[[Partition, StorageError], None]) -> None:
         self._on_write_failed.append(callback)
@@ -421,7 +427,7 @@ class PartitionTable:
         former_epoch, was_leader = partition.leader_epoch, partition.is_leader
         leads = assigned.leader == self.node_id
         has_left = self._is_shutting_down and self.node_id not in assigned.isr
-        if leads and self._may_lead(partition, assigned):
+        if leads and self._may_lead(partition, assigned) and (was_leader or self._prepare_leader(partition, assigned)):
             partition.lead(assigned, is_provisional=self._is_provisional)
         elif leads or assigned.leader == NO_LEADER or (has_left and was_leader):
             partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)

@@ -97,7 +97,7 @@ def test_leader_that_was_replaced_during_a_copy_does_no_harm() -> None:
 
 
 @pytest.mark.exhaustive
-def test_copies_are_replaced_where_they_differ_from_the_log_of_an_unclean_leader() -> None:
+def test_unclean_leader_continues_after_the_uploaded_records() -> None:
     cluster = start(replicas=2, settings={"unclean.leader.election.enable": "true", "replica.lag.time.max.ms": "1000"})
     world, former = cluster.world, leader_of(cluster)
     write(cluster, 0, 4)
@@ -107,16 +107,17 @@ def test_copies_are_replaced_where_they_differ_from_the_log_of_an_unclean_leader
     write(cluster, 4, 12)
     assert isr(former) == (former.node_id,)
     world.run_until(lambda: copies(former).end_offset >= 10, within_s=60, what="the segments are copied")
-    kept = keys(lagging)
-    assert len(kept) < 10
+    assert lagging.table.find(TOPIC, 0).log.log_end_offset < 10
     former.kill()
     world.run_until(lambda: lagging.leads(TOPIC, 0), within_s=60, what="the follower leads")
+    kept = [b"%d" % number for number in range(copies(lagging).end_offset)]
+    assert len(kept) >= 10
 
     write(cluster, 12, 20)
     world.network.open_port(lagging.machine.name, former.machine.name, CLIENT_PORT)
     former.start()
     world.poll_until(cluster.is_quiet, within_s=60, what="the replicas agree")
-    world.poll_until(lambda: copies(lagging).end_offset >= 10, within_s=60, what="the segments are copied again")
+    world.poll_until(lambda: copies(lagging).end_offset >= 15, within_s=60, what="the new segments are copied")
     world.poll_until(lambda: store_has_only_copies(cluster), within_s=60, what="the other copies are deleted")
     for broker in (former, lagging):
         assert keys(broker) == kept + [b"%d" % number for number in range(12, 20)]

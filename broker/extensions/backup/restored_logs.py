@@ -14,8 +14,8 @@ from typing import TypeVar
 from millstream.broker.coordination import batches
 from millstream.broker.extensions.backup.manifest import JOURNAL
 from millstream.broker.log import CREATION_ID_END, AppendOrigin, LogManager, PartitionLog, TopicIdPartition
-from millstream.broker.metadata import MetadataImage, PartitionChangeRecord, PartitionImage, has_files
-from millstream.broker.partition import HighWatermarkCheckpoint
+from millstream.broker.metadata import EMPTY_REMOTE_LOG, MetadataImage, PartitionChangeRecord, PartitionImage, has_files
+from millstream.broker.partition import HighWatermarkCheckpoint, WholeLog
 from millstream.protocol.records import BatchHeader, iterate_batches
 from millstream.wal import Journal, OsFilesystem, replace_journal
 
@@ -69,12 +69,12 @@ class RestoredLogs:
         topic = self.image.topics_by_id.get(topic_id)
         if topic is None or not 0 <= index < len(topic.partitions) or self.image.mirror_of(topic_id, index):
             return None
+        remote_log = self.image.remote_logs.get((topic_id, index), EMPTY_REMOTE_LOG)
         if (log := self.leading.get((topic_id, index))) is not None:
-            return log.log_end_offset
+            return WholeLog(log, remote_log).end_offset
         if len(topic.partitions[index].replicas) > 1:
             return None
-        copies = self.image.remote_logs.get((topic_id, index))
-        return 0 if copies is None else copies.end_offset
+        return remote_log.next_offset
 
     def cut_followers(self) -> None:
         """Truncate all replicas to their leader's end, so that none has records at the offsets of later appends."""

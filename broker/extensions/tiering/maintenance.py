@@ -7,7 +7,6 @@ topics.
 from __future__ import annotations
 
 import logging
-from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import chain, islice
@@ -24,8 +23,9 @@ from millstream.broker.extensions.tiering.object_store import (
 )
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.extensions.tiering.uploader import Uploader
-from millstream.broker.log import LeaderEpochs, PartitionLog, SegmentSource, awaited, dated_segment
+from millstream.broker.log import PartitionLog, SegmentSource, awaited, dated_segment
 from millstream.broker.metadata import MetadataPublisher, RemoteChange, RemoteLog, RemoteSegment
+from millstream.broker.partition import WholeLog
 from millstream.broker.platform.clock import Dated, ExpiryClock
 from millstream.protocol.errors import KafkaError
 
@@ -90,12 +90,12 @@ class RemoteLogMaintenance:
             return partial(self._delete, remote_log.deleting[:DELETED_AT_ONCE])
         if not log.config.remote_storage_enable:
             return partial(requests.send, leadership, RemoteChange.DISCARD) if remote_log.end_offset else None
-        shared = shared_end_offset(
-            remote_log, log.leader_epochs, log_start_offset=log.log_start_offset, log_end_offset=log.log_end_offset
-        )
+        shared = WholeLog(log, remote_log).shared_end_offset
         if shared < remote_log.end_offset:
             return partial(self._trim, remote_log, shared)
-        if remote_log.segments and log.log_start_offset > remote_log.end_offset:
+        is_frozen = log.config.remote_log_copy_disable and not partition.mirror
+        if is_frozen and remote_log.segments and log.log_start_offset > remote_log.end_offset:
+            # Without uploads, the local log has the total retention. So records after the remote ones have expired.
             return partial(requests.send, leadership, RemoteChange.MOVE_START, offset=log.log_start_offset)
         expired = expired_remote_segments(log, remote_log, self._clock.expiry_ms(), self._clock.dated)
         if expired:
@@ -202,46 +202,6 @@ def _size_bytes(log: PartitionLog, remote_log: RemoteLog) -> int:
             if log.segment_end_offset(index) > remote_log.end_offset
         ]
     )
-
-
-# Compares the log of a replica with the remote segments of its partition.
-#
-# After an unclean election (KIP-106), the new leader may lack records that its predecessor had copied, and then write
-# others at the same offsets. Leader epochs show where the two histories part, as they do between replicas (KIP-101).
-
-
-def shared_end_offset(
-    remote_log: RemoteLog, leader_epochs: LeaderEpochs, *, log_start_offset: int, log_end_offset: int
-) -> int:
-    """Returns the exclusive offset up to which the remote segments have the same records as a log.
-
-    `leader_epochs` are those of the log. Usually the result is `remote_log.end_offset`. Records before the start of the
-    log count as shared."""
-    end_offset = remote_log.end_offset
-    if not remote_log.segments or end_offset <= log_start_offset:
-        return end_offset
-    entries = leader_epochs.entries
-    end_offset = min(end_offset, log_end_offset)
-    while end_offset > max(log_start_offset, remote_log.segments[0].start_offset):
-        epoch, first_offset = _epoch_at(entries, end_offset - 1)
-        remote_epoch, first_remote_offset = _epoch_at(_remote_epochs(remote_log, end_offset - 1), end_offset - 1)
-        if epoch == remote_epoch:
-            break
-        # The local log and the remote segments have different epochs here. So their records differ at least from the
-        # later of the two epochs' first offsets. Continue the comparison before that offset.
-        end_offset = max(first_offset, first_remote_offset)
-    return end_offset
-
-
-def _remote_epochs(remote_log: RemoteLog, offset: int) -> Sequence[tuple[int, int]]:
-    index = bisect_right(remote_log.segments, offset, key=lambda segment: segment.start_offset) - 1
-    return remote_log.segments[index].epochs
-
-
-def _epoch_at(epochs: Sequence[tuple[int, int]], offset: int) -> tuple[int, int]:
-    """Returns the epoch in which `offset` was written, and its first offset."""
-    index = bisect_right(epochs, offset, key=lambda entry: entry[1]) - 1
-    return epochs[index] if index >= 0 else (-1, 0)
 
 
 # Deletes the objects of deleted topics. The active broker with the lowest id does this for the cluster.

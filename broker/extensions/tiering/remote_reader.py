@@ -31,7 +31,7 @@ from millstream.broker.log import (
     replay_batches,
 )
 from millstream.broker.metadata import RemoteLog, RemoteSegment
-from millstream.broker.partition import IsolationLevel, Partition
+from millstream.broker.partition import IsolationLevel, Partition, WholeLog
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import iterate_batches, read_records
@@ -95,18 +95,12 @@ class RemoteReader:
 
     def leader_epochs(self, partition: Partition) -> LeaderEpochs:
         """The leader epochs of the whole partition. The log on this disk has only those of its own records."""
-        local = partition.log.leader_epochs
-        start_offset = partition.log.log_start_offset
-        epochs = LeaderEpochs()
-        for segment in _readable(self._log_of(partition)):
-            for epoch, first_offset in segment.epochs:
-                if first_offset < start_offset:
-                    epochs.assign(epoch, first_offset)
-        if not epochs.entries:
-            return local
-        for epoch, first_offset in local.entries:
-            epochs.assign(epoch, first_offset)
-        return epochs
+        return WholeLog(partition.log, self._log_of(partition)).leader_epochs
+
+    async def check(self, partition: Partition, segment: RemoteSegment) -> None:
+        """Raises KafkaError unless consumers can read a remote segment."""
+        with self._errors_for_clients(partition, segment.end_offset - 1):
+            await self._objects.check(self._segment_objects(partition, segment))
 
     # --- records -------------------------------------------------------------------------------------------------
 
@@ -204,7 +198,7 @@ class RemoteReader:
         """Returns the first remote record whose timestamp is at least `timestamp`."""
         log = self._log_of(partition)
         with self._errors_for_clients(partition, log.start_offset or 0):
-            for segment in _readable(log):
+            for segment in log.readable:
                 if segment.max_timestamp >= timestamp:
                     start_offset = max(segment.start_offset, log.log_start_offset)
                     found = await self._first_at_or_after(
@@ -216,7 +210,7 @@ class RemoteReader:
 
     async def offset_of_max_timestamp(self, partition: Partition) -> TimestampOffset | None:
         """Returns the first remote record with the largest timestamp."""
-        for newest in sorted({segment.max_timestamp for segment in _readable(self._log_of(partition))}, reverse=True):
+        for newest in sorted({segment.max_timestamp for segment in self._log_of(partition).readable}, reverse=True):
             # An unclean election may have cut off the record that had a segment's `max_timestamp`. If no record is
             # found, try the next lower `max_timestamp`.
             found = None if newest < 0 else await self.offset_for_timestamp(partition, newest)
@@ -276,12 +270,6 @@ class RemoteReader:
                 logger.error("%s", problem)
             code = ErrorCode.CORRUPT_MESSAGE if isinstance(error, CorruptionError) else ErrorCode.KAFKA_STORAGE_ERROR
             raise KafkaError(code, problem) from error
-
-
-def _readable(log: RemoteLog) -> tuple[RemoteSegment, ...]:
-    if log.start_offset is None:
-        return ()
-    return tuple(segment for segment in log.segments if segment.end_offset > log.log_start_offset)
 
 
 # A replica whose local log starts after the remote records needs their leader epochs and producer state.

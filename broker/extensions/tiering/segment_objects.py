@@ -144,6 +144,21 @@ class SegmentObjectReader:
 
         return await self._request(remote.log_path, download)
 
+    async def check(self, remote: SegmentObjects) -> None:
+        """Make the requests of a consumer that seeks to the end of a segment, past the caches."""
+        indexes = await self._load_indexes(remote)
+        path, segment = remote.log_path, remote.segment
+        position = indexes.position_before(segment.end_offset - 1)
+        end = min(position + SCAN_BYTES, segment.size_bytes)
+        if position < end:
+            _, header = next(_headers(memoryview(await self._download(path, position, end)), remote, position))
+            # A store that ignores the start of a range returns the first batch.
+            is_first = header.base_offset == segment.base_offset
+            if (position and is_first) or not segment.base_offset <= header.base_offset < segment.end_offset:
+                raise CorruptionError(f"{path} has offset {header.base_offset} at byte {position}, unlike its index")
+        if end < segment.size_bytes:
+            await self._download(path, segment.size_bytes - 1, segment.size_bytes)
+
     async def read(
         self,
         remote: SegmentObjects,

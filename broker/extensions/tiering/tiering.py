@@ -15,8 +15,9 @@ from random import Random
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.load_limit import LoadLimit
-from millstream.broker.extensions.tiering.maintenance import DeletedTopics, RemoteLogMaintenance, shared_end_offset
+from millstream.broker.extensions.tiering.maintenance import DeletedTopics, RemoteLogMaintenance
 from millstream.broker.extensions.tiering.object_store import LOG, ObjectStore, ObjectStoreError, object_key
+from millstream.broker.extensions.tiering.outdated_leaders import OutdatedLeaders
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.extensions.tiering.remote_reader import RemoteReader
 from millstream.broker.extensions.tiering.uploader import Uploader, is_tiered
@@ -31,7 +32,7 @@ from millstream.broker.metadata import (
     RemoteLog,
     finalized,
 )
-from millstream.broker.partition import Partition, PartitionTable
+from millstream.broker.partition import Partition, PartitionTable, WholeLog
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.protocol.errors import KafkaError
@@ -79,6 +80,10 @@ class Tiering:
         # Whether the store was seen to have the remote segments that the metadata list. Until then, nothing is uploaded
         # or deleted locally, because the store may be a folder that is not mounted.
         self._has_remote_segments = False
+        self._outdated = OutdatedLeaders(
+            self.reader, publisher=publisher, partitions=partitions, whole_log_of=self._whole_log_of
+        )
+        partitions.before_leading(self._outdated.prepare)
         partitions.on_role(self._role_changed)
         publisher.subscribe(self._metadata_updated)
 
@@ -95,12 +100,17 @@ class Tiering:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+        await self._outdated.stop()
         await self.reader.close()
 
     # --- partitions --------------------------------------------------------------------------------------------
 
     def remote_log_of(self, partition: Partition) -> RemoteLog:
         return self._publisher.image.remote_logs.get((partition.topic_id, partition.index), EMPTY_REMOTE_LOG)
+
+    def _whole_log_of(self, partition: Partition) -> WholeLog:
+        """Unlike `partition.whole`, this is also current while a metadata update is being applied."""
+        return WholeLog(partition.log, self.remote_log_of(partition))
 
     def remote_end_offset(self, partition: Partition) -> int | None:
         """The offset up to which the local records are also in object storage. None if the partition is not tiered.
@@ -110,13 +120,12 @@ class Tiering:
             return None
         if not self._has_remote_segments:
             return 0
-        log = partition.log
-        return shared_end_offset(
-            self.remote_log_of(partition),
-            log.leader_epochs,
-            log_start_offset=log.log_start_offset,
-            log_end_offset=log.log_end_offset,
-        )
+        return self._whole_log_of(partition).shared_end_offset
+
+    async def truncate(self, partition: Partition, offset: int) -> None:
+        """Give up the remote records from `offset` on, as the leader. Raises KafkaError."""
+        if self.remote_log_of(partition) is not EMPTY_REMOTE_LOG:
+            await self._requests.send(Leadership(partition, partition.leader_epoch), RemoteChange.TRIM, offset=offset)
 
     async def delete_records_before(self, partition: Partition, offset: int) -> bool:
         """Delete the local and remote records before `offset`. Returns False if the partition is not tiered.
@@ -151,7 +160,7 @@ class Tiering:
                 self._apply(partition, remote_log)
 
     def _apply(self, partition: Partition, remote_log: RemoteLog) -> None:
-        partition.remote_range_changed(remote_log.start_offset, remote_log.end_offset)
+        partition.remote_log_changed(remote_log)
         partition.delete_below(remote_log.log_start_offset)
 
     # --- work --------------------------------------------------------------------------------------------------

@@ -141,6 +141,14 @@ class Uploader:
         if not await check_segment(source.log, source.segment) or source.segment.damage:
             return
         start_offset = max(remote_log.end_offset, source.base_offset, leadership.partition.log.log_start_offset)
+        if remote_log.segments and start_offset > remote_log.end_offset:
+            logger.error(
+                "%s: the offsets %d to %d are neither on this disk nor known in the object store; consumers skip them",
+                leadership.partition,
+                remote_log.end_offset,
+                start_offset - 1,
+            )
+            start_offset = remote_log.end_offset
         segment = RemoteSegment(
             segment_id=self._rng.randbytes(16),
             leader_epoch=leadership.leader_epoch,

@@ -39,7 +39,7 @@ class TieredWorld(StateWorld):
         self.partition_of_topic = self.copied.partition
         self.partition_of_topic.lead(single_replica_partition())
         self.copied.log.advance_log_start(self.copied.copies.end_offset)
-        self.partition_of_topic.remote_range_changed(0, self.copied.copies.end_offset)
+        self.partition_of_topic.remote_log_changed(self.copied.copies)
         no_queues: Any = None
         self.share_partitions = SharePartitionTable(
             self.client,

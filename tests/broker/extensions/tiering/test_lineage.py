@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.extensions.tiering.maintenance import shared_end_offset
 from millstream.broker.log import LeaderEpochs
 from millstream.broker.metadata import RemoteLog, RemoteSegment
+from millstream.broker.partition.whole_log import shared_end_offset
 
 
 def segment(start: int, end: int, *epochs: tuple[int, int]) -> RemoteSegment:
