@@ -6,6 +6,19 @@ from typing import Annotated
 
 import typer
 
+
+def _warn_of_topic_from_environment(context: typer.Context, topic: str | None) -> str | None:
+    """Many applications set KAFKA_TOPIC for themselves, so the user may not mean that topic."""
+    source = context.get_parameter_source("topic")
+    if source is not None and source.name == "ENVIRONMENT":
+        typer.echo(
+            f"millstream: warning: the variable KAFKA_TOPIC selects topic {topic!r}, whose consumers get any test "
+            "records written to it. Unset the variable for a temporary topic, or give --topic",
+            err=True,
+        )
+    return topic
+
+
 BootstrapServers = Annotated[
     str,
     typer.Option(
@@ -32,6 +45,7 @@ Topic = Annotated[
         "--topic",
         "-t",
         envvar="KAFKA_TOPIC",
+        callback=_warn_of_topic_from_environment,
         help="Topic to write to or to read. It is kept. Default: a temporary one.",
     ),
 ]
@@ -235,7 +249,7 @@ def bench(
 ) -> None:
     """Measure the throughput and latency of a Kafka-compatible broker, and check for lost records.
 
-    Without --topic, it creates a topic on all brokers, and removes it at the end.
+    Without --topic or the variable KAFKA_TOPIC, it creates a topic on all brokers, and removes it at the end.
 
     \b
     Examples:
