@@ -21,7 +21,8 @@ from typing import Annotated, Any
 import typer
 
 from laboratory import results
-from laboratory.noise import IN_MEMORY, filesystem_of
+from laboratory.builds import BUILD_HELP, python_of
+from laboratory.noise import exit_unless_on_disk, filesystem_of
 from laboratory.peer import KAFKA_VERSION, java_version, why_no_peer
 from laboratory.performance_page import (
     missing,
@@ -65,9 +66,7 @@ say = partial(print, flush=True)
 def main(
     against: Annotated[str, typer.Option(help="kafka, or none to measure only Millstream.")] = "kafka",
     only: Annotated[list[str] | None, typer.Option(help="The name of a scenario. Can be repeated.")] = None,
-    baseline: Annotated[
-        str, typer.Option(metavar="PYTHON", help="Also measure the Millstream that this Python has installed.")
-    ] = "",
+    baseline: Annotated[str, typer.Option(metavar="BUILD", help=f"Also measure another Millstream. {BUILD_HELP}")] = "",
     rounds: Annotated[int, typer.Option(min=1, help="How often each side gets each load; `event` 3 × as often.")] = 3,
     seconds: Annotated[int, typer.Option(min=2, help="How long a load is measured; some have a minimum.")] = 3,
     list_only: Annotated[bool, typer.Option("--list", help="List the scenarios, and exit.")] = False,
@@ -94,8 +93,10 @@ def main(
         scenarios, write = [each for each in scenarios if not each.needs_java], False
     elif reason := why_no_peer():
         sys.exit(f"Cannot start Apache Kafka: {reason}. Use --against none to measure only Millstream.")
-    if filesystem_of(tempfile.gettempdir()) in IN_MEMORY:
-        sys.exit(f"{tempfile.gettempdir()} is in memory, where a sync costs nothing. Set TMPDIR to a disk.")
+    exit_unless_on_disk()
+    if baseline:
+        baseline = python_of(baseline)
+        say("Long turns compare the p99 and disks. For rates and CPU time, `scripts/bench compare` is more precise.")
     sides = [name for name, side in SIDES.items() if side.broker not in left_out]
     suite = Suite(sides=sides, rounds=rounds, duration_s=seconds, say=say, baseline=baseline)
     about, has_failed = {**machine(), "rounds": rounds, "duration_s": seconds}, False
@@ -118,8 +119,9 @@ def print_ratios(scenario: Scenario, found: results.Rounds) -> None:
     latencies = {name: title for name, title in results.LATENCIES.items() if name in found["durable"][0]}
     for ours, theirs in COMPARISONS:
         for metric, title in {scenario.metric: results.UNITS[scenario.metric][0], **latencies}.items():
-            if text := results.ratio_text(results.ratios(found, ours, theirs, metric)):
-                say(f"{scenario.name:<14}{ours} beside {theirs}, {title}: {text}")
+            if ratios := results.ratios(found, ours, theirs, metric):
+                remark = ", which includes 1" if results.includes_1(ratios) else ""
+                say(f"{scenario.name:<14}{ours} beside {theirs}, {title}: {results.ratio_text(ratios)}{remark}")
 
 
 def write_pages() -> None:

@@ -1,4 +1,4 @@
-"""The loads of the benchmark suite. Each takes a turn, checks the records, and returns figures or raises BenchError."""
+"""The loads of the benchmark suite. Each checks its records at the end, and raises BenchError if they are wrong."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import time
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from typing import Any
 
 import confluent_kafka
@@ -20,7 +20,7 @@ import confluent_kafka
 from laboratory.cluster_servers import NODES, ClusterServers
 from laboratory.peer import java_command
 from laboratory.servers import UnderTest
-from laboratory.turn import Figures, Turn, require_all_records
+from laboratory.turn import Figures, RunLoad, Turn, require_all_records
 from millstream.broker.client.configs import Alterations, ResourceType, alter_configs
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.tools.bench.cluster import BenchError, new_client, topic_offsets
@@ -29,7 +29,10 @@ from millstream.broker.tools.bench.load import Second
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.payload import EVENTS_MAX
 from millstream.broker.tools.bench.results import BenchResult, SilentObserver
-from millstream.broker.tools.bench.run import client_for, prepare_topic, run_benchmark
+from millstream.broker.tools.bench.run import client_for, prepare_producers, prepare_topic, read_accounts, run_benchmark
+from millstream.broker.tools.bench.verify import verify
+from millstream.broker.tools.bench.window import Tally, Window
+from millstream.broker.tools.bench.worker import RawProducer
 from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.records import Record
@@ -61,6 +64,29 @@ def _produce(turn: Turn, meter: Meter, fields: dict[str, Any]) -> Figures:
         "records_per_cpu_s": meter.records_per_cpu_s(),
         "stored_bytes_per_s": stored_bytes * result.throughput_msg_per_sec,
     }
+
+
+@contextmanager
+def connected_producers(turn: Turn, **fields: Any) -> Iterator[RunLoad]:
+    """The producers of `millstream bench` with these options, for short turns. An operation is a request."""
+    options = turn.options(**fields)
+    tallies: list[Tally] = []
+
+    def run(duration_s: float) -> int:
+        tallies.clear()
+        producer.loop.run(Window(time.monotonic_ns(), 0.0, duration_s))
+        if producer.loop.errors:
+            raise BenchError(f"requests failed: {producer.loop.errors}")
+        return sum(tally.done for tally in tallies)
+
+    with closing(client_for(options)) as client:
+        prepare_topic(client, options)
+        prepared = prepare_producers(client, options, SilentObserver())
+        [spec] = prepared.specs
+        with closing(RawProducer(spec, tallies.append)) as producer:
+            yield run
+        accounts = read_accounts([producer.result()], acks=options.acks)
+        require_all_records(verify(client, turn.topic, accounts, prepared.start_offsets, options.records_per_request))
 
 
 def produce_steadily(turn: Turn, *, mb_per_s: int, records_per_batch: int) -> Figures:

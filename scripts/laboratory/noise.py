@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import resource
+import sys
+import tempfile
 import time
 from collections.abc import Callable
 
@@ -35,6 +37,12 @@ class NoiseMeter:
 
     def _others_s(self) -> float:
         return _busy_s() - _kernel_threads_s() - _ours_s() - self._brokers_cpu_s()
+
+
+def exit_unless_on_disk() -> None:
+    """The brokers keep their data in the temporary directory."""
+    if filesystem_of(tempfile.gettempdir()) in IN_MEMORY:
+        sys.exit(f"{tempfile.gettempdir()} is in memory, where a sync costs nothing. Set TMPDIR to a disk.")
 
 
 def filesystem_of(path: str) -> str:

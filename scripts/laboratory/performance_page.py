@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from laboratory.noise import NOISY_CORES
-from laboratory.results import LATENCIES, Rounds, median, ratio_text, ratios, value_text
+from laboratory.results import LATENCIES, Rounds, includes_1, median, ratio_text, ratios, value_text
 from laboratory.scenarios import (
     ALL_SCENARIOS,
     APPLICATION_SCENARIOS,
@@ -33,6 +33,8 @@ _README_LOADS = {
     "transactions": "16 applications: transactions",
     "java": "Java's producer with its default settings",
     "batches": "batches of 40 events for 8 partitions",
+    "volume-50": "50 MB/s on a cloud volume of 125 MB/s",
+    "volume-90": "90 MB/s on the same volume",
 }
 # The rows of the first table.
 _LOADS = [scenario for scenario in SCENARIOS if scenario.name not in _OPERATIONS]
@@ -84,11 +86,13 @@ def _speed(files_by_load: Mapping[str, Stored]) -> str:
         if stored is None or "kafka" not in (rounds := stored["scenarios"][name]):
             continue
         [rate] = [each.metric for each in ALL_SCENARIOS if each.name == name]
+        if rate in LATENCIES:  # a load with a fixed rate
+            rate = "stored_bytes_per_s"
         sides, metrics = ("durable", "kafka"), (rate, "p99_us")
         figures = [value_text(median(rounds, side, each), each) for side in sides for each in metrics]
         rows.append([title, *figures, ratio_text(ratios(rounds, *sides, rate))])
         runs["on {date} with commit {commit}".format(**stored["about"])] = True
-    titles = ["load", "Millstream", "p99", "Kafka as shipped", "p99", "ratio of rates"]
+    titles = ["load", "Millstream", "Millstream's p99", "Kafka as shipped", "Kafka's p99", "ratio of rates"]
     return f"{_table(titles, rows)}\nMeasured {', and '.join(runs)}.\n"
 
 
@@ -152,30 +156,40 @@ def _row_for_each_metric(stored: Stored, scenarios: Sequence[Scenario], names: M
             title, *cells = _beside_kafka(replace(scenario, metric=metric), rounds)
             rows.append(["" if number else title, names[metric], *cells])
     count = "one round" if stored["about"]["rounds"] == 1 else "{rounds} rounds"
-    measured = "\nMeasured on {date} with commit {commit}, in " + count + ", on {cores} cores ({cpu}).\n"
-    return _table(["load", "", "Millstream", "Kafka as shipped", "ratio"], rows) + measured.format(**stored["about"])
+    measured = "\nMeasured on {date} with commit {commit}, in " + count + ", on {cores} cores ({cpu}).{noise}\n"
+    table = _table(["load", "", "Millstream", "Kafka as shipped", "ratio"], rows)
+    return table + measured.format(noise=_noise(stored), **stored["about"])
 
 
 def _beside_kafka(scenario: Scenario, rounds: Rounds) -> list[str]:
     metric = scenario.metric
-    others = max(statistics.median(figures["others_cores"] for figures in turns) for turns in rounds.values())
-    remark = f" (other programs used {others:.1f} cores)" if others > NOISY_CORES else ""
-    title = f"`{scenario.name}`: {scenario.title}{remark}"
+    title = f"`{scenario.name}`: {scenario.title}"
     if "kafka" not in rounds:
         return [title, value_text(median(rounds, "durable", metric), metric), "not measured", ""]
+    found = ratios(rounds, "durable", "kafka", metric)
     return [
         title,
         *(value_text(median(rounds, side, metric), metric) for side in ("durable", "kafka")),
-        f"**{ratio_text(ratios(rounds, 'durable', 'kafka', metric))}**",
+        ratio_text(found) if includes_1(found) else f"**{ratio_text(found)}**",
     ]
+
+
+def _noise(stored: Stored) -> str:
+    """A sentence for each load that other programs have disturbed."""
+    text = ""
+    for name, rounds in stored["scenarios"].items():
+        others = max(statistics.median(figures["others_cores"] for figures in turns) for turns in rounds.values())
+        if others > NOISY_CORES:
+            text += f" Other programs used {others:.1f} cores during `{name}`."
+    return text
 
 
 def _machine(stored: Stored) -> str:
     return (
         "\nMeasured on {date} with commit {commit}, in {rounds} rounds of {duration_s:g} seconds, and three times as "
         "many for `event`: {cores} cores ({cpu}), {memory_gb} GB, {system}, {filesystem}, Python {python} with "
-        "parsers that are {parsers}, Apache Kafka {kafka}, Java {java}.\n"
-    ).format(**stored["about"])
+        "parsers that are {parsers}, Apache Kafka {kafka}, Java {java}.{noise}\n"
+    ).format(noise=_noise(stored), **stored["about"])
 
 
 def _table(titles: list[str], rows: list[list[str]]) -> str:

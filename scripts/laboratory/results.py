@@ -51,6 +51,11 @@ def ratio_text(found: list[float]) -> str:
     return f"{_ratio(statistics.median(found))} ({_ratio(min(found))}–{_ratio(max(found))})"
 
 
+def includes_1(found: list[float]) -> bool:
+    """Whether the range includes 1, as `ratio_text` prints it."""
+    return float(_ratio(min(found))) <= 1 <= float(_ratio(max(found)))
+
+
 def _ratio(value: float) -> str:
     return f"{value:.2f}" if value < 10 else f"{value:.0f}"
 

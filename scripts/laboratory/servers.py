@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 import zlib
+from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -34,6 +35,8 @@ _POLL_INTERVAL_S = 0.005
 _CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
 # Fields of /proc/PID/stat, counted from the one behind the name of the process.
 _USER_TICKS, _SYSTEM_TICKS, _RESIDENT_PAGES = 11, 12, 21
+# Ports that look free, because their nodes may not have started yet.
+_recent_ports: deque[int] = deque(maxlen=256)
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,7 +201,10 @@ class Server:
 
     def cpu_s(self) -> float:
         """CPU time since the last start, or 0 if the process has exited."""
-        return (self._stat(_USER_TICKS) + self._stat(_SYSTEM_TICKS)) / _CLOCK_TICKS
+        if self.process is None:
+            return 0.0
+        # The clock that clock_getcpuclockid(3) returns on Linux. The ticks in /proc are too coarse for a short turn.
+        return time.clock_gettime(~self.process.pid << 3 | 2)
 
     def compiler_cpu_s(self) -> float:
         """CPU time of the threads with which a JVM compiles its code. 0 for other programs."""
@@ -288,5 +294,7 @@ def free_ports(count: int) -> list[int]:
                 probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
-        found.add(port)
+        if port not in _recent_ports:
+            _recent_ports.append(port)
+            found.add(port)
     return list(found)

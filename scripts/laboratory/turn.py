@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,8 @@ from millstream.broker.tools.bench.verify import Verification
 
 # Values by metric, such as "records_per_s".
 Figures = dict[str, float]
+# Runs a connected load for some seconds, and waits for its last responses. Returns the number of its operations.
+RunLoad = Callable[[float], int]
 
 # The load runs for this time before it is measured.
 LEAD_IN_S = 1.0

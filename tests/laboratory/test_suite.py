@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 import shutil
 
 import pytest
@@ -132,8 +133,45 @@ def test_table_of_single_records_says_where_kafka_was_not_measured():
 
     page = render_single_records("<!-- single-records --><!-- end -->", {"about": about, "scenarios": found})
 
-    assert f"{BY_NAME['headline'].title} | median | 1 ms | 1 ms | **1.00** |" in page
+    assert f"{BY_NAME['headline'].title} | median | 1 ms | 1 ms | 1.00 |" in page
     assert f"{BY_NAME['secure'].title} | median | 1 ms | not measured |  |" in page
+
+
+def table_of_consumers(rounds):
+    about = {"date": "2026-01-01", "commit": "a", "rounds": 3, "cores": 2, "cpu": "x"}
+    stored = {"about": about, "scenarios": {each.name: rounds for each in CONSUMER_SCENARIOS}}
+    return render_consumers("<!-- consumers --><!-- end -->", stored)
+
+
+@pytest.mark.parametrize(
+    ("found", "cell"),
+    [
+        ([0.21, 1.54, 4.71], "1.54 (0.21–4.71)"),
+        ([0.49, 0.69, 0.996], "0.69 (0.49–1.00)"),
+        ([1.004, 1.1, 1.2], "1.10 (1.00–1.20)"),
+        ([1.01, 1.1, 1.2], "**1.10 (1.01–1.20)**"),
+        ([0.71, 0.76, 0.99], "**0.76 (0.71–0.99)**"),
+    ],
+)
+def test_ratio_is_bold_unless_its_printed_range_includes_1(found, cell):
+    assert f"| {cell} |" in table_of_consumers(rounds_of("cores", durable=[1.0] * 3, kafka=found))
+
+
+def test_manual_has_no_bold_ratio_whose_range_includes_1():
+    text = "".join(page.read_text() for page in [ROOT / "README.md", *ROOT.glob("docs/**/*.md")])
+
+    ranges = re.findall(r"\*\*[\d.]+ \(([\d.]+)–([\d.]+)\)", text)
+
+    assert ranges and [(low, high) for low, high in ranges if float(low) <= 1 <= float(high)] == []
+
+
+def test_note_below_a_table_names_the_loads_that_other_programs_disturbed():
+    rounds = rounds_of("cores", durable=[1.0], kafka=[1.0])
+    assert "Other programs" not in table_of_consumers(rounds)
+
+    rounds["kafka"][0]["others_cores"] = 0.5
+
+    assert table_of_consumers(rounds).endswith("Other programs used 0.5 cores during `disk`.\n<!-- end -->")
 
 
 def test_turn_fails_when_a_record_was_lost():
@@ -184,4 +222,6 @@ def test_page_shows_the_stored_results(page):
     assert render_volume(text, on_volume) == text
     assert render_speed(text, [results.load(path) for path in ROOT.glob("docs/performance*.json")]) == text
     assert render(text, stored) == text
+    assert render_applications(text, results.load(ROOT / "docs" / "performance-applications.json")) == text
+    assert render_consumers(text, results.load(ROOT / "docs" / "performance-consumers.json")) == text
     assert render_single_records(text, results.load(ROOT / "docs" / "performance-single-records.json")) == text

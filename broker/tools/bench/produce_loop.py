@@ -63,6 +63,7 @@ class ProduceLoop:
         self.overdue = 0  # with a fixed rate: requests that were due before the end, but never sent
 
     def run(self, window: Window) -> None:
+        """The connections stay open. Without a rate or a request limit, a run that had no errors can be repeated."""
         self._window = window
         while (wait := window.start_ns - now_ns()) > 0:
             time.sleep(wait / NS_PER_S)
@@ -77,8 +78,8 @@ class ProduceLoop:
         if self.interval_ns and self.requests_left > 0:
             self.overdue = overdue(self._due, self.interval_ns, window)
         self._tick(now_ns())
-        for connection in self.connections:
-            connection.give_up()
+        while self._by_fd:
+            self._poller.unregister(self._by_fd.popitem()[0])
         self.gaps.note(min(now_ns(), window.end_ns))
 
     def _loop(self) -> None:

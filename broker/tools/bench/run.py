@@ -5,9 +5,10 @@ from __future__ import annotations
 import dataclasses
 import math
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Any
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Address
@@ -157,7 +158,7 @@ def run_produce(
     client: Client, options: BenchOptions, observer: Observer, *, should_stop: Callable[[], bool] = lambda: False
 ) -> ProduceResult:
     """Produce mode. The topic must exist."""
-    prepared = _prepare_producers(client, options, observer)
+    prepared = prepare_producers(client, options, observer)
     load = run_load(prepared.specs, on_second=observer.on_second, on_start=observer.on_start, should_stop=should_stop)
     return ProduceResult(load, _verify_run(client, options, prepared, load, observer, should_stop))
 
@@ -183,7 +184,7 @@ def run_round_trip(
     client: Client, options: BenchOptions, observer: Observer, *, should_stop: Callable[[], bool] = lambda: False
 ) -> ProduceResult:
     """Round-trip mode: latency is measured from when a record was sent, or was due, until a consumer has it."""
-    prepared = _prepare_producers(client, options, observer)
+    prepared = prepare_producers(client, options, observer)
     if options.client == "librdkafka":
         consumers = client_consumer_specs(options, timestamps=True)
     else:
@@ -194,7 +195,7 @@ def run_round_trip(
     return ProduceResult(load, _verify_run(client, options, prepared, load, observer, should_stop))
 
 
-def _prepare_producers(client: Client, options: BenchOptions, observer: Observer) -> PreparedProducers:
+def prepare_producers(client: Client, options: BenchOptions, observer: Observer) -> PreparedProducers:
     wait_for_leaders(client, options.topic, create=True)
     leaders, start_offsets = topic_offsets(client, options.topic, LATEST)
     plans = plan_connections(client, options, leaders)
@@ -214,7 +215,7 @@ def _verify_run(
     should_stop: Callable[[], bool],
 ) -> Verification | None:
     """Read back and count the records of this run. Returns None with --no-validate."""
-    accounts = _read_accounts(load, acks=options.acks)
+    accounts = read_accounts(load.results, acks=options.acks)
 
     def count_unstored() -> int:
         _, ends = topic_offsets(client, options.topic, LATEST)
@@ -244,7 +245,7 @@ def _verify_run(
         raise BenchError(f"cannot read back the records, so it is unknown whether any were lost: {error}") from error
 
 
-def _read_accounts(load: LoadResult, *, acks: int) -> list[Account]:
+def read_accounts(results: Iterable[Mapping[str, Any]], *, acks: int) -> list[Account]:
     """The outcomes of all requests. With acks=0 all outcomes are unknown, so no record can count as lost."""
     return [
         Account(
@@ -255,7 +256,7 @@ def _read_accounts(load: LoadResult, *, acks: int) -> list[Account]:
             unknown=set(account["unknown"]) if acks else range(account["sent"]),
             producers=[(producer_id, first) for producer_id, first in account.get("producers", [])],
         )
-        for result in load.results
+        for result in results
         for account in result["accounts"]
     ]
 

@@ -11,6 +11,7 @@ import os
 import signal
 import sys
 import time
+from collections.abc import Callable
 from statistics import fmean
 from typing import Protocol
 
@@ -71,7 +72,7 @@ def _work(spec: WorkerSpec, reporter: Reporter) -> int:
 def make_runner(spec: WorkerSpec, reporter: Reporter) -> Runner:
     match spec.kind:
         case "produce":
-            return _Producer(spec, reporter)
+            return RawProducer(spec, reporter.report)
         case "consume":
             return _Consumer(spec, reporter)
         case "librdkafka-produce":
@@ -132,8 +133,10 @@ def _run_queue_wait_s() -> float:
         return 0.0
 
 
-class _Producer:
-    def __init__(self, spec: WorkerSpec, reporter: Reporter) -> None:
+class RawProducer:
+    """Connections that send prepared Produce requests. `report` receives the counts of each interval."""
+
+    def __init__(self, spec: WorkerSpec, report: Callable[[Tally], None]) -> None:
         self.spec = spec
         self._connect = connector(spec.command_config)
         now_ms = time.time_ns() // 1_000_000
@@ -142,7 +145,7 @@ class _Producer:
         self._mean_value_bytes = fmean([each.value_bytes / each.record_count for own in batches for each in own])
         partitions_per_request = len(spec.plans[0].partitions)
         self._records_per_frame = partitions_per_request * spec.records_per_request
-        self._reporter = reporter
+        self._report = report
         with_ids = spec.plans[0].producer_id >= 0
         self._watch = LeaderWatch(
             spec.bootstrap_servers, spec.topic, with_producer_ids=with_ids, command_config=spec.command_config
@@ -201,11 +204,19 @@ class _Producer:
         tally.done = len(tally.latencies_us)
         tally.records = tally.done * self._records_per_frame
         tally.bytes = round(tally.records * self._mean_value_bytes)
-        self._reporter.report(tally)
+        self._report(tally)
 
     def run(self, window: Window) -> dict[str, object]:
         self.loop.run(window)
+        self.close()
+        return self.result()
+
+    def close(self) -> None:
+        for connection in self.loop.connections:
+            connection.give_up()
         self._watch.close()
+
+    def result(self) -> dict[str, object]:
         accounts = [connection.account() for connection in self.loop.connections]
         return {
             "errors": self.loop.errors,
