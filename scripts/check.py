@@ -1,6 +1,6 @@
 """Runs all checks that a commit must pass: format, lint, types, import rules and tests.
 
-.venv/bin/python scripts/check.py              all checks
+.venv/bin/python scripts/check.py              the static checks, the style tests and the quick tests
 .venv/bin/python scripts/check.py --changed    the static checks, and the fast tests of the packages you changed
 .venv/bin/python scripts/check.py --no-tests   the static checks
 """
@@ -32,6 +32,14 @@ def steps() -> list[tuple[str, list[str]]]:
     ]
 
 
+def install_tools() -> bool:
+    """Installs what .venv lacks: `./scripts/test` leaves out the static checkers. Other environments are the user's."""
+    if Path(sys.prefix).resolve() != (ROOT / ".venv").resolve():
+        return True
+    script = "source scripts/environment.sh; ensure_environment test"
+    return subprocess.run(["bash", "-euc", script, "check.py"], cwd=ROOT).returncode == 0
+
+
 def run(name: str, command: list[str], *, quiet: bool) -> bool:
     """Run one step and print its duration. With `quiet`, its output is shown only if it fails."""
     print(f"{name:<14} ... ", end="", flush=True)
@@ -39,7 +47,7 @@ def run(name: str, command: list[str], *, quiet: bool) -> bool:
     try:
         outcome = subprocess.run(command, cwd=ROOT, capture_output=quiet, text=True)
     except FileNotFoundError:
-        print(f"FAILED: {command[0]} is not installed; run scripts/test once to install it")
+        print(f"FAILED: {command[0]} is not installed; run this script with .venv/bin/python")
         return False
     took = time.monotonic() - began
     print(f"{'ok' if outcome.returncode == 0 else 'FAILED'} ({took:.1f} s)", flush=True)
@@ -78,11 +86,16 @@ def main() -> int:
     extent.add_argument("--changed", action="store_true", help="only the fast tests of the packages you changed")
     extent.add_argument("--no-tests", action="store_true", help="only the static checks")
     arguments = parser.parse_args()
+    if not install_tools():
+        return 1
     # Run all steps even if one fails, to show all problems at once.
     passed = [run(name, command, quiet=True) for name, command in steps()]
     if not arguments.no_tests:
-        chosen = ["-q", "-m", "not slow", *tests_of_changes()] if arguments.changed else []
-        passed.append(run("tests", [str(ROOT / "scripts" / "test"), *chosen], quiet=False))
+        test = str(ROOT / "scripts" / "test")
+        folders = tests_of_changes() if arguments.changed else ["tests/style"]
+        passed.append(run("tests", [test, "-q", "-m", "not slow", *folders], quiet=False))
+        if not arguments.changed:
+            passed.append(run("quick tests", [test], quiet=False))
     return 0 if all(passed) else 1
 
 

@@ -69,7 +69,8 @@ def main() -> int:
 
 def lowest_versions(project: dict[str, Any]) -> dict[str, str]:
     """For example {"typer": "typer==0.20"}."""
-    extras = [each for name, group in project["optional-dependencies"].items() if name != "test" for each in group]
+    groups = project["optional-dependencies"]
+    extras = [each for name in groups if name not in ("quick-test", "test") for each in groups[name]]
     requirements = map(Requirement, [*project["dependencies"], *extras])
     return {
         each.name: f"{each.name}=={lower_bound(each.specifier)}"

@@ -58,7 +58,7 @@ is_usable() {
 create_environment() {
     if [ -d "$VENV/lib" ]; then
         echo "      packages that you have added stay, but may have to be installed again for this Python or place" >&2
-        touch "$VENV"/millstream-reinstall-{build,program,test}
+        touch "$VENV"/millstream-reinstall-{build,program,quick-test,test}
     fi
     rm -rf "$VENV"/millstream-{root,parsers,installed-*} "$VENV"/{pyvenv.cfg,bin/activate,bin/activate.*} \
         "$VENV"/bin/python{,3,3.[0-9]*} "$VENV"/lib/*/site-packages/pip{,-[0-9]*.dist-info}
@@ -74,12 +74,12 @@ inputs_of_installation() {
     cat "$ROOT/pyproject.toml" "$LOCK" | cksum
 }
 
-# is_installed WHAT: whether the present dependencies of the "program" or the "test" are installed.
+# is_installed WHAT: whether the present dependencies of the "program" or of an extra are installed.
 is_installed() {
     [ "$(cat "$VENV/millstream-installed-$1" 2>/dev/null)" = "$(inputs_of_installation)" ]
 }
 
-# ensure_environment [EXTRAS]: EXTRAS is "test" to include the dependencies of the tests.
+# ensure_environment [EXTRAS]: EXTRAS is "quick-test" for the tools of the quick tests, or "test" for all tools.
 ensure_environment() {
     local extras="${1:-}" step=1 steps=2 force="" python
     local stamp="$VENV/millstream-installed-${extras:-program}"
@@ -91,7 +91,8 @@ ensure_environment() {
         steps=3
         echo "[$((step++))/$steps] Creating ${VENV##*/} with $("$python" --version) ..." >&2
         create_environment "$python"
-    elif is_installed "${extras:-program}" || is_installed test; then  # the tests need all that the program needs
+    elif is_installed "${extras:-program}" || is_installed "${extras:-quick-test}" || is_installed test; then
+        # Each of these three includes those before it.
         ensure_parsers
         return
     fi
@@ -99,7 +100,7 @@ ensure_environment() {
     [ -f "$VENV/millstream-parsers" ] || force=--force
     echo "[$((step++))/$steps] Installing the build tools ..." >&2
     install_listed build || fail "the installation failed; see pip's error message above"
-    echo "[$step/$steps] Compiling Millstream, and installing its dependencies${extras:+ and $extras tools} ..." >&2
+    echo "[$step/$steps] Compiling Millstream, and installing its dependencies${extras:+ and test tools} ..." >&2
     # pip mostly waits for the network, so the compiler runs beside it.
     start_compiler $force
     # In two steps, because a dependency without a wheel needs build tools of its own.
@@ -126,7 +127,10 @@ listed() {
     "$VENV/bin/python" -I -c '
 import sys, tomllib
 what, file = sys.argv[1], tomllib.load(sys.stdin.buffer)
-program = file["project"]["dependencies"] + file["project"]["optional-dependencies"].get(what, [])
+def extra(name):
+    for each in file["project"]["optional-dependencies"].get(name, []):
+        yield from extra(each.removeprefix("millstream[")[:-1]) if each.startswith("millstream[") else [each]
+program = [*file["project"]["dependencies"], *extra(what)]
 print(*(file["build-system"]["requires"] if what == "build" else program), sep="\n")
 ' "$1" < "$ROOT/pyproject.toml"
 }

@@ -18,10 +18,12 @@ from typing import IO, Any
 import pytest
 import typer.main
 from hypothesis import HealthCheck, settings
+from support.folder_times import FolderTimes
 from support.network.own_network import is_in_own_network, run_in_own_network
 from support.processes.broker_process import BrokerProcess, StartBroker, destroy_unused_clients
 from support.processes.broker_starter import BrokerStarter, RunningProcess, broker_starter
 from support.processes.node_logs import node_logs
+from support.quick import TESTS, QuickTests
 
 from millstream.broker.platform.cores import usable_cores
 from millstream.broker.tools.testing import cluster as public_cluster
@@ -61,29 +63,42 @@ SLOW_FOLDERS = {
 # Here `millstream.Cluster` starts a new Python, as it does for users. For other tests, `BrokerStarter` forks its host.
 WITH_NEW_HOSTS = ("tests/broker/tools/testing/",)
 FIXTURES_WITH_PROCESSES = {"broker", "start_broker"}
-# Marks that say what a test needs. `scripts/test` cannot count on any of that, so these tests are also exhaustive.
-NEEDS = {"toolchain", "timing", "own_network"}
+EXHAUSTIVE_MARKS = {"exhaustive", "toolchain", "timing", "own_network", "soak"}
 # The folders whose tests all have the other mark of such an expression. They are not imported: that takes seconds.
 OMITTED_FOLDERS = {"not slow": SLOW_FOLDERS, "not exhaustive": {"toolchains"}}
+QUICK_TESTS = QuickTests.read()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if config.option.markexpr in OMITTED_FOLDERS:
+    if _conditions(config) & {"quick", *OMITTED_FOLDERS}:
         settings.load_profile("fast")
+    if os.environ.get("TEST_FOLDER_TIMES"):
+        config.pluginmanager.register(FolderTimes())
+
+
+def _conditions(config: pytest.Config) -> set[str]:
+    """The parts of `-m "A and B"`. Other expressions have none."""
+    expression = config.option.markexpr
+    return set() if " or " in expression or "(" in expression else set(expression.split(" and "))
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
-    """Tests wait for other processes: the quick ones for a third of their time, the exhaustive ones for half of it.
+    """Tests wait for other processes: the slow ones for a third of their time, the exhaustive ones for half of it.
 
-    Tests that judge CPU time, and a run of only the fast tests, get the default: one worker for each core."""
-    workers_per_core = {"not exhaustive": 1.5, "exhaustive and not timing": 2}.get(config.option.markexpr)
-    return None if workers_per_core is None else math.ceil(workers_per_core * usable_cores())
+    Other runs get the default, one worker for each core: their tests hardly wait, or judge CPU time."""
+    conditions = _conditions(config)
+    if {"exhaustive", "not timing"} <= conditions:
+        return 2 * usable_cores()
+    return math.ceil(1.5 * usable_cores()) if "not exhaustive" in conditions else None
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    is_omitted = collection_path.name in OMITTED_FOLDERS.get(config.option.markexpr, ())
-    return True if is_omitted and collection_path.parent == Path(__file__).parent else None
+    conditions = _conditions(config)
+    if "quick" in conditions and TESTS in collection_path.parents:
+        return None if QUICK_TESTS.needs(collection_path) else True
+    is_omitted = any(collection_path.name in OMITTED_FOLDERS.get(condition, ()) for condition in conditions)
+    return True if is_omitted and collection_path.parent == TESTS else None
 
 
 @pytest.hookimpl(wrapper=True)
@@ -114,19 +129,20 @@ def _is_worker(config: pytest.Config) -> bool:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Mark slow and exhaustive tests. Every exhaustive test is also slow."""
+    """Mark slow, exhaustive and quick tests. Every exhaustive test is also slow."""
     if _is_worker(config):
         items.sort(key=lambda item: item.path.parts)  # all workers must have the same order
-    here = Path(__file__).parent
     for item in items:
-        folder = item.path.relative_to(here).parts[0]
+        folder = item.path.relative_to(TESTS).parts[0]
         marks = {mark.name for mark in item.iter_markers()}
         assert folder != "toolchains" or "toolchain" in marks, f"{item.nodeid} needs the mark `toolchain`"
-        if "exhaustive" in marks or marks & NEEDS:
+        if marks & EXHAUSTIVE_MARKS:
             item.add_marker(pytest.mark.exhaustive)
             item.add_marker(pytest.mark.slow)
         elif folder in SLOW_FOLDERS or FIXTURES_WITH_PROCESSES.intersection(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.slow)
+        if QUICK_TESTS.includes(item.nodeid.removeprefix("tests/"), {mark.name for mark in item.iter_markers()}):
+            item.add_marker(pytest.mark.quick)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -17,7 +17,7 @@ jobs:
       matrix:
         include:
           - {python: "3.11", command: .ci/run}
-          - {python: "3.15", command: scripts/test}
+          - {python: "3.15", command: "scripts/test --all -m 'not exhaustive'"}
     steps:
       - uses: actions/checkout@v5
         with:

@@ -19,11 +19,12 @@ def main() -> int:
     if {"-h", "--help"}.intersection(sys.argv):
         print(__doc__)
         return 0
+    arguments = sys.argv[1:] or ["--all", "-m", "not exhaustive"]
     with TemporaryDirectory() as clone:
         subprocess.run(["git", "clone", "--quiet", ROOT, clone], check=True)
         Path(clone, "scripts", "constraints.txt").write_text("")
         # scripts/soak has put this checkout into PYTHONPATH.
-        return subprocess.run(["env", "-u", "PYTHONPATH", f"{clone}/scripts/test", *sys.argv[1:]]).returncode
+        return subprocess.run(["env", "-u", "PYTHONPATH", f"{clone}/scripts/test", *arguments]).returncode
 
 
 if __name__ == "__main__":

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import shutil
 
+import pytest
 from support.log import batch, records_of
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.raw_client import RawClient
 
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
+
+pytestmark = pytest.mark.slow
 
 
 def produce(broker: BrokerProcess, value: bytes) -> None:

@@ -17,6 +17,8 @@ from support.processes.raw_client import RawClient
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 
+pytestmark = pytest.mark.slow
+
 
 def produce(broker: BrokerProcess, value: bytes) -> None:
     with RawClient(broker.bootstrap) as client:

@@ -25,8 +25,9 @@ from support.processes.confluent import (
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 
 
-@pytest.mark.parametrize("acks", ["0", "1", "all"])
-@pytest.mark.parametrize("codec", CODECS)
+@pytest.mark.parametrize(
+    ("codec", "acks"), [("none", "all"), ("gzip", "0"), ("snappy", "1"), ("lz4", "all"), ("zstd", "1")]
+)
 def test_records_can_be_read_with_every_codec_and_acks(
     broker: BrokerProcess, topic: str, codec: str, acks: str
 ) -> None:

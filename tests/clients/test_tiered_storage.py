@@ -1,4 +1,4 @@
-"""Clients read a topic from the beginning. Its old records are only in an S3 bucket (KIP-405)."""
+"""Clients read a topic from the beginning. Its old records are only in a folder or an S3 bucket (KIP-405)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from collections.abc import Iterator
 import pytest
 from kafka import KafkaConsumer
 from kafka import TopicPartition as PythonTopicPartition
-from moto.server import ThreadedMotoServer
 from support.faults.wire import Wire
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.cluster_waits import wait_for_markers
@@ -27,6 +26,8 @@ TRANSACTIONS = 12
 @pytest.fixture
 def bucket() -> Iterator[dict[str, str]]:
     """The settings of a broker for a new bucket."""
+    from moto.server import ThreadedMotoServer  # the quick tests run without it
+
     server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
     server.start()
     try:
@@ -43,6 +44,17 @@ def bucket() -> Iterator[dict[str, str]]:
         }
     finally:
         server.stop()
+
+
+@pytest.fixture
+def folder(tmp_path) -> dict[str, str]:
+    (tmp_path / "store").mkdir()
+    return {"rsm.config.url": (tmp_path / "store").as_uri()}
+
+
+@pytest.fixture(params=["folder", "bucket"])
+def store(request) -> dict[str, str]:
+    return request.getfixturevalue(request.param)
 
 
 def write_transactions(broker: BrokerProcess, topic: str) -> list[bytes]:
@@ -83,14 +95,14 @@ def read_with_kafka_python(broker: BrokerProcess, topic: str, count: int) -> lis
 
 
 def test_clients_read_all_records_also_after_the_broker_was_killed(
-    start_broker: StartBroker, topic: str, bucket: dict[str, str], capsys: pytest.CaptureFixture[str]
+    start_broker: StartBroker, topic: str, store: dict[str, str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     fast = {"remote.log.manager.task.interval.ms": "100", "log.retention.check.interval.ms": "100"}
-    broker = start_broker({"remote.log.storage.system.enable": "true", **fast, **bucket})
+    broker = start_broker({"remote.log.storage.system.enable": "true", **fast, **store})
     tiered = {"remote.storage.enable": "true", "local.retention.bytes": "1", "internal.segment.bytes": "4000"}
     create_topic(broker.bootstrap, topic, configs=tiered)
     committed = write_transactions(broker, topic)
-    wait_until(lambda: earliest_local(broker, topic) >= len(committed), "the old records are only in the bucket")
+    wait_until(lambda: earliest_local(broker, topic) >= len(committed), "the old records are only in the store")
     local_start = earliest_local(broker, topic)
 
     assert run(["topics", "describe", topic, "--json", "-b", broker.bootstrap]) == 0

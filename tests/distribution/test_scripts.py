@@ -18,6 +18,7 @@ import pytest
 from packaging.requirements import Requirement
 
 ENVIRONMENT = Path(__file__).parents[2] / "scripts" / "environment.sh"
+TOOL_SETS = ["program", "quick-test", "test"]
 
 
 def test_script_ends_when_interrupted_during_a_command_that_succeeds() -> None:
@@ -146,9 +147,27 @@ def test_ranges_are_used_only_when_a_locked_version_is_missing(checkout, is_avai
     assert ("trying others" not in said) == is_available
 
 
+@pytest.mark.parametrize("installed", TOOL_SETS)
+def test_tools_are_installed_only_when_a_command_needs_more_than_is_there(checkout, installed):
+    (checkout / ".venv" / "millstream-installed-program").rename(checkout / f".venv/millstream-installed-{installed}")
+
+    said = {wanted: shell(checkout, f"ensure_environment {wanted.removeprefix('program')}")[1] for wanted in TOOL_SETS}
+
+    assert [wanted for wanted in said if "Installing" in said[wanted]] == TOOL_SETS[TOOL_SETS.index(installed) + 1 :]
+
+
+def test_each_set_of_tools_includes_the_smaller_ones_and_not_millstream_itself():
+    listed = [shell(ENVIRONMENT.parents[1], f"VENV='{sys.prefix}'; listed {name} >&2")[1] for name in TOOL_SETS]
+    program, quick, every = ({Requirement(line).name for line in lines.splitlines()} for lines in listed)
+
+    assert program < quick < every
+    assert {"mypy", "moto"} <= every - quick
+    assert "millstream" not in every
+
+
 def test_lock_has_an_allowed_version_of_every_dependency():
     file = tomllib.loads((ENVIRONMENT.parents[1] / "pyproject.toml").read_text())
-    extras = chain.from_iterable(file["project"]["optional-dependencies"].values())
+    extras = [each for each in chain(*file["project"]["optional-dependencies"].values()) if "millstream" not in each]
     lines = ENVIRONMENT.with_name("constraints.txt").read_text().splitlines()
     pins = [line.split()[0].split("==") for line in lines if not line.startswith("#")]
 

@@ -7,16 +7,17 @@ Kafka's own code.
 from __future__ import annotations
 
 import pytest
-from support.codecs import kio_codec
+from support.codecs import kafka_java, kio_codec
 from support.codecs.generated import Generator, all_messages, versions_of
 
 from millstream.protocol import decode, encode
 from millstream.protocol.schema import Message
 
 ROUNDS = 3
+# Where Java is installed, CI compares with Kafka's own code.
+pytestmark = pytest.mark.exhaustive if kafka_java.missing_tool() else pytest.mark.soak
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize("cls", all_messages(), ids=lambda cls: cls.__name__)
 def test_messages_are_encoded_and_decoded_like_kio_does(cls: type[Message]) -> None:
     for version in versions_of(cls):
@@ -34,7 +35,6 @@ def test_messages_are_encoded_and_decoded_like_kio_does(cls: type[Message]) -> N
             assert decode(cls, version, written) == message, version
 
 
-@pytest.mark.exhaustive
 def test_comparison_covers_almost_all_messages() -> None:
     known = [(cls, version) for cls in all_messages() for version in versions_of(cls) if kio_codec.entity(cls, version)]
     assert len({cls for cls, _ in known}) > 180

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 from support.raft.etcd_cases import OTHER_TESTS, RAFT_TEST, TRACES
 from support.raft.named_tests import HERE, module_named
 
@@ -15,16 +14,17 @@ def test_table_has_all_28_traces() -> None:
     assert len(TRACES) == 28
 
 
-@pytest.mark.parametrize("name", [*RAFT_TEST, *OTHER_TESTS, *TRACES])
-def test_listed_test_exists(name: str) -> None:
-    place = {**RAFT_TEST, **OTHER_TESTS, **TRACES}[name]
+def test_listed_tests_exist() -> None:
+    assert [place for place in {**RAFT_TEST, **OTHER_TESTS, **TRACES}.values() if not exists(place)] == []
+
+
+def exists(place: str) -> bool:
     if place.startswith("n/a: "):
-        return
+        return True
     if place.startswith("transcripts/"):
-        assert (HERE / f"{place}.txt").exists()
-        return
+        return (HERE / f"{place}.txt").exists()
     module, _, path = place.partition("::")
     found: object = module_named(module)
     for part in path.split("."):
-        found = getattr(found, part)
-    assert callable(found)
+        found = getattr(found, part, None)
+    return callable(found)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 
 import pytest
-from support.exhaustive import mostly_exhaustive
+from support.exhaustive import mostly_exhaustive, mostly_soak
 
 from millstream.broker.metadata_log.raft_quorum import TERMS_BEGIN_MS
 from simulation import test_tiered_storage as tiered
@@ -54,7 +54,7 @@ def clock_problems(cluster):
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 10, 2)))
+@pytest.mark.parametrize("first_seed", mostly_soak(range(0, 10, 2)))
 def test_nothing_is_lost_when_one_clock_is_wrong_under_faults(first_seed):
     for seed in (first_seed, first_seed + 1):
         run_clock_seed(seed, faults_max=3)

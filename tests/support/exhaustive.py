@@ -1,4 +1,4 @@
-"""Chooses which cases of a test run by default, and which only with `scripts/test --all`."""
+"""Divides the cases of a test into usual ones, exhaustive ones, and those of `scripts/soak variants`."""
 
 from __future__ import annotations
 
@@ -9,14 +9,19 @@ import pytest
 
 
 def mostly_exhaustive(cases: Iterable[Any], *, by_default: int = 1) -> list[Any]:
-    """For `parametrize`: the first `by_default` cases run by default, the others only with `--all`.
+    """For `parametrize`: all but the first `by_default` cases are exhaustive.
 
     A case is the value of the parameter, a tuple if there are several parameters, or a `pytest.param`."""
-    return [case if index < by_default else _exhaustive(case) for index, case in enumerate(cases)]
+    return [case if index < by_default else _marked(case, pytest.mark.exhaustive) for index, case in enumerate(cases)]
 
 
-def _exhaustive(case: Any) -> Any:
+def mostly_soak(cases: Iterable[Any], *, in_ci: int = 1) -> list[Any]:
+    """For `parametrize`: CI runs the first `in_ci` cases, and `scripts/soak variants` the others."""
+    return [case if index < in_ci else _marked(case, pytest.mark.soak) for index, case in enumerate(cases)]
+
+
+def _marked(case: Any, mark: pytest.MarkDecorator) -> Any:
     if isinstance(case, type(pytest.param())):
-        return pytest.param(*case.values, id=case.id, marks=[*case.marks, pytest.mark.exhaustive])
+        return pytest.param(*case.values, id=case.id, marks=[*case.marks, mark])
     values = case if isinstance(case, tuple) else (case,)
-    return pytest.param(*values, marks=pytest.mark.exhaustive)
+    return pytest.param(*values, marks=mark)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.exhaustive import mostly_soak
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import read_partition
 from support.processes.share_consumers import configure_group
@@ -44,7 +45,9 @@ def written(records: list[dict[str, Any]]) -> list[str]:
 
 @pytest.mark.parametrize("codec", CODECS)
 @clients(EVERY)
-def test_records_can_be_read_with_every_codec(client: Client, topic: str, codec: str) -> None:
+def test_records_are_stored_and_read_with_every_codec(
+    client: Client, strict_broker: BrokerProcess, topic: str, codec: str
+) -> None:
     if client.name == "platformatic" and codec == "zstd" and not node_has_zstd():
         pytest.skip("platformatic needs zstd support in Node (22.15 or newer)")
     client.ask("create topic", topic=topic, partitions=1)
@@ -57,6 +60,9 @@ def test_records_can_be_read_with_every_codec(client: Client, topic: str, codec:
     # librdkafka can read the records, too. It checks the CRC of every batch.
     stored = [message.value() or b"" for message in read_partition(client.bootstrap, topic)]
     assert [value.decode() for value in stored] == written(values(50))
+    [segment] = Path(strict_broker.data_directory).glob(f"{topic}-0/*.log")
+    codecs = {header.compression for _, header in iterate_batches(memoryview(segment.read_bytes()))}
+    assert codecs == {Compression[codec.upper()]}
 
 
 @clients(["java", "franz-go", "kafkajs", "platformatic"])
@@ -75,22 +81,6 @@ def node_has_zstd() -> bool:
     node = shutil.which("node")
     script = "process.exit(require('zlib').zstdCompressSync ? 0 : 1)"
     return node is not None and subprocess.run([node, "-e", script], check=False).returncode == 0
-
-
-@pytest.mark.parametrize("codec", CODECS)
-@clients(EVERY)
-def test_stored_batches_have_the_codec_of_the_client(
-    client: Client, strict_broker: BrokerProcess, topic: str, codec: str
-) -> None:
-    if client.name == "platformatic" and codec == "zstd" and not node_has_zstd():
-        pytest.skip("platformatic needs zstd support in Node (22.15 or newer)")
-    client.ask("create topic", topic=topic, partitions=1)
-    client.ask("produce", topic=topic, codec=codec, records=values(20))
-
-    [segment] = Path(strict_broker.data_directory).glob(f"{topic}-0/*.log")
-    stored = {header.compression for _, header in iterate_batches(memoryview(segment.read_bytes()))}
-
-    assert stored == {Compression[codec.upper()]}
 
 
 @pytest.mark.parametrize("acks", [0, 1, -1])
@@ -261,30 +251,30 @@ def test_describe_cluster_returns_id_controller_and_nodes(client: Client) -> Non
     assert found["id"]
 
 
-@clients(EVERY)
+@clients(mostly_soak(EVERY))
 def test_create_topic_fails_when_the_topic_exists(client: Client, topic: str) -> None:
     client.ask("create topic", topic=topic, partitions=1)
     assert client.error("create topic", topic=topic, partitions=1) == "TOPIC_ALREADY_EXISTS"
 
 
-@clients(EVERY)
+@clients(mostly_soak(EVERY))
 def test_create_topic_fails_when_the_name_is_invalid(client: Client) -> None:
     error = client.error("create topic", topic="no blanks", partitions=1)
     assert error in {"INVALID_TOPIC_EXCEPTION", "INVALID_TOPIC"}
 
 
-@clients(EVERY)
+@clients(mostly_soak(EVERY))
 def test_create_topic_fails_when_there_are_more_replicas_than_brokers(client: Client, topic: str) -> None:
     assert client.error("create topic", topic=topic, partitions=1, replicas=3) == "INVALID_REPLICATION_FACTOR"
 
 
-@clients(EVERY)
+@clients(mostly_soak(EVERY))
 def test_delete_topic_fails_when_the_topic_is_unknown(client: Client, topic: str) -> None:
     # Some clients repeat the request, because another node could know the topic.
     assert client.error("delete topic", topic=topic, settings={"retries": "1"}) == "UNKNOWN_TOPIC_OR_PARTITION"
 
 
-@clients(EVERY)
+@clients(mostly_soak(EVERY))
 def test_produce_fails_when_the_topic_is_unknown(client: Client, topic: str) -> None:
     # Each client has one of these settings. They end its search for the topic.
     settings = {"max.block.ms": "500", "retries": "1"}
@@ -295,7 +285,7 @@ def test_produce_fails_when_the_topic_is_unknown(client: Client, topic: str) -> 
     assert topic not in client.ask("topics")
 
 
-@clients(WITH_GROUPS)
+@clients(mostly_soak(WITH_GROUPS))
 def test_produce_fails_when_the_batch_exceeds_the_topic_limit(client: Client, topic: str) -> None:
     client.ask("create topic", topic=topic, partitions=1, configs={"max.message.bytes": "1000"})
     error = client.error("produce", topic=topic, records=[{"value": "x" * 2000, "partition": 0}])
@@ -304,19 +294,19 @@ def test_produce_fails_when_the_batch_exceeds_the_topic_limit(client: Client, to
     assert client.ask("offset", topic=topic, at="latest") == 1
 
 
-@clients(WITH_GROUPS)
+@clients(mostly_soak(WITH_GROUPS))
 def test_alter_configs_fails_when_the_value_is_invalid(client: Client, topic: str) -> None:
     client.ask("create topic", topic=topic, partitions=1)
     assert client.error("alter configs", topic=topic, configs={"retention.ms": "-2000"}) == "INVALID_CONFIG"
 
 
-@clients(WITH_GROUPS)
+@clients(mostly_soak(WITH_GROUPS))
 def test_create_partitions_fails_when_the_number_is_lower(client: Client, topic: str) -> None:
     client.ask("create topic", topic=topic, partitions=2)
     assert client.error("create partitions", topic=topic, partitions=1) == "INVALID_PARTITIONS"
 
 
-@clients(["java", "franz-go", "rskafka"])
+@clients(mostly_soak(["java", "franz-go", "rskafka"]))
 def test_read_fails_when_the_offset_is_out_of_range(client: Client, topic: str) -> None:
     client.ask("create topic", topic=topic, partitions=1)
     client.ask("produce", topic=topic, records=values(1))

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from confluent_kafka import KafkaException, Message
 from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
+from support.exhaustive import mostly_soak
 from support.mirrors import Mirrored, connected, stored_batches
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition, take
 from support.toolchains.old_kafka import KafkaWithZooKeeper, release
@@ -32,13 +33,13 @@ TIMEOUT_S = 60.0
 KRAFT_AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 OPEN = {"super.users": "User:ANONYMOUS"}
 FEW_PARTITIONS = {"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3"}
-# The oldest release first: it lacks the most.
+# The oldest release first: it lacks the most. Then the newest.
 RELEASES = {
     "2.1.1": ("2.12", "kafka.security.auth.SimpleAclAuthorizer"),
+    "4.4.0": ("2.13", KRAFT_AUTHORIZER),
     "2.8.2": ("2.13", "kafka.security.authorizer.AclAuthorizer"),
     "3.3.2": ("2.13", KRAFT_AUTHORIZER),
     "3.9.1": ("2.13", KRAFT_AUTHORIZER),
-    "4.4.0": ("2.13", KRAFT_AUTHORIZER),
 }
 Source = KafkaWithZooKeeper | PlainKafka
 
@@ -52,7 +53,7 @@ def started(version: str, directory: Path) -> Source:
     return KafkaWithZooKeeper(directory / "kafka", wanted, settings)
 
 
-@pytest.fixture(params=RELEASES)
+@pytest.fixture(params=mostly_soak(RELEASES, in_ci=2))
 def source(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Source]:
     with started(request.param, tmp_path) as kafka:
         yield kafka

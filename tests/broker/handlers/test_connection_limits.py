@@ -17,6 +17,8 @@ from millstream.protocol.messages.configs import (
 )
 from millstream.protocol.messages.metadata import MetadataRequest
 
+pytestmark = pytest.mark.slow
+
 
 def alter(client: RawClient, name: str, value: str) -> None:
     change = AlterableConfig(name=name, config_operation=AlterOperation.SET, value=value)

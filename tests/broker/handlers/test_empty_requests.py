@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+import pytest
 from support.processes.broker_process import StartBroker
 from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
@@ -11,6 +12,8 @@ from support.processes.raw_client import RawClient
 from millstream.broker.handlers import APIS, CONTROLLER_APIS
 from millstream.protocol import encode
 from millstream.protocol.messages.api_versions import ApiVersionsRequest
+
+pytestmark = pytest.mark.slow
 
 
 def test_empty_request_does_not_harm_the_node(start_broker: StartBroker) -> None:

@@ -32,6 +32,8 @@ from millstream.protocol.messages.topics import (
     DeleteRecordsTopic,
 )
 
+pytestmark = pytest.mark.slow
+
 
 def create(client: RawClient, topic: str) -> None:
     creatable = CreatableTopic(name=topic, num_partitions=1, replication_factor=1)

@@ -15,6 +15,8 @@ from millstream.protocol.messages.replicas import (
 )
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 
+pytestmark = pytest.mark.slow
+
 
 def place(client: RawClient, version: int, *wanted: tuple[str, str, int]) -> list[tuple[str, int, int]]:
     """The error code of each topic and partition for a directory."""

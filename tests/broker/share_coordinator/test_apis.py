@@ -11,6 +11,8 @@ from support.share_groups.wire import Leader
 
 from millstream.protocol.errors import ErrorCode
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def leader(broker: BrokerProcess, topic: str) -> Iterator[Leader]:

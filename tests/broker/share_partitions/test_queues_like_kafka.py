@@ -39,6 +39,8 @@ from millstream.protocol.records import Compression, Record
 from millstream.raft import EntryKind
 from millstream.wal import Journal, OsFilesystem
 
+pytestmark = pytest.mark.slow
+
 ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
 REJECTED, TOO_OFTEN = "Offset rejected by client.", "Offset delivery count exceeded the threshold."
 UPGRADE = 1

@@ -22,6 +22,8 @@ from millstream.protocol.messages.topics import (
     DeleteRecordsTopic,
 )
 
+pytestmark = pytest.mark.slow
+
 # Kafka's default is longer than any test.
 SHORT_LOCK_MS, LOCK_MS = 1000, 30_000
 ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4

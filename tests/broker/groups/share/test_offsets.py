@@ -27,6 +27,8 @@ from millstream.protocol.messages.share_groups import (
 )
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def client(broker: BrokerProcess, topic: str) -> Iterator[RawClient]:

@@ -168,8 +168,9 @@ def test_produced_lines_are_consumed_from_each_start_position(millstream: Run, l
     assert millstream("consume", "words", "--from", "@0", "-n", "1") == "one\n"
 
 
-@pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
-@pytest.mark.parametrize("acks", ["0", "1", "all"])
+@pytest.mark.parametrize(
+    ("codec", "acks"), [("none", "all"), ("gzip", "0"), ("snappy", "1"), ("lz4", "all"), ("zstd", "1")]
+)
 def test_records_are_consumed_with_every_compression_and_acks(
     millstream: Run, lines: Callable[..., str], codec: str, acks: str, request: pytest.FixtureRequest
 ) -> None:

@@ -32,7 +32,7 @@ from millstream.protocol.messages.offset_for_leader_epoch import (
 )
 from millstream.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 
-pytestmark = pytest.mark.exhaustive
+pytestmark = pytest.mark.soak
 
 StartBroker = Callable[..., BrokerProcess]
 

@@ -1,0 +1,61 @@
+"""The choice of tests for `./scripts/test`."""
+
+from __future__ import annotations
+
+import pytest
+from support.quick import TESTS, QuickTests
+
+LISTS = {
+    "fast": ["log"],
+    "slow": ["cluster/test_kill.py::test_one", "log/costly/test_crash.py", "cluster/test_store.py::test_read[folder]"],
+    "omitted": ["log/costly"],
+}
+
+
+def exists(name):
+    path, _, test = name.partition("[")[0].partition("::")
+    return (TESTS / path).exists() and (not test or f"def {test}(" in (TESTS / path).read_text())
+
+
+def test_every_listed_name_exists():
+    assert [name for name in QuickTests.read().kinds if not exists(name)] == []
+
+
+@pytest.mark.parametrize(
+    ("test", "marks", "is_included"),
+    [
+        ("log/test_new.py::test_any[a/b]", [], True),
+        ("log/test_new.py::test_any", ["slow"], False),
+        ("logins/test_new.py::test_any", [], False),
+        ("log/costly/test_new.py::test_any", [], False),
+        ("log/costly/test_crash.py::test_any", ["slow"], True),
+        ("log/costly/test_crash.py::test_any", ["slow", "exhaustive"], False),
+        ("cluster/test_kill.py::test_one[3]", ["slow"], True),
+        ("cluster/test_kill.py::test_one_more", ["slow"], False),
+        ("cluster/test_store.py::test_read[folder]", ["slow"], True),
+        ("cluster/test_store.py::test_read[bucket]", ["slow"], False),
+    ],
+)
+def test_longest_name_decides(test, marks, is_included):
+    assert QuickTests(LISTS).includes(test, marks) == is_included
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "is_imported"),
+    [
+        ("log/test_new.py", "@pytest.mark.slow", True),
+        ("log/test_new.py", "pytestmark = pytest.mark.timeout(9)", True),
+        ("log/test_new.py", "pytestmark = [pytest.mark.timeout(9), pytest.mark.slow]", False),
+        ("log/costly/test_new.py", "", False),
+        ("log/costly/test_crash.py", "pytestmark = pytest.mark.slow", True),
+        ("cluster/test_kill.py", "", True),
+        ("cluster/test_new.py", "", False),
+    ],
+)
+def test_file_is_imported_only_when_it_can_have_a_quick_test(tmp_path, name, text, is_imported):
+    file, quick = tmp_path / name, QuickTests(LISTS, tmp_path)
+    file.parent.mkdir(parents=True)
+    file.write_text(text)
+
+    assert quick.needs(file.parent)
+    assert quick.needs(file) == is_imported
