@@ -14,6 +14,7 @@ from millstream.broker.config.definition import LONG_MAX, ConfigError, UpdateMod
 
 STORE_PREFIX = "rsm.config."
 STORE_URL = f"{STORE_PREFIX}url"
+DELETE_INHERITED = "remote.log.delete.inherited"
 # This value of local.retention.ms or local.retention.bytes means the same limit as retention.ms or retention.bytes.
 AS_TOTAL = -2
 
@@ -26,6 +27,12 @@ class TieringSettings:
         False,
         "Whether topics with remote.storage.enable=true are copied to an object store. Set it on every node, and "
         "rsm.config.url, too.",
+    )
+    remote_log_delete_inherited: bool = boolean(
+        False,
+        "Whether a restored or copied cluster deletes the remote segments of its original when they expire. Set it "
+        "when the original is gone for good. It can only be set at run time, and every new copy starts without it.",
+        update=_CLUSTER_WIDE,
     )
     remote_log_manager_task_interval_ms: int = long(
         30000, "How often a broker looks for segments to copy or to delete.", minimum=1
@@ -102,7 +109,13 @@ def store_options(settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def check_tiering(values: Mapping[str, Any], settings: Mapping[str, str]) -> None:
-    """Raises ConfigError if tiered storage is enabled without an object store."""
+    """Raises ConfigError if tiered storage is enabled without an object store, or if a file has the hand-over."""
+    if values["remote_log_delete_inherited"]:
+        raise ConfigError(
+            f"{DELETE_INHERITED} would also apply to every copy that starts with these settings. Remove it, and run "
+            f"`millstream configs alter broker --set {DELETE_INHERITED}=true`",
+            key=DELETE_INHERITED,
+        )
     if values["remote_log_storage_system_enable"] and not settings.get(STORE_URL, "").strip():
         raise ConfigError(
             f"remote.log.storage.system.enable=true needs {STORE_URL}: the address of an object store, such as "

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from millstream.broker.metadata import (
     EMPTY_REMOTE_LOG,
     TIERED_STORAGE_MIN_LEVEL,
+    ConfigRecord,
     MetadataImage,
     MetadataRecord,
     RemoteChange,
@@ -25,6 +26,8 @@ from millstream.broker.metadata import (
     RemoteState,
     RemoveRemoteSegmentsRecord,
     finalized,
+    is_own,
+    new_owner_records,
 )
 from millstream.broker.metadata.features import METADATA_VERSION
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -39,7 +42,7 @@ class RemoteLogChange:
     partition: int
     leader_epoch: int
     change: RemoteChange
-    segment: RemoteSegment | None = None  # Only for START_COPY.
+    segment: RemoteSegment | None = None  # Only if `change.has_segment`.
     segment_ids: tuple[bytes, ...] = ()  # Only for FINISH_COPY, ABANDON_COPIES, START_DELETION and FINISH_DELETION.
     offset: int = -1  # Only for MOVE_START and TRIM.
 
@@ -60,6 +63,14 @@ def decide_remote_log(image: MetadataImage, request: RemoteLogChange) -> list[Me
     _check_leader(image, request)
     log = image.remote_logs.get((request.topic_id, request.partition), EMPTY_REMOTE_LOG)
     return _DECISIONS[request.change](log, request)
+
+
+def decide_newer_segment(image: MetadataImage, request: RemoteLogChange, random_bytes: bytes) -> list[ConfigRecord]:
+    """Decide on REPORT_NEWER. A cluster is a copy if its next segment exists, although it never began that upload."""
+    log, found = image.remote_logs.get((request.topic_id, request.partition), EMPTY_REMOTE_LOG), request.segment
+    assert found is not None, "the handler checks the fields"
+    is_newer = found.base_offset == log.end_offset and log.state_of(found.segment_id) is None
+    return new_owner_records(image, random_bytes) if is_newer and is_own(image, found.owner) else []
 
 
 def _check_leader(image: MetadataImage, request: RemoteLogChange) -> None:
@@ -90,6 +101,12 @@ def _start_segment_upload(log: RemoteLog, request: RemoteLogChange) -> list[Meta
             f"{segment.start_offset} to {segment.end_offset}",
         )
     return [_with_state(request, segment, RemoteState.COPYING)]
+
+
+def _take_back(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
+    """Decide on TAKE_BACK: the objects exist already, so the segment is never one that could be abandoned."""
+    assert request.segment is not None, "the handler checks the fields"
+    return [_with_state(request, request.segment, RemoteState.COPIED)] if _start_segment_upload(log, request) else []
 
 
 def _continues(log: RemoteLog, segment: RemoteSegment) -> bool:
@@ -158,7 +175,7 @@ def shortened(segment: RemoteSegment, end_offset: int) -> RemoteSegment:
     epochs = tuple(entry for entry in segment.epochs if entry[1] < end_offset)
     return RemoteSegment(
         segment.segment_id,
-        segment.leader_epoch,
+        segment.writer,
         segment.base_offset,
         segment.start_offset,
         end_offset,
@@ -183,7 +200,7 @@ def _forget_topic(image: MetadataImage, topic_id: bytes) -> list[MetadataRecord]
     records: list[MetadataRecord] = []
     for (its_topic, partition), log in image.remote_logs.items():
         if its_topic == topic_id:
-            ids = [segment.segment_id for segment in (*log.segments, *log.copying, *log.deleting)]
+            ids = [segment.segment_id for segment in log.attempts]
             records.append(RemoveRemoteSegmentsRecord(topic_id, partition, ids))
             records.append(RemoteLogRecord(topic_id, partition, 0, 0))
     return records
@@ -213,6 +230,7 @@ _DECISIONS: Mapping[RemoteChange, Decision] = {
     RemoteChange.START_DELETION: _start_deletion,
     RemoteChange.FINISH_DELETION: _finish_deletion,
     RemoteChange.MOVE_START: _move_start,
+    RemoteChange.TAKE_BACK: _take_back,
     RemoteChange.TRIM: _trim,
     RemoteChange.DISCARD: _discard,
 }

@@ -15,6 +15,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 
 import msgspec
 
@@ -35,7 +36,7 @@ from millstream.broker.controller import Heartbeat, Registration
 from millstream.broker.event_loop.background import shared
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require
-from millstream.broker.metadata import RemoteChange, RemoteSegment, machine_in
+from millstream.broker.metadata import MetadataRecord, Place, RemoteChange, RemoteSegment, machine_in, place_record
 from millstream.broker.metadata_log import NO_ADDRESS
 from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.broker.security import CLUSTER_ACTION
@@ -143,10 +144,17 @@ async def remote_log(services: Services, context: RequestContext, request: Remot
     require(services, context, CLUSTER_ACTION)
     if not services.controller.is_active:
         raise KafkaError(ErrorCode.NOT_CONTROLLER)
+    await shared(services.controller.proposals.submit(_remote_log_records(services, request)))
+    return RemoteLogResponse(metadata_offset=services.quorum.applied_index)
+
+
+def _remote_log_records(services: Services, request: RemoteLogRequest) -> Sequence[MetadataRecord]:
     # Imported here, because most clusters have no tiered storage.
-    from millstream.broker.controller.remote_logs import RemoteLogChange, decide_remote_log
+    from millstream.broker.controller.remote_logs import RemoteLogChange, decide_newer_segment, decide_remote_log
 
     try:
+        if request.change == RemoteChange.REPORT_PLACE:
+            return [place_record(request.broker_id, msgspec.json.decode(request.segment, type=Place))]
         segment = msgspec.msgpack.decode(request.segment, type=RemoteSegment) if request.segment else None
         change = RemoteLogChange(
             broker_id=request.broker_id,
@@ -160,11 +168,11 @@ async def remote_log(services: Services, context: RequestContext, request: Remot
         )
     except (ValueError, msgspec.DecodeError) as error:
         raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
-    if (segment is None) is (change.change is RemoteChange.START_COPY):
+    if (segment is None) is change.change.has_segment:
         raise KafkaError(ErrorCode.INVALID_REQUEST, "only a new copy has a segment")
-    proposals = services.controller.proposals
-    await shared(proposals.submit(decide_remote_log(proposals.image, change)))
-    return RemoteLogResponse(metadata_offset=services.quorum.applied_index)
+    if change.change is RemoteChange.REPORT_NEWER:
+        return decide_newer_segment(services.controller.image, change, services.controller.make_uuid())
+    return decide_remote_log(services.controller.image, change)
 
 
 async def broker_registration(

@@ -69,13 +69,18 @@ class Kind(StrEnum):
     MIRROR_FAILED = "mirror_failed"
     REMOTE_UPLOADS_FAIL = "remote_uploads_fail"
     REMOTE_READS_FAIL = "remote_reads_fail"
+    REMOTE_OBJECTS_MISSING = "remote_objects_missing"
+    REMOTE_OBJECTS_UNKNOWN = "remote_objects_unknown"
+    REMOTE_OBJECTS_INHERITED = "remote_objects_inherited"
     SHARE_GROUPS_PAUSED = "share_groups_paused"
     SHARE_LOCKS_EXPIRED = "share_locks_expired"
 
 
-# A cluster with only these counts as healthy. They appear in every rolling change of a setting, and scripts wait for a
-# healthy cluster before they restart the next node.
-ADVISORY = frozenset({Kind.SETTINGS_DIFFER, Kind.SETTING_WITHOUT_EFFECT})
+# A cluster with only these counts as healthy. They appear in every rolling change of a setting, or while clusters share
+# an object store, and scripts wait for a healthy cluster before they restart the next node.
+ADVISORY = frozenset(
+    {Kind.SETTINGS_DIFFER, Kind.SETTING_WITHOUT_EFFECT, Kind.REMOTE_OBJECTS_UNKNOWN, Kind.REMOTE_OBJECTS_INHERITED}
+)
 
 
 class Finding(msgspec.Struct, frozen=True):

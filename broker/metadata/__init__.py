@@ -65,6 +65,18 @@ from millstream.broker.metadata.node_settings import (
     settings_record,
     update_config,
 )
+from millstream.broker.metadata.object_owners import (
+    OBJECT_OWNER,
+    Place,
+    has_used_tiering,
+    is_own,
+    is_recovered,
+    new_owner_records,
+    owner_of,
+    place_of,
+    place_record,
+    recovered_record,
+)
 from millstream.broker.metadata.publisher import MetadataPublisher
 from millstream.broker.metadata.records import (
     APART_SUFFIX,
@@ -109,6 +121,7 @@ from millstream.broker.metadata.remote_logs import (
     RemoteLog,
     RemoteSegment,
     RemoteState,
+    writer_of,
 )
 from millstream.broker.metadata.replica_state import (
     FILES_LOST,
@@ -165,6 +178,7 @@ __all__ = [
     "NEWEST_LEVEL",
     "NODE_SETTINGS",
     "NO_LEADER",
+    "OBJECT_OWNER",
     "RESOURCE_BROKER",
     "RESOURCE_GROUP",
     "RESOURCE_TOPIC",
@@ -210,6 +224,7 @@ __all__ = [
     "PartitionChangeRecord",
     "PartitionImage",
     "PartitionRecord",
+    "Place",
     "ProducerIdsRecord",
     "PublishedSettings",
     "RemoteChange",
@@ -244,15 +259,23 @@ __all__ = [
     "encode_snapshot",
     "finalized",
     "has_files",
+    "has_used_tiering",
     "image_records",
     "is_internal",
+    "is_own",
+    "is_recovered",
     "is_supported",
     "machine_in",
     "must_report_loss",
     "name_partitions",
     "name_some",
+    "new_owner_records",
     "omit_newer_fields",
     "operators_defaults",
+    "owner_of",
+    "place_of",
+    "place_record",
+    "recovered_record",
     "require_supported",
     "scram_record",
     "settings_by_node",
@@ -263,4 +286,5 @@ __all__ = [
     "topic_name_problem",
     "update_config",
     "with_machine",
+    "writer_of",
 ]

@@ -12,7 +12,7 @@ Invariants of a `RemoteLog`:
 
 - `segments` are in order, and each one starts where the one before ends;
 - the last one ends at `end_offset`;
-- an object belongs to a segment of one of the three lists, or is a leftover that a leader will remove.
+- a cluster deletes only objects that one of the three lists has named.
 """
 
 from __future__ import annotations
@@ -22,6 +22,12 @@ from collections.abc import Collection
 from enum import IntEnum
 
 import msgspec
+
+# The owner of segments that releases up to 0.7.0 have uploaded.
+NO_OWNER = 0
+# So that `RemoteSegment.writer` fits into 63 bits.
+OWNER_MAX = 900_000_000
+_EPOCHS = 10**10
 
 
 class RemoteState(IntEnum):
@@ -42,13 +48,20 @@ class RemoteChange(IntEnum):
     TRIM = 6
     DISCARD = 7
     FORGET_TOPIC = 8
+    REPORT_PLACE = 9
+    REPORT_NEWER = 10
+    TAKE_BACK = 11
+
+    @property
+    def has_segment(self) -> bool:
+        return self in (RemoteChange.START_COPY, RemoteChange.REPORT_NEWER, RemoteChange.TAKE_BACK)
 
 
 class RemoteSegment(msgspec.Struct, frozen=True, array_like=True):
     """A remote segment: one attempt to upload a segment. End offsets are exclusive."""
 
     segment_id: bytes  # a fresh random number for each attempt
-    leader_epoch: int  # of the leader that copies it
+    writer: int  # the cluster and the leader that copy it, see `writer_of`
     base_offset: int  # of the segment file. Its indexes are relative to this offset
     # The first offset that is read from this segment. Earlier records are read from the previous remote segment.
     start_offset: int
@@ -59,8 +72,24 @@ class RemoteSegment(msgspec.Struct, frozen=True, array_like=True):
     epochs: tuple[tuple[int, int], ...]  # the leader epochs of its records, as (epoch, first offset in this segment)
 
     @property
+    def owner(self) -> int:
+        return self.writer // _EPOCHS
+
+    @property
+    def leader_epoch(self) -> int:
+        return self.writer % _EPOCHS
+
+    @property
     def age_timestamp(self) -> int:
         return self.max_timestamp if self.max_timestamp >= 0 else self.copied_ms
+
+
+def writer_of(owner: int, leader_epoch: int) -> int:
+    """The number that begins the name of an object: the digits of its owner, then ten for the leader epoch.
+
+    Releases up to 0.7.0 take all of it for the epoch. So they read these objects, but their clean-up leaves them alone:
+    it matches exactly ten digits."""
+    return owner * _EPOCHS + leader_epoch
 
 
 class RemoteLog(msgspec.Struct, frozen=True):
@@ -89,6 +118,11 @@ class RemoteLog(msgspec.Struct, frozen=True):
     @property
     def readable(self) -> tuple[RemoteSegment, ...]:
         return tuple(segment for segment in self.segments if segment.end_offset > self.log_start_offset)
+
+    @property
+    def attempts(self) -> tuple[RemoteSegment, ...]:
+        """The segments in all states."""
+        return (*self.segments, *self.copying, *self.deleting)
 
     def find(self, offset: int) -> RemoteSegment | None:
         """Returns the segment from which the record at `offset` can be read."""

@@ -40,6 +40,7 @@ from millstream.broker.handlers import serve_here
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import NO_ADDRESS, MemberAddresses, OwnNode, RaftQuorum, RaftTransport, uuid_text
 from millstream.broker.network import Address, PeerConnection, PeerConnector, PeerUnreachable, PeerWatch
+from millstream.broker.node.copy_detection import CopyDetection
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.security import NodeSecurity
@@ -72,6 +73,7 @@ class MetadataServices:
         on_failure: Callable[[Exception], None],
         on_unusable_settings: Callable[[str], None],
         may_begin_cluster: bool,
+        is_restored: bool = False,
         make_room: Callable[[int], bool] = lambda size_bytes: False,
     ) -> None:
         self._core = core
@@ -130,6 +132,14 @@ class MetadataServices:
             controller_publishes=lambda: self.lifecycle.controller_publishes,
         )
         self.settings = SharedSettings(core, self.quorum, self.controller, self._heartbeat_channel, self._older_nodes)
+        self.copy_detection = CopyDetection(
+            core,
+            self.quorum,
+            self.controller,
+            self.channel,
+            directory_id=identity.directory_id,
+            is_restored=is_restored,
+        )
 
     def _build_log(self) -> None:
         config, identity = self._config, self._identity
@@ -326,6 +336,7 @@ class MetadataServices:
 
         Call it after `lifecycle.shut_down`, when nothing sends requests to the controller any more."""
         await self.settings.stop()
+        await self.copy_detection.stop()
         await self.lifecycle.stop()
         await self.quorum.transfer_leadership()
         await self._joiner.stop()

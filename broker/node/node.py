@@ -40,6 +40,7 @@ from millstream.broker.log import CREATION_ID_END
 from millstream.broker.metadata import (
     EMPTY_IMAGE,
     NODE_SETTINGS,
+    OBJECT_OWNER,
     RESOURCE_BROKER,
     MetadataDelta,
     MetadataImage,
@@ -148,6 +149,7 @@ class Node:
         if before_clients is not None:
             await before_clients()
         self._metadata_services.settings.start()
+        self._metadata_services.copy_detection.start()
         if not self._optional.has_setup:
             await self._serve_clients()
 
@@ -352,6 +354,7 @@ class Node:
             on_joined=self._joined,
             on_failure=partial(self._commit_failed, Cause.METADATA_LOG),
             on_unusable_settings=self._fail,
+            is_restored=self._storage.is_restored,
             may_begin_cluster=not self._found.must_find_cluster,
             make_room=self._reserve.make_room,
         )
@@ -496,7 +499,7 @@ class Node:
         if not changed and image.brokers.keys() == delta.base.brokers.keys():
             return
         former, self._services.config = self._services.config, update_config(self._dynamic_config, image)
-        if changed <= {NODE_SETTINGS} and former.has_values_of(self._services.config):
+        if changed <= {NODE_SETTINGS, OBJECT_OWNER} and former.has_values_of(self._services.config):
             return
         self._listeners.update_limits(self._services.config)
         self._security.reload()

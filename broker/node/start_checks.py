@@ -205,7 +205,8 @@ def unreadable_remote_logs(image: MetadataImage, config: BrokerConfig) -> str:
         return ""
     return (
         f"topic {min(names)} has records in an object store, but remote.log.storage.system.enable is false. Set it "
-        "to true again. To disable it, first delete this topic, or its copies (remote.log.delete.on.disable)"
+        "to true, and rsm.config.url to that store. A restored copy may use the store of its original: it reads "
+        "those objects and deletes none. To turn tiered storage off, first turn it off for each topic"
     )
 
 

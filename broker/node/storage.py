@@ -66,6 +66,7 @@ class Storage:
     flush: str
     may_lack_records: bool
     is_unclean: bool
+    is_restored: bool
 
     def on_metadata_update(self, delta: MetadataDelta, image: MetadataImage) -> None:
         """Write checksums as soon as the node can no longer go back to a release without them."""
@@ -151,7 +152,9 @@ def open_storage(
         # With `flush=commit` this removes the boot id file. That must wait while partitions are offline: they may have
         # records that are not in the journal, and the next start must still detect a power failure.
         store_boot_id(filesystem, data, boot_id, flush=flush)
-    return Storage(logs, journal, HighWatermarkCheckpoint(filesystem, data), flush, lacks_records, is_unclean)
+    return Storage(
+        logs, journal, HighWatermarkCheckpoint(filesystem, data), flush, lacks_records, is_unclean, is_restored
+    )
 
 
 def _name_foreign_files(disk: Disk, data_directory: str) -> None:

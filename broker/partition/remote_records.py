@@ -80,6 +80,20 @@ class TieredStorage(Protocol):
         """The partitions whose remote records clients keep asking for in vain."""
         ...
 
+    def unreadable_uploads(self) -> list[Partition]:
+        """The partitions that keep their local segments, because the remote ones cannot be read back."""
+        ...
+
+    def missing_objects(self) -> list[Partition]: ...
+
+    def unknown_objects(self) -> dict[Partition, int]:
+        """How many objects in the folder of each led partition the metadata does not name."""
+        ...
+
+    def inherited_objects(self) -> list[Partition]:
+        """The led partitions with objects that wait for a hand-over."""
+        ...
+
     def remote_end_offset(self, partition: Partition) -> int | None:
         """Retention may delete local segments up to this offset. None if the partition is not tiered."""
         ...

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import random
+import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from queue import SimpleQueue
@@ -21,6 +23,7 @@ from millstream.broker.platform.memory import MemoryShares
 from millstream.wal import Filesystem, OsFilesystem
 
 KERNELS_BOOT_ID = "/proc/sys/kernel/random/boot_id"
+FS_IOC_GETVERSION = 0x80087601
 
 
 def read_boot_id() -> str:
@@ -30,6 +33,23 @@ def read_boot_id() -> str:
             return file.read().strip()
     except OSError:
         return ""
+
+
+def locate(directory: str) -> tuple[str, str]:
+    """Returns the inode of a directory, and its host name and real path. The inode is empty if it cannot be read."""
+    inode = ""
+    with suppress(OSError):
+        descriptor = os.open(directory, os.O_RDONLY)
+        try:
+            inode = str(os.fstat(descriptor).st_ino)
+            if sys.platform == "linux":
+                import fcntl
+
+                # A copy on another disk can get the same inode number, but not the same generation.
+                inode += "." + fcntl.ioctl(descriptor, FS_IOC_GETVERSION, bytes(8)).hex()
+        finally:
+            os.close(descriptor)
+    return inode, ascii(f"{os.uname().nodename}:{os.path.realpath(directory)}")
 
 
 class Worker(Protocol):
@@ -112,6 +132,7 @@ class Platform:
     working_ms: Callable[[], int] = SystemClock().monotonic_ms
     # A random id of the running kernel. Empty if the system has none.
     read_boot_id: Callable[[], str] = read_boot_id
+    locate: Callable[[str], tuple[str, str]] = locate
     # The largest size of the `DiskReserve`. 0 if `filesystem` is not that of the operating system.
     reserve_bytes_max: int = RESERVE_BYTES_MAX
     memory: MemoryShares = field(default_factory=MemoryShares)

@@ -166,7 +166,7 @@ class RemoteLogRequest(Request, api=PrivateApiKey.REMOTE_LOG, versions=(0, 0)):
     leader_epoch: Int32 = -1
     # The kind of change, as a value of `metadata.RemoteChange`. It determines which of the other fields are used.
     change: Int8 = 0
-    # A `metadata.RemoteSegment`, encoded as in the metadata log.
+    # A `metadata.RemoteSegment`, or the `metadata.Place` of REPORT_PLACE, encoded as in the metadata log.
     segment: Bytes = b""
     segment_ids: Array[Uuid] = field()
     offset: Int64 = -1

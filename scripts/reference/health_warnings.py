@@ -132,6 +132,15 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "[`millstream mirrors status`](mirrors.md#states) says why, and what to do.",
     ),
     Kind.REMOTE_UPLOADS_FAIL: ("Tiered segments stay on the disk, which fills up.", "The node's log has the reason."),
+    Kind.REMOTE_OBJECTS_MISSING: ("The object store has lost segments.", "Put them back, or delete their records."),
+    Kind.REMOTE_OBJECTS_UNKNOWN: (
+        "A partition's folder has objects that the metadata does not name. The cluster counts as healthy.",
+        "See [copies of a cluster](../guides/tiered-storage.md#copies-of-a-cluster).",
+    ),
+    Kind.REMOTE_OBJECTS_INHERITED: (
+        "A restored or copied cluster deletes no objects of its original. It counts as healthy.",
+        "[Hand them over](../guides/tiered-storage.md#copies-of-a-cluster) if the original is gone.",
+    ),
     Kind.REMOTE_READS_FAIL: ("Consumers of tiered records wait.", "The node's log has the reason."),
     Kind.SHARE_GROUPS_PAUSED: ("These share groups get no records.", "`millstream groups resume NAME`"),
     Kind.SHARE_LOCKS_EXPIRED: (

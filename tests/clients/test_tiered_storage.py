@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import time
 import urllib.request
 from collections.abc import Iterator
@@ -117,3 +118,25 @@ def test_clients_read_all_records_also_after_the_broker_was_killed(
         records = read_partition(broker.bootstrap, topic, isolation_level="read_committed")
         assert [record.value() for record in records] == committed
         assert read_with_kafka_python(broker, topic, len(committed)) == committed
+
+
+@pytest.mark.exhaustive
+def test_recovered_topic_takes_its_remote_records_back(start_broker, topic, tmp_path, capsys):
+    fast = {"remote.log.manager.task.interval.ms": "100", "log.retention.check.interval.ms": "100"}
+    store = {"remote.log.storage.system.enable": "true", "rsm.config.url": f"file://{tmp_path}/bucket"}
+    broker = start_broker(store | fast)
+    tiered = {"remote.storage.enable": "true", "local.retention.bytes": "1", "internal.segment.bytes": "9000"}
+    create_topic(broker.bootstrap, topic, configs=tiered)
+    committed = write_transactions(broker, topic)
+    wait_until(lambda: earliest_local(broker, topic) >= len(committed), "the old records are only in the bucket")
+    broker.stop()
+    shutil.rmtree(broker.data_directory / "metadata")
+
+    assert run(["recover", "--data", str(broker.data_directory)]) == 0
+    assert f"{topic}-0 has no records before offset" in capsys.readouterr().err
+    broker.start()
+    assert run(["configs", "alter", "topic", topic, "--set", "remote.storage.enable=true", "-b", broker.bootstrap]) == 0
+    wait_until(lambda: "back from the object store" in broker.log_text(), "the segments are taken back")
+
+    records = read_partition(broker.bootstrap, topic, isolation_level="read_committed")
+    assert [record.value() for record in records] == committed

@@ -40,7 +40,7 @@ class Archive:
             self.positions.append(len(content))
         self.content, self.end_offset = bytes(content), len(self.positions) - 1
         segment = RemoteSegment(
-            segment_id=bytes(16), leader_epoch=0, base_offset=0, start_offset=0, end_offset=self.end_offset,
+            segment_id=bytes(16), writer=0, base_offset=0, start_offset=0, end_offset=self.end_offset,
             size_bytes=len(content), max_timestamp=0, copied_ms=0, epochs=(),
         )  # fmt: skip
         self.segments = [SegmentObjects.of(bytes(16), partition, segment) for partition in range(partitions)]

@@ -121,6 +121,8 @@ class SimulatedBroker:
         self.refused_starts: list[RefusedStart] = []
         # Counts how often an operator has replaced or removed the metadata log.
         self.metadata_log = 0
+        # Of the metadata directory. A copy of the files has another one.
+        self.inode = "original"
         # An operator has changed files since the broker ran. Until it has joined, the in-sync sets do not show that.
         self.has_changed_files = False
         # Replaces the `WorkingClock`, which ends slices of long work at random.
@@ -156,6 +158,7 @@ class SimulatedBroker:
                 look_up=process.world.network.look_up,
                 working_ms=self.working_ms or WorkingClock(process.rng).now_ms,
                 open_object_store=partial(open_object_store, process),
+                locate=lambda directory: (self.inode, f"{machine.name}:{directory}"),
                 read_boot_id=lambda: str(machine.boot),
             ),
         )

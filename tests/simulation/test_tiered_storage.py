@@ -8,6 +8,7 @@ from collections.abc import Mapping
 
 import pytest
 
+from millstream.broker.health.findings import Kind
 from millstream.broker.metadata import EMPTY_REMOTE_LOG, RemoteLog
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.topics import (
@@ -38,11 +39,14 @@ def test_tiered_topics_keep_all_invariants_under_faults() -> None:
         run_cluster_seed(seed, start_clients=start_tiered_clients, settings=TIERED_SETTINGS, faults_max=FAULTS_MAX)
 
 
-def start(*, replicas: int = 3, settings: Mapping[str, str] | None = None, **configs: str) -> SimulatedCluster:
+def start(
+    *, nodes=3, seed=1, replicas: int = 3, settings: Mapping[str, str] | None = None, **configs: str
+) -> SimulatedCluster:
     """`configs` are those of the topic, with underscores."""
-    world = World(seed=1)
+    world = World(seed=seed)
     cluster = SimulatedCluster(
         world,
+        nodes=nodes,
         settings={**TIERED_SETTINGS, "broker.session.timeout.ms": "1000", "min.insync.replicas": "1"}
         | dict(settings or {}),
     )
@@ -243,6 +247,14 @@ def test_copies_stay_when_the_only_replica_loses_its_directory() -> None:
     world.close()
 
 
+def findings(cluster):
+    return {each.kind for broker in cluster.running for each in broker.node._partition_services.findings()}
+
+
+def wait_for_finding(cluster, kind):
+    cluster.world.poll_until(lambda: kind in findings(cluster), within_s=60, what=f"health reports {kind}")
+
+
 def local_start(broker: SimulatedBroker) -> int:
     partition = None if broker.table is None else broker.table.find(TOPIC, 0)
     return -1 if partition is None else partition.log.log_start_offset
@@ -289,16 +301,17 @@ def test_disk_keeps_its_segments_while_the_store_lacks_the_copies(caplog):
 
 
 @pytest.mark.exhaustive
-def test_objects_of_other_tools_stay_and_hold_up_no_deletion():
+def test_unknown_objects_are_reported_and_stay_and_hold_up_no_deletion():
     cluster = start()
     world, leader = cluster.world, leader_of(cluster)
     folder = f"{leader.image.topics_by_name[TOPIC].topic_id.hex()}/0"
-    leftover = f"{folder}/{0:010d}-{0:020d}-{'ab' * 16}.log"
-    foreign = dict.fromkeys([folder, f"{folder}/", f"{leftover}.bak"], b"")
-    world.object_store.objects |= {leftover: b"x", **foreign}
+    unknown = f"{folder}/{0:010d}-{0:020d}-{'ab' * 16}.log"
+    foreign = dict.fromkeys([folder, f"{folder}/", unknown, f"{unknown}.bak"], b"")
+    world.object_store.objects |= foreign
 
     write(cluster, 0, 3)
-    world.poll_until(lambda: leftover not in world.object_store.objects, within_s=60, what="the leftover is deleted")
+    wait_for_finding(cluster, Kind.REMOTE_OBJECTS_UNKNOWN)
+    assert list(leader.node._partition_services.tiering.unknown_objects().values()) == [1]
     run(cluster, delete_topic(cluster))
     world.poll_until(lambda: not leader.image.remote_logs, within_s=60, what="the topic is forgotten")
 

@@ -177,6 +177,14 @@ def tiering_families(tiering: Tiering, partitions: Iterable[Partition]) -> Itera
         yield from family(
             _PREFIX + name, description, [(labels(topic=topic), total) for topic, total in totals.items()]
         )
+    unknown = Counter({partition.topic: 0 for partition, _ in led})
+    for partition, count in tiering.unknown_objects().items():
+        unknown[partition.topic] += count
+    yield from family(
+        "millstream_remote_unknown_objects",
+        "Objects in the folders of led partitions that the metadata does not name. They are never deleted.",
+        [(labels(topic=topic), count) for topic, count in unknown.items()],
+    )
 
 
 def _sizes_to_upload(partition: Partition, remote_log: RemoteLog) -> list[int]:

@@ -8,7 +8,8 @@ metadata has one that cannot harm the records:
 |---|---|
 | retention of a topic | unlimited, so that no record is deleted before an operator has set it again |
 | settings of internal topics | those that the broker gives them |
-| leader epoch of a partition | the highest in its records; its first leader gets the next one |
+| leader epoch of a partition | the highest in its files; its first leader gets the next one |
+| remote segments | none. A leader takes them back when its topic is tiered again, see `tiering/lost_segments.py` |
 | next producer id | far above those in all records, so that no new producer is taken for an old one |
 """
 
@@ -17,6 +18,7 @@ from __future__ import annotations
 import os
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from millstream.broker.cluster import read_first_users
@@ -26,6 +28,7 @@ from millstream.broker.extensions.backup.manifest import ReadOnlyFilesystem
 from millstream.broker.log import (
     METADATA_FILE,
     Disk,
+    LeaderEpochs,
     decode_metadata,
     find_partitions,
     journal_entries,
@@ -44,6 +47,9 @@ from millstream.broker.metadata import (
     PartitionRecord,
     ProducerIdsRecord,
     TopicRecord,
+    is_internal,
+    new_owner_records,
+    recovered_record,
 )
 from millstream.broker.metadata_log import (
     MetaProperties,
@@ -74,10 +80,15 @@ class FoundPartition:
     topic: str
     index: int
     topic_id: bytes
+    start_offset: int = 0
     end_offset: int = 0
     records: int = 0
     leader_epoch: int = 0
     producer_id: int = -1
+
+    @property
+    def may_have_remote_records(self) -> bool:
+        return self.start_offset > 0 and not is_internal(self.topic)
 
     def add(self, batch: BatchHeader) -> None:
         if batch.next_offset <= self.end_offset:
@@ -181,6 +192,7 @@ def _find_partitions(data: str, on_read: Callable[[int], None]) -> list[FoundPar
                     "move one of them to another place"
                 )
             partition = found[topic_id, key[1]] = FoundPartition(*key, topic_id)
+            _read_start(disk, f"{data}/{name}", partition)
             for batch in _batches(disk, f"{data}/{name}", on_read):
                 partition.add(batch)
     finally:
@@ -199,6 +211,15 @@ def _topic_id(disk: Disk, directory: str) -> bytes | None:
     )
     content = disk.read_if_exists(path) or b""
     return decode_metadata(content, path) if content or has_records else None
+
+
+def _read_start(disk: Disk, directory: str, partition: FoundPartition) -> None:
+    """Note the offset and the leader epoch that a partition has even if all its records are remote."""
+    offsets = [int(name[:-4]) for name in partition_files(disk, directory) if name.endswith(".log")]
+    partition.start_offset = partition.end_offset = min(offsets, default=0)
+    path = f"{directory}/leader-epoch-checkpoint"
+    with suppress(CorruptionError):
+        partition.leader_epoch = max(0, LeaderEpochs.decode(disk.read_if_exists(path) or b"", path).latest)
 
 
 def _batches(disk: Disk, directory: str, on_read: Callable[[int], None]) -> Iterator[BatchHeader]:
@@ -266,6 +287,8 @@ def _new_metadata(
         internal = internal_topic(topic, BrokerConfig.from_properties({}), EMPTY_IMAGE)
         configs = KEEP_EVERYTHING if internal is None else internal.configs
         records += [ConfigRecord(RESOURCE_TOPIC, topic, key, value) for key, value in configs.items()]
+    if shortened := sorted({found.topic_id for found in partitions if found.may_have_remote_records}):
+        records += [*new_owner_records(EMPTY_IMAGE, cluster_id.encode()), *map(recovered_record, shortened)]
     next_producer_id = max(found.producer_id for found in partitions) + 1 + PRODUCER_IDS_SKIPPED
     records.append(ProducerIdsRecord(node_id, 0, next_producer_id))
     delta = MetadataDelta(EMPTY_IMAGE)

@@ -32,7 +32,9 @@ from millstream.broker.metadata import (
     PartitionChangeRecord,
     RemoveMirrorRecord,
     UnregisterBrokerRecord,
+    has_used_tiering,
     name_partitions,
+    new_owner_records,
 )
 from millstream.broker.metadata_log import (
     begin_new_cluster,
@@ -327,6 +329,8 @@ def with_replicas_on(nodes: list[int], cluster_id: str, image: MetadataImage) ->
                 )
             )
     delta.replay_all(_end_mirrors(image))
+    if has_used_tiering(image):
+        delta.replay_all(new_owner_records(image, cluster_id.encode()))
     return delta.complete(image.metadata_offset)
 
 

@@ -4,5 +4,5 @@ Imported only if `remote.log.storage.system.enable` is set. The controller decid
 metadata of the cluster lists them: see `metadata/remote_logs.py` and `controller/remote_logs.py`.
 
 A partition's local log does not know about its remote segments. Readers use local files where they exist. Below the
-start of the local log, they use the remote segments.
+start of the local log, they use the remote segments. `partition/whole_log.py` sees both.
 """

@@ -3,8 +3,8 @@
 A broker deletes its own segment when the remote segment exists, so an object must survive a power failure as soon as
 `put` returns. The library of the other stores does not sync what it writes to a folder.
 
-An object is written to `KEY.tmp` and then renamed. `list` also returns these files: if a broker was killed, they are
-leftovers that a leader deletes.
+An object is written to `KEY.tmp` and then renamed. If a broker was killed, that file stays until its key is deleted.
+`list` also returns these files.
 """
 
 from __future__ import annotations
@@ -109,6 +109,7 @@ class FolderStore:
 
     def _delete(self, keys: Sequence[str]) -> None:
         for key in keys:
+            self._remove(f"{self._folder}/{key}{TEMPORARY_SUFFIX}")
             self._remove(f"{self._folder}/{key}")
         for directory in sorted({_parent(f"{self._folder}/{key}") for key in keys}):
             with suppress(FileNotFoundError):

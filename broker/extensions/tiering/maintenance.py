@@ -1,8 +1,4 @@
-"""Keeps the remote segments of partitions up to date, and deletes those of deleted topics.
-
-The leader of a partition maintains its remote segments, one step at a time. A single broker cleans up after deleted
-topics.
-"""
+"""Keeps the remote segments of a partition up to date. Its leader does this, one step at a time."""
 
 from __future__ import annotations
 
@@ -11,31 +7,28 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import chain, islice
 
-from millstream.broker.extensions.tiering.object_store import (
-    ObjectStore,
-    ObjectStoreError,
-    epoch_of_key,
-    list_own,
-    object_keys,
-    partition_prefix,
-    segment_id_of_key,
-    topic_prefix,
-)
+from millstream.broker.extensions.tiering.failures import Failures
+from millstream.broker.extensions.tiering.inventory import Inventory, list_partition
+from millstream.broker.extensions.tiering.lost_segments import LostSegments
+from millstream.broker.extensions.tiering.object_store import ObjectStore, ObjectStoreError, object_keys, probes_of
+from millstream.broker.extensions.tiering.ownership import Ownership
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
-from millstream.broker.extensions.tiering.uploader import Uploader
+from millstream.broker.extensions.tiering.segment_objects import SegmentObjects, check_objects
+from millstream.broker.extensions.tiering.uploader import Uploader, is_tiered
 from millstream.broker.log import PartitionLog, SegmentSource, awaited, dated_segment
-from millstream.broker.metadata import MetadataPublisher, RemoteChange, RemoteLog, RemoteSegment
-from millstream.broker.partition import WholeLog
+from millstream.broker.metadata import RemoteChange, RemoteLog, RemoteSegment
+from millstream.broker.partition import Partition, WholeLog
 from millstream.broker.platform.clock import Dated, ExpiryClock
-from millstream.protocol.errors import KafkaError
+from millstream.wal import CorruptionError
 
 logger = logging.getLogger(__name__)
 
-# A new leader searches the object store for objects that the metadata do not list. It searches again after
-# LEFTOVERS_AGAIN_CHECKS periodic checks, because a former leader may still have been writing one, and from then on
-# every LEFTOVERS_INTERVAL_CHECKS. By default, these are ten minutes and one day.
-LEFTOVERS_AGAIN_CHECKS = 20
-LEFTOVERS_INTERVAL_CHECKS = 2880
+# A new leader compares the object store with the metadata. It repeats that after INVENTORY_INTERVAL_CHECKS periodic
+# checks, or after INVENTORY_AGAIN_CHECKS the first time and while they differ: by default, one day and ten minutes.
+INVENTORY_AGAIN_CHECKS = 20
+INVENTORY_INTERVAL_CHECKS = 2880
+# An abandoned upload is deleted after this many periodic checks, because its last request may still be on its way.
+ABANDONED_WAIT_CHECKS = 5
 # How many remote segments are deleted before the controller is notified. An error repeats at most this many deletions.
 DELETED_AT_ONCE = 100
 # After a failed deletion, deletions pause for this many periodic checks, so that uploads go on. The store may refuse
@@ -55,20 +48,48 @@ class RemoteLogMaintenance:
         store: ObjectStore,
         requests: RemoteLogRequests,
         uploader: Uploader,
+        ownership: Ownership,
+        read_failures: Failures[Partition],
         remote_log: Callable[[], RemoteLog],
+        is_recovered: bool,
         clock: ExpiryClock,
         check_interval_ms: int,
     ) -> None:
-        """`remote_log` returns the partition's remote segments as the current metadata list them."""
+        """`remote_log` returns the partition's remote segments as the current metadata list them.
+
+        `is_recovered`: the topic is older than the metadata."""
         self.leadership = leadership
         self._store = store
         self._requests = requests
         self._uploader = uploader
+        self._ownership = ownership
+        self._read_failures = read_failures
         self._remote_log = remote_log
+        self._is_recovered = is_recovered
+        # None after its search.
+        self._lost: LostSegments | None = LostSegments(store, leadership.partition)
+        # The newest remote segment that this leader has read back.
+        self._checked: RemoteSegment | None = None
+        # The results of the last inventory.
+        self.unknown_count = 0
+        self._missing: RemoteSegment | None = None
         self._clock = clock
         self._check_interval_ms = check_interval_ms
         self._has_searched = False
-        self._next_search_ms = self._next_deletion_ms = clock.monotonic_ms()
+        self._next_search_ms = self._next_deletion_ms = self._next_read_ms = clock.monotonic_ms()
+        self._abandoned_ms = self._after(ABANDONED_WAIT_CHECKS)
+
+    @property
+    def checked_end_offset(self) -> int:
+        """The local records before this offset were read back from the object store."""
+        return self._checked.end_offset if self._checked and self._is_readable(self._checked) else 0
+
+    @property
+    def lacks_objects(self) -> bool:
+        return self._missing is not None and self._is_readable(self._missing)
+
+    def _is_readable(self, segment: RemoteSegment) -> bool:
+        return self._remote_log().find(segment.end_offset - 1) == segment
 
     async def next_step(self) -> Step | None:
         """Returns an async function that does the next maintenance step, or None if no step is due.
@@ -85,9 +106,10 @@ class RemoteLogMaintenance:
         if not leadership.is_current or not log.is_open:
             return None
         if remote_log.copying:
+            self._abandoned_ms = self._after(ABANDONED_WAIT_CHECKS)
             return partial(requests.send, leadership, RemoteChange.ABANDON_COPIES, segments=remote_log.copying)
-        if remote_log.deleting and self._clock.monotonic_ms() >= self._next_deletion_ms:
-            return partial(self._delete, remote_log.deleting[:DELETED_AT_ONCE])
+        if self._clock.monotonic_ms() >= self._next_deletion_ms and (due := self._deletable(remote_log)):
+            return partial(self._delete, due)
         if not log.config.remote_storage_enable:
             return partial(requests.send, leadership, RemoteChange.DISCARD) if remote_log.end_offset else None
         shared = WholeLog(log, remote_log).shared_end_offset
@@ -100,8 +122,35 @@ class RemoteLogMaintenance:
         expired = expired_remote_segments(log, remote_log, self._clock.expiry_ms(), self._clock.dated)
         if expired:
             return partial(requests.send, leadership, RemoteChange.START_DELETION, segments=expired)
-        if remote_log.end_offset and self._clock.monotonic_ms() >= self._next_search_ms:
-            return self._remove_leftovers
+        if self._lost is not None and self._has_gap(remote_log):
+            return partial(self._take_back, self._lost, remote_log)
+        if (remote_log.end_offset or self._is_recovered) and self._clock.monotonic_ms() >= self._next_search_ms:
+            return self._take_inventory
+        return self._choose_read(remote_log) or self._choose_upload(remote_log)
+
+    def _deletable(self, remote_log: RemoteLog) -> tuple[RemoteSegment, ...]:
+        """Inherited segments stay in the metadata, so that they can be deleted after a hand-over."""
+        has_waited = self._clock.monotonic_ms() >= self._abandoned_ms
+        due = (each for each in remote_log.deleting if has_waited or each.end_offset <= remote_log.log_start_offset)
+        return tuple(islice(filter(self._ownership.may_delete, due), DELETED_AT_ONCE))
+
+    def _has_gap(self, remote_log: RemoteLog) -> bool:
+        partition = self.leadership.partition
+        had_segments = self._is_recovered or bool(remote_log.segments)
+        return had_segments and is_tiered(partition) and partition.log.log_start_offset > remote_log.next_offset
+
+    def _choose_read(self, remote_log: RemoteLog) -> Step | None:
+        partition = self.leadership.partition
+        offset = max(self.checked_end_offset, partition.log.log_start_offset, remote_log.start_offset or 0)
+        if not is_tiered(partition) or (segment := remote_log.find(offset)) is None:
+            self._read_failures.forget(partition)
+            return None
+        if self._clock.monotonic_ms() < self._next_read_ms or self._read_failures.pausing(partition, self._now_s()):
+            return None
+        return partial(self._read_back, segment)
+
+    def _choose_upload(self, remote_log: RemoteLog) -> Step | None:
+        leadership, partition = self.leadership, self.leadership.partition
         source = self._uploader.next_segment(leadership, remote_log)
         if source is None:
             self._uploader.failures.forget(partition)
@@ -117,7 +166,7 @@ class RemoteLogMaintenance:
                 is_deleted = await self._uploader.probe(self.leadership)
             finally:
                 if not is_deleted:
-                    self._next_search_ms = min(self._next_search_ms, self._after(LEFTOVERS_AGAIN_CHECKS))
+                    self._next_search_ms = min(self._next_search_ms, self._after(INVENTORY_AGAIN_CHECKS))
         await self._uploader.upload(self.leadership, remote_log, source)
 
     async def _delete(self, segments: tuple[RemoteSegment, ...]) -> None:
@@ -140,28 +189,73 @@ class RemoteLogMaintenance:
         )
         await self._requests.send(self.leadership, RemoteChange.TRIM, offset=end_offset)
 
-    async def _remove_leftovers(self) -> None:
-        """Delete the partition's objects that the metadata does not list.
+    async def _read_back(self, segment: RemoteSegment) -> None:
+        """A failure only keeps the local segments. Uploads go on."""
+        partition, failures = self.leadership.partition, self._read_failures
+        failures.began(partition, self._now_s())
+        try:
+            await check_objects(self._store, SegmentObjects.of(partition.topic_id, partition.index, segment))
+        except (ObjectStoreError, CorruptionError) as error:
+            if not failures:
+                logger.error("%s keeps its local segments, because their uploads cannot be read: %s", partition, error)
+            failures.failed(partition, error, self._now_s())
+            self._next_read_ms = self._after(1)
+        else:
+            failures.succeeded(partition, self._now_s())
+            self._checked = segment
 
-        A former leader can write such objects after losing its leadership. This broker's metadata lists every undeleted
-        segment whose upload began in its leader epoch or earlier. Objects of later epochs are left alone, because this
-        broker may itself have lost the leadership."""
+    async def _take_back(self, lost: LostSegments, remote_log: RemoteLog) -> None:
         partition = self.leadership.partition
-        self._next_search_ms = self._after(LEFTOVERS_AGAIN_CHECKS)
-        keys = await list_own(self._store, partition_prefix(partition.topic_id, partition.index))
-        remote_log = self._remote_log()
-        known = {segment.segment_id for segment in (*remote_log.segments, *remote_log.copying, *remote_log.deleting)}
-        leftovers = [
-            key
-            for key in keys
-            if epoch_of_key(key) <= self.leadership.leader_epoch and segment_id_of_key(key) not in known
-        ]
-        if leftovers:
-            await self._store.delete(leftovers)
-            logger.info("%s: deleted %d leftovers from the object store", partition, len(leftovers))
-        if self._has_searched:
-            self._next_search_ms = self._after(LEFTOVERS_INTERVAL_CHECKS)
+        try:
+            segments = await lost.find(remote_log, self._clock.now_ms())
+        except ObjectStoreError as error:
+            self._read_failures.failed(partition, error, self._now_s())
+            raise
+        for segment in segments:
+            await self._requests.send(self.leadership, RemoteChange.TAKE_BACK, segment=segment)
+        if segments:
+            first, last = segments[0].start_offset, segments[-1].end_offset - 1
+            logger.warning("%s: took the offsets %d to %d back from the object store", partition, first, last)
+        self._lost = None
+
+    async def _take_inventory(self) -> None:
+        """Report unknown and missing objects, and delete this cluster's probes."""
+        partition = self.leadership.partition
+        self._next_search_ms = self._after(INVENTORY_AGAIN_CHECKS)
+        keys = await list_partition(self._store, partition.topic_id, partition.index)
+        if not self.leadership.is_current:
+            return
+        inventory = Inventory.of(keys, self._remote_log())
+        unknown = inventory.unknown_keys
+        if len(unknown) > self.unknown_count:
+            logger.warning("%s leaves %d unknown objects in the store, such as %s", partition, len(unknown), unknown[0])
+        self.unknown_count = len(unknown)
+        self._missing = await self._confirm_missing(inventory.unlisted)
+        if probes := probes_of(self._ownership.owner, keys):
+            await self._store.delete(probes)
+        if self._has_searched and not unknown and self._missing is None:
+            self._next_search_ms = self._after(INVENTORY_INTERVAL_CHECKS)
         self._has_searched = True
+
+    async def _confirm_missing(self, unlisted: Sequence[RemoteSegment]) -> RemoteSegment | None:
+        """Returns the last of these segments if it lacks an object. The listings of some stores lag."""
+        partition = self.leadership.partition
+        for key in object_keys(partition.topic_id, partition.index, unlisted[-1]) if unlisted else ():
+            if await self._store.head(key) is None:
+                if unlisted[-1] != self._missing:
+                    logger.error(
+                        "%s: the object store lacks %d segments between the offsets %d and %d, such as %s",
+                        partition,
+                        len(unlisted),
+                        unlisted[0].start_offset,
+                        unlisted[-1].end_offset,
+                        key,
+                    )
+                return unlisted[-1]
+        return None
+
+    def _now_s(self) -> float:
+        return self._clock.monotonic_ms() / 1000
 
     def _after(self, checks: int) -> int:
         """The monotonic time in ms at which this many more periodic checks will have run."""
@@ -202,64 +296,3 @@ def _size_bytes(log: PartitionLog, remote_log: RemoteLog) -> int:
             if log.segment_end_offset(index) > remote_log.end_offset
         ]
     )
-
-
-# Deletes the objects of deleted topics. The active broker with the lowest id does this for the cluster.
-#
-# While brokers join or leave, two of them may both believe that they have the lowest id. Deleting an object twice is
-# harmless.
-
-# A deleted topic is removed from the metadata only after this many periodic checks in a row have found none of its
-# objects, by default after ten minutes. The delay catches objects that a former leader was still writing.
-EMPTY_CHECKS = 20
-
-
-class DeletedTopics:
-    def __init__(
-        self,
-        store: ObjectStore,
-        requests: RemoteLogRequests,
-        *,
-        node_id: int,
-        publisher: MetadataPublisher,
-    ) -> None:
-        self._store = store
-        self._requests = requests
-        self._node_id = node_id
-        self._publisher = publisher
-        # How many checks in a row have found no objects, by topic id.
-        self._empty_checks: dict[bytes, int] = {}
-        # The id of the topic at which the last check failed, or empty. The next check takes that topic last, so that
-        # a folder which cannot be listed does not hold up the others.
-        self._failed_id = b""
-
-    async def remove(self) -> None:
-        """Delete the objects of deleted topics, and tell the controller which topics have no objects any more."""
-        image = self._publisher.image
-        deleted = {topic_id for topic_id, _ in image.remote_logs if topic_id not in image.topics_by_id}
-        self._empty_checks = {topic_id: count for topic_id, count in self._empty_checks.items() if topic_id in deleted}
-        if not deleted:
-            return
-        active = [node_id for node_id, broker in image.brokers.items() if broker.is_active]
-        if self._node_id != min(active, default=None):
-            return
-        for topic_id in sorted(deleted, key=lambda each: (each <= self._failed_id, each)):
-            try:
-                await self._remove(topic_id)
-            except (KafkaError, ObjectStoreError) as error:
-                if not self._failed_id:
-                    logger.error("the objects of a deleted topic cannot be deleted; trying again: %s", error)
-                self._failed_id = topic_id
-                return
-        self._failed_id = b""
-
-    async def _remove(self, topic_id: bytes) -> None:
-        keys = await list_own(self._store, topic_prefix(topic_id))
-        if keys:
-            await self._store.delete(keys)
-            self._empty_checks.pop(topic_id, None)
-            logger.info("deleted %d objects of a deleted topic from the object store", len(keys))
-            return
-        self._empty_checks[topic_id] = self._empty_checks.get(topic_id, 0) + 1
-        if self._empty_checks[topic_id] >= EMPTY_CHECKS:
-            await self._requests.forget_topic(topic_id)

@@ -75,16 +75,17 @@ async def get_object(store: ObjectStore, key: str) -> bytes:
 #
 # | object | content |
 # |---|---|
-# | `TOPIC_ID/PARTITION/EPOCH-BASE_OFFSET-SEGMENT_ID.log` | the segment file, byte for byte |
-# | `TOPIC_ID/PARTITION/EPOCH-BASE_OFFSET-SEGMENT_ID.indexes` | `SegmentIndexes` as MessagePack |
+# | `TOPIC_ID/PARTITION/WRITER-BASE_OFFSET-SEGMENT_ID.log` | the segment file, byte for byte |
+# | `TOPIC_ID/PARTITION/WRITER-BASE_OFFSET-SEGMENT_ID.indexes` | `SegmentIndexes` as MessagePack |
 #
-# EPOCH is the leader epoch of the leader that uploaded it. Ids are hexadecimal. The segment id is new for each
-# attempt, so no attempt overwrites the objects of another one.
+# WRITER has the owning cluster and the leader epoch, see `metadata.writer_of`. Ids are hexadecimal. The segment id is
+# new for each attempt, so no attempt overwrites the objects of another one.
 
 LOG = ".log"
 INDEXES = ".indexes"
 # A folder also has the temporary files of uploads that were interrupted.
-_OWN_KEY = re.compile(r"[0-9a-f]{32}/[0-9]+/[0-9]{10}-[0-9]{20}-[0-9a-f]{32}\.(log|indexes)(\.tmp)?")
+_SEGMENT_KEY = re.compile(r"[0-9a-f]{32}/[0-9]+/([0-9]{10,19})-([0-9]{20})-([0-9a-f]{32})\.(log|indexes)(\.tmp)?")
+_PROBE_KEY = re.compile(r"[0-9a-f]{32}/[0-9]+/([0-9]{1,9})-[0-9a-f]{32}\.probe(\.tmp)?")
 
 
 class SegmentIndexes(msgspec.Struct, frozen=True):
@@ -117,25 +118,21 @@ def partition_prefix(topic_id: bytes, partition: int) -> str:
 
 
 def object_key(topic_id: bytes, partition: int, segment: RemoteSegment, suffix: str) -> str:
-    return _stem(topic_id, partition, segment.leader_epoch, segment.base_offset, segment.segment_id) + suffix
+    name = f"{segment.writer:010d}-{segment.base_offset:020d}-{segment.segment_id.hex()}"
+    return f"{partition_prefix(topic_id, partition)}/{name}{suffix}"
 
 
-def probe_key(topic_id: bytes, partition: int, leader_epoch: int, probe_id: bytes) -> str:
-    """The key of an object that only tests the store. If it stays, a leader deletes it as a leftover."""
-    return _stem(topic_id, partition, leader_epoch, 0, probe_id) + INDEXES
+def probe_key(topic_id: bytes, partition: int, owner: int, probe_id: bytes) -> str:
+    """The key of an object that only tests the store."""
+    return f"{partition_prefix(topic_id, partition)}/{owner}-{probe_id.hex()}.probe"
 
 
-def _stem(topic_id: bytes, partition: int, leader_epoch: int, base_offset: int, segment_id: bytes) -> str:
-    return f"{partition_prefix(topic_id, partition)}/{leader_epoch:010d}-{base_offset:020d}-{segment_id.hex()}"
+def probes_of(owner: int, keys: Sequence[str]) -> list[str]:
+    return [key for key in keys if (found := _PROBE_KEY.fullmatch(key)) and int(found[1]) == owner]
 
 
 def object_keys(topic_id: bytes, partition: int, segment: RemoteSegment) -> list[str]:
     return [object_key(topic_id, partition, segment, suffix) for suffix in (LOG, INDEXES)]
-
-
-async def list_own(store: ObjectStore, prefix: str) -> list[str]:
-    """The keys below `prefix` that brokers have written. Other tools add objects, such as markers of folders."""
-    return [key for key in await store.list(prefix) if _OWN_KEY.fullmatch(key)]
 
 
 def partition_of_key(key: str) -> tuple[bytes, int]:
@@ -144,10 +141,9 @@ def partition_of_key(key: str) -> tuple[bytes, int]:
     return bytes.fromhex(topic_id), int(partition)
 
 
-def epoch_of_key(key: str) -> int:
-    """Returns the leader epoch in the name of an object."""
-    return int(key.rpartition("/")[2].split("-")[0])
-
-
-def segment_id_of_key(key: str) -> bytes:
-    return bytes.fromhex(key.rpartition("-")[2].partition(".")[0])
+def segment_of_key(key: str) -> RemoteSegment | None:
+    """An empty segment with the id, writer and base offset in the name of an object. None for other kinds of names."""
+    if (found := _SEGMENT_KEY.fullmatch(key)) is None:
+        return None
+    offset = int(found[2])
+    return RemoteSegment(bytes.fromhex(found[3]), int(found[1]), offset, offset, offset, 0, -1, 0, ())

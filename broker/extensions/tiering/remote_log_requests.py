@@ -10,6 +10,9 @@
 | TRIM | the remote segments differ from the log from an offset on |
 | DISCARD | delete all remote segments; the local records stay |
 | FORGET_TOPIC | the topic was deleted, and has no objects any more |
+| TAKE_BACK | the store has this segment, which the metadata had lost |
+| REPORT_NEWER | the store has the next segment of a partition, which the metadata does not know |
+| REPORT_PLACE | where a controller runs; `node/copy_detection.py` sends it |
 """
 
 from __future__ import annotations
@@ -78,6 +81,10 @@ class RemoteLogRequests:
 
     async def forget_topic(self, topic_id: bytes) -> None:
         await self._request(RemoteLogRequest(topic_id=topic_id, change=RemoteChange.FORGET_TOPIC))
+
+    async def report_newer(self, topic_id: bytes, partition: int, found: RemoteSegment) -> None:
+        change, segment = RemoteChange.REPORT_NEWER, msgspec.msgpack.encode(found)
+        await self._request(RemoteLogRequest(topic_id=topic_id, partition=partition, change=change, segment=segment))
 
     async def _request(self, request: RemoteLogRequest) -> None:
         request.broker_id = self._node_id

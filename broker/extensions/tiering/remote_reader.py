@@ -20,7 +20,12 @@ from millstream.broker.extensions.tiering.object_store import (
     ObjectStoreError,
     partition_of_key,
 )
-from millstream.broker.extensions.tiering.segment_objects import CHUNK_BYTES, SegmentObjectReader, SegmentObjects
+from millstream.broker.extensions.tiering.segment_objects import (
+    CHUNK_BYTES,
+    SegmentObjectReader,
+    SegmentObjects,
+    check_objects,
+)
 from millstream.broker.log import (
     AbortedTransaction,
     EarlierRecords,
@@ -67,6 +72,7 @@ class RemoteReader:
         chunk_bytes: int = CHUNK_BYTES,
     ) -> None:
         """`remote_log_of` returns a partition's remote segments from the metadata. `chunk_bytes` is the read size."""
+        self._store = store
         self._log_of = remote_log_of
         self._objects = SegmentObjectReader(
             store,
@@ -100,7 +106,7 @@ class RemoteReader:
     async def check(self, partition: Partition, segment: RemoteSegment) -> None:
         """Raises KafkaError unless consumers can read a remote segment."""
         with self._errors_for_clients(partition, segment.end_offset - 1):
-            await self._objects.check(self._segment_objects(partition, segment))
+            await check_objects(self._store, self._segment_objects(partition, segment))
 
     # --- records -------------------------------------------------------------------------------------------------
 

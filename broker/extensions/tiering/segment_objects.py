@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 from bisect import bisect_right
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterator
@@ -14,6 +15,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from struct import Struct
 from typing import TypeVar
+
+from msgspec.structs import replace
 
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.load_limit import LoadLimit
@@ -37,6 +40,7 @@ from millstream.broker.log import (
     OFFSET_ENTRY,
     TIME_ENTRY,
     AbortedTransaction,
+    LeaderEpochs,
     ProducerStates,
     decode_aborted,
     whole_batches,
@@ -139,25 +143,7 @@ class SegmentObjectReader:
 
         The cached `RemoteIndexes` lack the leader epochs and the producer snapshot."""
 
-        async def download() -> SegmentIndexes:
-            return decode_indexes(await get_object(self._store, remote.indexes_path), remote.indexes_path)
-
-        return await self._request(remote.log_path, download)
-
-    async def check(self, remote: SegmentObjects) -> None:
-        """Make the requests of a consumer that seeks to the end of a segment, past the caches."""
-        indexes = await self._load_indexes(remote)
-        path, segment = remote.log_path, remote.segment
-        position = indexes.position_before(segment.end_offset - 1)
-        end = min(position + SCAN_BYTES, segment.size_bytes)
-        if position < end:
-            _, header = next(_headers(memoryview(await self._download(path, position, end)), remote, position))
-            # A store that ignores the start of a range returns the first batch.
-            is_first = header.base_offset == segment.base_offset
-            if (position and is_first) or not segment.base_offset <= header.base_offset < segment.end_offset:
-                raise CorruptionError(f"{path} has offset {header.base_offset} at byte {position}, unlike its index")
-        if end < segment.size_bytes:
-            await self._download(path, segment.size_bytes - 1, segment.size_bytes)
+        return await self._request(remote.log_path, lambda: _download_indexes(self._store, remote))
 
     async def read(
         self,
@@ -290,6 +276,47 @@ class SegmentObjectReader:
             self._is_down = False
             logger.warning("the object store responds again")
         return result
+
+
+async def check_objects(store: ObjectStore, remote: SegmentObjects) -> None:
+    """Make the requests of a consumer that seeks to the end of a segment. Raises ObjectStoreError, CorruptionError."""
+    path, segment = remote.log_path, remote.segment
+    stored = await _download_indexes(store, remote)
+    indexes = await in_worker(RemoteIndexes, remote.base_offset, stored, remote.indexes_path)
+    position = indexes.position_before(segment.end_offset - 1)
+    base_offset = (await _download_headers(store, remote, position))[0].base_offset
+    # A store that ignores the start of a range returns the first batch.
+    if (position and base_offset == segment.base_offset) or base_offset < segment.base_offset:
+        raise CorruptionError(f"{path} has offset {base_offset} at byte {position}, unlike its index")
+    if position + SCAN_BYTES < segment.size_bytes:
+        await get_complete_range(store, path, segment.size_bytes - 1, segment.size_bytes)
+
+
+async def describe_objects(store: ObjectStore, named: SegmentObjects) -> RemoteSegment:
+    """Complete a segment of which only the name is known. Raises ObjectStoreError and CorruptionError."""
+    if not (size_bytes := await store.head(named.log_path)):
+        raise ObjectMissing(f"{named.log_path} is missing or empty")
+    remote = SegmentObjects(replace(named.segment, size_bytes=size_bytes), named.log_path, named.indexes_path)
+    stored = await _download_indexes(store, remote)
+    _, position = _floor(stored.offset_index, OFFSET_ENTRY, sys.maxsize) or (0, 0)
+    max_timestamp, _ = _floor(stored.time_index, TIME_ENTRY, sys.maxsize) or (-1, 0)
+    end_offset = remote.base_offset
+    while position < size_bytes:
+        for header in await _download_headers(store, remote, position):
+            end_offset, max_timestamp = header.next_offset, max(max_timestamp, header.max_timestamp)
+            position += header.size_bytes
+    epochs = tuple(LeaderEpochs.decode(stored.leader_epochs, remote.indexes_path).entries_from(remote.base_offset))
+    return replace(remote.segment, end_offset=end_offset, max_timestamp=max_timestamp, epochs=epochs)
+
+
+async def _download_indexes(store: ObjectStore, remote: SegmentObjects) -> SegmentIndexes:
+    return decode_indexes(await get_object(store, remote.indexes_path), remote.indexes_path)
+
+
+async def _download_headers(store: ObjectStore, remote: SegmentObjects, position: int) -> list[BatchHeader]:
+    end = min(position + SCAN_BYTES, remote.segment.size_bytes)
+    window = await get_complete_range(store, remote.log_path, position, end)
+    return [header for _, header in _headers(memoryview(window), remote, position)]
 
 
 def _now_s() -> float:

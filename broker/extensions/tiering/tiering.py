@@ -9,18 +9,22 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from itertools import islice
+from contextlib import suppress
+from heapq import nlargest
 from random import Random
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.load_limit import LoadLimit
-from millstream.broker.extensions.tiering.maintenance import DeletedTopics, RemoteLogMaintenance
+from millstream.broker.extensions.tiering.deleted_topics import DeletedTopics
+from millstream.broker.extensions.tiering.failures import Failures
+from millstream.broker.extensions.tiering.maintenance import RemoteLogMaintenance
 from millstream.broker.extensions.tiering.object_store import LOG, ObjectStore, ObjectStoreError, object_key
 from millstream.broker.extensions.tiering.outdated_leaders import OutdatedLeaders
+from millstream.broker.extensions.tiering.ownership import Ownership
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.extensions.tiering.remote_reader import RemoteReader
-from millstream.broker.extensions.tiering.uploader import Uploader, is_tiered
+from millstream.broker.extensions.tiering.uploader import PAUSE_CHECKS_MAX, Uploader, is_tiered
 from millstream.broker.metadata import (
     EMPTY_REMOTE_LOG,
     METADATA_VERSION,
@@ -31,6 +35,7 @@ from millstream.broker.metadata import (
     RemoteChange,
     RemoteLog,
     finalized,
+    is_recovered,
 )
 from millstream.broker.partition import Partition, PartitionTable, WholeLog
 from millstream.broker.platform.clock import ExpiryClock
@@ -67,11 +72,16 @@ class Tiering:
         self._clock = clock
         self._publisher = publisher
         self._partitions = partitions
-        self._uploader = Uploader(store, requests, config=config, clock=clock, rng=rng, memory=memory)
+        self._ownership = ownership = Ownership(store, requests, publisher=publisher, config=config)
+        pause_s_max = PAUSE_CHECKS_MAX * config().remote_log_manager_task_interval_ms / 1000
+        self._read_failures = Failures[Partition](pause_s_max)
+        self._uploader = Uploader(
+            store, requests, config=config, clock=clock, rng=rng, owner=lambda: ownership.owner, memory=memory
+        )
         self.counts = self._uploader.counts
         self.reader = RemoteReader(store, config=config, remote_log_of=self.remote_log_of, memory=memory)
         self._limit = LoadLimit(lambda: config().remote_log_manager_copier_thread_pool_size)
-        self._deleted_topics = DeletedTopics(store, requests, node_id=node_id, publisher=publisher)
+        self._deleted_topics = DeletedTopics(store, requests, ownership, node_id=node_id, publisher=publisher)
         # The partitions that this broker leads, and their running tasks.
         self._led: dict[Partition, RemoteLogMaintenance] = {}
         self._tasks: dict[Partition, asyncio.Task[None]] = {}
@@ -90,9 +100,7 @@ class Tiering:
     def start(self, background: BackgroundTasks) -> None:
         background.every(self._config().remote_log_manager_task_interval_ms / 1000, "tiered storage", self.check)
         # Deleted topics get a task of their own, so that removing their many objects does not delay uploads.
-        background.every(
-            self._config().remote_log_manager_task_interval_ms / 1000, "deleted topics", self._deleted_topics.remove
-        )
+        background.every(self._config().remote_log_manager_task_interval_ms / 1000, "deleted topics", self._clean_up)
 
     async def stop(self) -> None:
         """Interrupt all uploads. The next leader of each partition deletes the partly uploaded objects."""
@@ -115,12 +123,12 @@ class Tiering:
     def remote_end_offset(self, partition: Partition) -> int | None:
         """The offset up to which the local records are also in object storage. None if the partition is not tiered.
 
-        Retention may delete local segments only up to this offset."""
+        Retention may delete local segments only up to this offset. Only the leader reads uploads back, so followers
+        wait for its log start offset."""
         if not is_tiered(partition):
             return None
-        if not self._has_remote_segments:
-            return 0
-        return self._whole_log_of(partition).shared_end_offset
+        led = self._led.get(partition)
+        return 0 if led is None else min(led.checked_end_offset, self._whole_log_of(partition).shared_end_offset)
 
     async def truncate(self, partition: Partition, offset: int) -> None:
         """Give up the remote records from `offset` on, as the leader. Raises KafkaError."""
@@ -149,6 +157,18 @@ class Tiering:
         found = [self._partitions.find_by_id(*key) for key in self.reader.unreadable()]
         return [partition for partition in found if partition is not None]
 
+    def unreadable_uploads(self) -> list[Partition]:
+        return list(filter(_uploads, self._read_failures.lasting()))
+
+    def missing_objects(self) -> list[Partition]:
+        return [partition for partition, led in self._led.items() if led.lacks_objects]
+
+    def unknown_objects(self) -> dict[Partition, int]:
+        return {partition: led.unknown_count for partition, led in self._led.items() if led.unknown_count}
+
+    def inherited_objects(self) -> list[Partition]:
+        return [partition for partition in self._led if self._ownership.has_inherited(self.remote_log_of(partition))]
+
     def _role_changed(self, partition: Partition) -> None:
         self._led.pop(partition, None)
         self._apply(partition, self.remote_log_of(partition))
@@ -169,6 +189,10 @@ class Tiering:
         """Start a task for each led partition that has remote segments to upload or delete. Runs periodically."""
         if not self._has_remote_segments:
             self._has_remote_segments = await self._find_remote_segments()
+        if self._has_remote_segments and not self._ownership.is_known:
+            with suppress(KafkaError):  # the next check asks the controller again
+                await self._ownership.compare_with_store()
+        self._read_failures.keep_only(lambda partition, _: _uploads(partition))
         self._uploader.failures.keep_only(lambda partition, _: _uploads(partition))
         for count, partition in enumerate(list(self._partitions)):
             remote_log = self.remote_log_of(partition)
@@ -176,19 +200,22 @@ class Tiering:
                 # Delete local records below the remote log's start offset. This is repeated at each check, because it
                 # does nothing on a follower whose high watermark is still below that offset.
                 partition.delete_below(remote_log.log_start_offset)
-                if self._has_remote_segments and partition.is_leader and partition not in self._tasks:
+                if self._ownership.is_known and partition.is_leader and partition not in self._tasks:
                     await self._begin(partition)
             if count % PARTITIONS_PER_STEP == PARTITIONS_PER_STEP - 1:
                 await asyncio.sleep(0)
 
+    async def _clean_up(self) -> None:
+        await self._deleted_topics.remove()
+        with suppress(ObjectStoreError):  # the next run tries again
+            await self._uploader.delete_late_writes(self._publisher.image.remote_logs)
+
     async def _find_remote_segments(self) -> bool:
         image = self._publisher.image
-        newest = (
-            object_key(topic_id, index, remote_log.segments[-1], LOG)
-            for (topic_id, index), remote_log in image.remote_logs.items()
-            if remote_log.segments and topic_id in image.topics_by_id
-        )
-        sought = list(islice(newest, REMOTE_SEGMENTS_SOUGHT))
+        logs = [each for each in image.remote_logs.items() if each[1].segments and each[0][0] in image.topics_by_id]
+        # The latest uploads, because the original of a copy may have deleted older ones.
+        newest = nlargest(REMOTE_SEGMENTS_SOUGHT, logs, key=lambda each: each[1].segments[-1].copied_ms)
+        sought = [object_key(*key, remote_log.segments[-1], LOG) for key, remote_log in newest]
         try:
             for key in sought:
                 if await self._store.head(key) is not None:
@@ -219,6 +246,9 @@ class Tiering:
                 requests=self._requests,
                 uploader=self._uploader,
                 remote_log=lambda: self.remote_log_of(partition),
+                ownership=self._ownership,
+                read_failures=self._read_failures,
+                is_recovered=is_recovered(self._publisher.image, partition.topic_id),
                 clock=self._clock,
                 check_interval_ms=self._config().remote_log_manager_task_interval_ms,
             )

@@ -5,7 +5,7 @@ has these steps:
 
 1. The controller adds it to the metadata as started. Only then are objects written.
 2. The objects are written. Their names have an id that no other attempt has.
-3. The controller marks the remote segment as finished. Now readers use it, and brokers may delete their files.
+3. The controller marks the remote segment as finished. Now readers use it.
 
 If a step fails, the next attempt begins again with a new id. The metadata still names the objects of the failed one,
 so that a leader deletes them. While the store refuses uploads, an attempt begins only after a tiny object has been
@@ -17,8 +17,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import sys
-from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections import Counter, deque
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from random import Random
@@ -37,11 +37,20 @@ from millstream.broker.extensions.tiering.object_store import (
     ObjectStoreError,
     SegmentIndexes,
     object_key,
+    object_keys,
     probe_key,
 )
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.log import LogConfig, OpenSegment, SegmentSource, check_segment, closed_segments
-from millstream.broker.metadata import RemoteChange, RemoteLog, RemoteSegment, is_internal
+from millstream.broker.metadata import (
+    EMPTY_REMOTE_LOG,
+    RemoteChange,
+    RemoteLog,
+    RemoteSegment,
+    RemoteState,
+    is_internal,
+    writer_of,
+)
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
@@ -54,6 +63,7 @@ PART_BYTES = 1024 * 1024
 UPLOAD_BYTES = (UPLOAD_PARTS_MAX + 1) * UPLOAD_PART_BYTES
 # The longest pause between two probes of a store that refuses uploads, in periodic checks.
 PAUSE_CHECKS_MAX = 16
+INTERRUPTED_MAX = 1000
 
 
 @dataclass(slots=True)
@@ -91,12 +101,16 @@ class Uploader:
         config: Callable[[], BrokerConfig],
         clock: Clock,
         rng: Random,
+        owner: Callable[[], int],
         memory: MemoryShares = UNLIMITED,
     ) -> None:
         self._store = store
         self._requests = requests
         self._clock = clock
         self._rng = rng
+        self._owner = owner
+        # The failed attempts of this broker, each with its topic id and partition.
+        self._interrupted: deque[tuple[tuple[bytes, int], RemoteSegment]] = deque(maxlen=INTERRUPTED_MAX)
         self._rate = UploadRate(lambda: config().remote_log_manager_copy_max_bytes_per_second, clock)
         self._memory = LoadLimit(lambda: memory.share(sys.maxsize))
         self.counts = UploadCounts()
@@ -108,7 +122,7 @@ class Uploader:
     async def probe(self, leadership: Leadership) -> bool:
         """Write a tiny object, or raise ObjectStoreError. Returns whether it could be deleted again."""
         partition = leadership.partition
-        key = probe_key(partition.topic_id, partition.index, leadership.leader_epoch, self._rng.randbytes(16))
+        key = probe_key(partition.topic_id, partition.index, self._owner(), self._rng.randbytes(16))
         self.failures.began(partition, self._now_s())
         try:
             await self._store.put(key, _once(b"probe"))
@@ -151,7 +165,7 @@ class Uploader:
             start_offset = remote_log.end_offset
         segment = RemoteSegment(
             segment_id=self._rng.randbytes(16),
-            leader_epoch=leadership.leader_epoch,
+            writer=writer_of(self._owner(), leadership.leader_epoch),
             base_offset=source.base_offset,
             start_offset=start_offset,
             end_offset=source.end_offset,
@@ -162,15 +176,18 @@ class Uploader:
         )
         topic = leadership.partition.topic
         self.counts.attempts[topic] += 1
-        opened = source.open()
+        opened, has_begun = source.open(), False
         try:
             await self._requests.send(leadership, RemoteChange.START_COPY, segment=segment)
+            has_begun = True
             async with self._memory.taking(min(UPLOAD_BYTES, segment.size_bytes + PART_BYTES)):
                 await self._put_objects(leadership, segment, opened)
             self.failures.succeeded(leadership.partition, self._now_s())
             await self._requests.send(leadership, RemoteChange.FINISH_COPY, segments=[segment])
         except Exception as error:
             self._failed(leadership.partition, error)
+            if has_begun:
+                self._interrupted.append(((leadership.partition.topic_id, leadership.partition.index), segment))
             raise
         finally:
             opened.close()
@@ -181,6 +198,18 @@ class Uploader:
             segment.end_offset - 1,
             segment.size_bytes,
         )
+
+    async def delete_late_writes(self, remote_logs: Mapping[tuple[bytes, int], RemoteLog]) -> None:
+        """Delete the objects of this broker's attempts that the cluster has given up. Raises ObjectStoreError.
+
+        A paused broker can write them after the next leader has deleted and forgotten the attempt."""
+        for attempt in list(self._interrupted):
+            key, segment = attempt
+            state = remote_logs.get(key, EMPTY_REMOTE_LOG).state_of(segment.segment_id)
+            if state is None:
+                await self._store.delete(object_keys(*key, segment))
+            if state in (None, RemoteState.COPIED) and attempt in self._interrupted:
+                self._interrupted.remove(attempt)
 
     def _failed(self, partition: Partition, error: Exception) -> None:
         self.counts.errors[partition.topic] += 1

@@ -244,7 +244,8 @@ def recover(
 
     Use it only if there is no backup of the directory `metadata`, and no other node has the metadata. The records, and
     the offsets of groups, are kept. Settings of topics, permissions, quotas and users are lost. Topics keep their
-    records without limit until you set their retention again.
+    records without limit until you set their retention again. Records in an object store return when you set
+    remote.storage.enable=true again.
 
     If several nodes have the same partitions, run it on the one with the most records: --check shows the end offsets.
 
@@ -268,10 +269,25 @@ def recover(
     if recovered.missing:
         missing = counted(len(recovered.missing), "partition")
         say(f"{missing} of these topics will be empty: {name_partitions(recovered.missing)}.")
+    _say_remote_records(recovered)
     if not check:
         say(
             f"Created the cluster {recovered.cluster_id}. Start the node with node.id={recovered.node_id}, and without "
             "settings that name other nodes. Then set the retention of your topics again: it is unlimited now."
+        )
+
+
+def _say_remote_records(recovered: Recovered) -> None:
+    shortened = [found for found in recovered.partitions if found.may_have_remote_records]
+    for found in shortened:
+        say(
+            f"{found.topic}-{found.index} has no records before offset {found.start_offset} on this disk. With tiered "
+            f"storage, they are in the folder {found.topic_id.hex()}/{found.index} of the object store."
+        )
+    if shortened:
+        say(
+            "Remote records are left alone. To take them back, start the node with its object store, and set "
+            "remote.storage.enable=true on their topics before you set a retention."
         )
 
 
@@ -281,6 +297,11 @@ def _recovered_as_object(recovered: Recovered) -> dict[str, object]:
         "node_id": recovered.node_id,
         "partitions": _rows(recovered),
         "missing": recovered.missing,
+        "possibly_remote": [
+            {"topic": found.topic, "partition": found.index, "before_offset": found.start_offset}
+            for found in recovered.partitions
+            if found.may_have_remote_records
+        ],
     }
 
 

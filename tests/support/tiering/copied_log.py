@@ -55,7 +55,7 @@ def copy_segments(
     for source in closed_segments(log, start_offset, end_offset):
         segment = RemoteSegment(
             segment_id=(source.base_offset + (leader_epoch << 64)).to_bytes(16),
-            leader_epoch=leader_epoch,
+            writer=leader_epoch,
             base_offset=source.base_offset,
             start_offset=max(source.base_offset, start_offset),
             end_offset=source.end_offset,

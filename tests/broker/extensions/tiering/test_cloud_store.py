@@ -18,7 +18,7 @@ from millstream.broker.extensions.tiering.object_store import (
     ObjectStore,
     ObjectStoreError,
     get_object,
-    list_own,
+    segment_of_key,
 )
 
 
@@ -154,11 +154,12 @@ def test_error_has_the_reason_of_the_provider_and_no_other_details(status, code)
         call_s3("put", status, code)
 
 
-def test_only_objects_of_brokers_are_listed_as_their_own(tmp_path):
+def test_only_objects_of_brokers_count_as_segments(tmp_path):
     folder = f"{'ab' * 16}/0"
     log = f"{folder}/{0:010d}-{0:020d}-{'cd' * 16}.log"
     (tmp_path / folder).mkdir(parents=True)
     for key in (log, f"{log}.tmp", f"{log}.bak", f"{folder}/.DS_Store", f"{folder}_$folder$"):
         (tmp_path / key).touch()
 
-    assert sorted(asyncio.run(list_own(open_object_store(tmp_path.as_uri(), {}), "ab" * 16))) == [log, f"{log}.tmp"]
+    keys = asyncio.run(open_object_store(tmp_path.as_uri(), {}).list("ab" * 16))
+    assert sorted(filter(segment_of_key, keys)) == [log, f"{log}.tmp"]

@@ -1,0 +1,77 @@
+"""Decides which remote segments this broker may delete from the object store, see `metadata/object_owners.py`."""
+
+from __future__ import annotations
+
+import heapq
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+
+from millstream.broker.config import BrokerConfig
+from millstream.broker.extensions.tiering.inventory import Inventory, list_partition
+from millstream.broker.extensions.tiering.object_store import ObjectStore, ObjectStoreError
+from millstream.broker.extensions.tiering.remote_log_requests import RemoteLogRequests
+from millstream.broker.metadata import MetadataPublisher, RemoteLog, RemoteSegment, is_own, owner_of
+from millstream.protocol.errors import ErrorCode, KafkaError
+
+logger = logging.getLogger(__name__)
+
+# A starting broker lists the objects of this many partitions, those with the latest uploads.
+COMPARED_PARTITIONS_MAX = 10
+# A key may lack the permission to list, and tiering must work all the same.
+LIST_ATTEMPTS = 3
+
+
+class Ownership:
+    def __init__(
+        self,
+        store: ObjectStore,
+        requests: RemoteLogRequests,
+        *,
+        publisher: MetadataPublisher,
+        config: Callable[[], BrokerConfig],
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._publisher = publisher
+        self._config = config
+        # Whether `compare_with_store` has ended. Nothing may be uploaded or deleted before.
+        self.is_known = False
+
+    @property
+    def owner(self) -> int:
+        return owner_of(self._publisher.image)
+
+    def may_delete(self, segment: RemoteSegment) -> bool:
+        return self._config().remote_log_delete_inherited or is_own(self._publisher.image, segment.owner)
+
+    def has_inherited(self, remote_log: RemoteLog) -> bool:
+        """Inherited segments are older than own ones, so the first of each list tells."""
+        return not all(map(self.may_delete, (*remote_log.segments[:1], *remote_log.deleting[:1])))
+
+    async def compare_with_store(self) -> None:
+        """Give up the objects if another cluster has continued a partition under this one's number. Raises KafkaError.
+
+        This finds copies whose place tells nothing: cloned machines, and files that an earlier release wrote."""
+        logs = [each for each in self._publisher.image.remote_logs.items() if each[1].segments]
+        for key, log in heapq.nlargest(COMPARED_PARTITIONS_MAX, logs, key=lambda each: each[1].segments[-1].copied_ms):
+            for found in Inventory.of(await self._list(*key), log).unknown_segments:
+                is_next = found.base_offset == log.end_offset and found.owner in (self.owner, log.segments[-1].owner)
+                if is_next and is_own(self._publisher.image, found.owner):
+                    await self._report(*key, found)
+        self.is_known = True
+
+    async def _list(self, topic_id: bytes, partition: int) -> list[str]:
+        for _ in range(LIST_ATTEMPTS):
+            with suppress(ObjectStoreError):
+                return await list_partition(self._store, topic_id, partition)
+        return []
+
+    async def _report(self, topic_id: bytes, partition: int, found: RemoteSegment) -> None:
+        try:
+            await self._requests.report_newer(topic_id, partition, found)
+        except KafkaError as error:
+            if error.code is not ErrorCode.INVALID_REQUEST:  # the response of a controller of an earlier release
+                raise
+        if not is_own(self._publisher.image, found.owner):
+            logger.warning("the object store is newer than the metadata, so this cluster counts as a copy")

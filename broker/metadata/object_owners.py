@@ -1,0 +1,96 @@
+"""Which cluster owns the objects of tiered storage.
+
+The name of an object has the number of the cluster that uploaded it. A copy of a cluster gets a new number, so the
+objects in its metadata become inherited: it reads them, and deletes them only after a hand-over.
+
+A copy has the same bytes as its original, so only its surroundings tell them apart. The metadata has the `Place` of
+each controller for that. All of this is in config records under a resource name that earlier releases never read, so
+it needs no metadata.version:
+
+| key | value |
+|---|---|
+| `owner` | the number of a copy. An original has none, and derives it from its cluster id |
+| a node id | the `Place` of that controller, as JSON |
+| `recovered.TOPIC_ID` | `millstream recover` made this topic, so its remote segments are not listed |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from zlib import crc32
+
+import msgspec
+
+from millstream.broker.config.tiering_settings import DELETE_INHERITED
+from millstream.broker.metadata.image import NO_CONFIGS, MetadataImage
+from millstream.broker.metadata.records import RESOURCE_BROKER, ConfigRecord
+from millstream.broker.metadata.remote_logs import NO_OWNER, OWNER_MAX
+
+OBJECT_OWNER = (RESOURCE_BROKER, "objects")
+_OWNER = "owner"
+
+
+class Place(msgspec.Struct, frozen=True):
+    """Where a controller runs. `inode` is that of its metadata directory, and `location` its host name and path."""
+
+    directory_id: str
+    inode: str
+    location: str
+    address: str
+
+    def is_copy_of(self, former: Place) -> bool:
+        """Copied files have other inodes. A snapshot keeps them, but needs its own location and address to run."""
+        is_elsewhere = self.location != former.location and self.address != former.address
+        return self.directory_id == former.directory_id and (self.inode != former.inode or is_elsewhere)
+
+
+def owner_of(image: MetadataImage) -> int:
+    """The number that this cluster gives to new objects."""
+    return int(_stored(image).get(_OWNER) or _number(image.cluster_id.encode()))
+
+
+def is_own(image: MetadataImage, owner: int) -> bool:
+    """Whether this cluster uploaded the listed objects with this number. Those without one belong to the original."""
+    return _OWNER not in _stored(image) if owner == NO_OWNER else owner == owner_of(image)
+
+
+def has_used_tiering(image: MetadataImage) -> bool:
+    return bool(image.remote_logs or _stored(image))
+
+
+def new_owner_records(image: MetadataImage, random_bytes: bytes) -> list[ConfigRecord]:
+    """The records that make a cluster a copy. A hand-over to its original does not count for it."""
+    return [
+        ConfigRecord(*OBJECT_OWNER, _OWNER, str(_number(random_bytes))),
+        *[ConfigRecord(*OBJECT_OWNER, key, None) for key in _stored(image) if key.isdecimal()],
+        *[
+            ConfigRecord(*resource, DELETE_INHERITED, None)
+            for resource, configs in image.configs.items()
+            if DELETE_INHERITED in configs
+        ],
+    ]
+
+
+def place_of(image: MetadataImage, node_id: int) -> Place | None:
+    text = _stored(image).get(str(node_id))
+    return None if text is None else msgspec.json.decode(text, type=Place)
+
+
+def place_record(node_id: int, place: Place) -> ConfigRecord:
+    return ConfigRecord(*OBJECT_OWNER, str(node_id), msgspec.json.encode(place).decode())
+
+
+def is_recovered(image: MetadataImage, topic_id: bytes) -> bool:
+    return recovered_record(topic_id).key in _stored(image)
+
+
+def recovered_record(topic_id: bytes) -> ConfigRecord:
+    return ConfigRecord(*OBJECT_OWNER, f"recovered.{topic_id.hex()}", "true")
+
+
+def _stored(image: MetadataImage) -> Mapping[str, str]:
+    return image.configs.get(OBJECT_OWNER, NO_CONFIGS)
+
+
+def _number(seed: bytes) -> int:
+    return crc32(seed) % OWNER_MAX + 1

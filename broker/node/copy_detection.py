@@ -1,0 +1,110 @@
+"""Notices that a cluster with tiered storage is a copy, see `metadata/object_owners.py`.
+
+A controller compares its place with the recorded one when it becomes active, before any broker can register. The other
+controllers only report theirs. So nodes that move one at a time stay the same cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from functools import cached_property
+
+import msgspec
+
+from millstream.broker.cluster import ControllerChannel
+from millstream.broker.controller import Controller
+from millstream.broker.event_loop.background import Drainer
+from millstream.broker.metadata import (
+    MetadataImage,
+    Place,
+    RemoteChange,
+    has_used_tiering,
+    new_owner_records,
+    place_of,
+    place_record,
+)
+from millstream.broker.metadata_log import RaftQuorum
+from millstream.broker.node.core import NodeCore
+from millstream.protocol.errors import KafkaError
+from millstream.protocol.messages.internal import RemoteLogRequest, RemoteLogResponse
+
+logger = logging.getLogger(__name__)
+
+TIMEOUT_MS = 2000
+RETRY_S = 1.0
+
+
+class CopyDetection:
+    """`is_restored`: this is the first start after a restore. Backups of earlier releases have no recorded place."""
+
+    def __init__(
+        self,
+        core: NodeCore,
+        quorum: RaftQuorum,
+        controller: Controller,
+        channel: ControllerChannel,
+        *,
+        directory_id: str,
+        is_restored: bool,
+    ) -> None:
+        self._core = core
+        self._config = core.dynamic_config.static
+        self._controller = controller
+        self._channel = channel
+        self._is_restored = is_restored
+        self._directory_id = directory_id
+        self._sending = Drainer("report-place", self._send, loop=core.loop)
+        quorum.watch.on_active(self._active_changed)
+
+    def start(self) -> None:
+        """Call it when the node has joined its cluster."""
+        self._core.ticker.subscribe(self._tick)
+
+    async def stop(self) -> None:
+        self._core.ticker.unsubscribe(self._tick)
+        await self._sending.cancel()
+
+    @cached_property
+    def _place(self) -> Place:
+        config = self._config
+        listeners = (*config.advertised_listeners, *config.advertised_controller_listeners)
+        address = ",".join(f"{each.host}:{each.port}" for each in listeners)
+        return Place(self._directory_id, *self._core.platform.locate(f"{config.data_directory}/metadata"), address)
+
+    def _active_changed(self, is_active: bool) -> None:
+        if not is_active:
+            return
+        image, node_id = self._controller.image, self._config.node_id
+        former = place_of(image, node_id)
+        records = []
+        if has_used_tiering(image) and (self._is_restored or (former and self._place.is_copy_of(former))):
+            logger.warning(
+                "this cluster was restored or copied, so it leaves its inherited objects in the object store"
+            )
+            records = new_owner_records(image, self._core.new_uuid())
+        if records or self._is_unrecorded(image):
+            with suppress(KafkaError):  # this node commits nothing else either, and the next controller compares
+                self._controller.proposals.submit([*records, place_record(node_id, self._place)])
+
+    def _is_unrecorded(self, image: MetadataImage) -> bool:
+        is_needed = self._config.remote_log_storage_system_enable or has_used_tiering(image)
+        return is_needed and place_of(image, self._config.node_id) != self._place
+
+    def _tick(self) -> None:
+        image = self._core.publisher.image
+        if not self._config.is_controller or self._controller.leader_id is None or not image.cluster_id:
+            return
+        if self._is_unrecorded(image):
+            self._sending.begin()
+        else:
+            self._is_restored = False
+
+    async def _send(self) -> None:
+        request = RemoteLogRequest(
+            broker_id=self._config.node_id, change=RemoteChange.REPORT_PLACE, segment=msgspec.json.encode(self._place)
+        )
+        with suppress(KafkaError):
+            await self._channel.send(request, RemoteLogResponse, version=0, timeout_ms=TIMEOUT_MS)
+        await asyncio.sleep(RETRY_S)  # a controller of an earlier release refuses every attempt

@@ -1,0 +1,260 @@
+"""Tiered storage after lost disks, unclean elections and restores: nothing that was uploaded is destroyed."""
+
+from __future__ import annotations
+
+from copy import deepcopy
+from random import Random
+
+import pytest
+
+from millstream.broker.health.findings import Kind
+from millstream.broker.metadata import RESOURCE_BROKER, RESOURCE_TOPIC, owner_of, place_of
+from simulation.clients import admin_create_topic
+from simulation.simulated_broker import DATA_DIRECTORY
+from simulation.simulated_filesystem import SimulatedFilesystem
+from simulation.simulated_object_store import store_has_only_copies
+from simulation.test_cluster_scenarios import TOPIC, leader_of
+from simulation.test_throttle import alter_configs
+from simulation.test_tiered_storage import (
+    copies,
+    delete_records,
+    delete_topic,
+    findings,
+    isr,
+    keys,
+    local_start,
+    start,
+    wait_for_finding,
+    write,
+)
+from simulation.test_transaction_scenarios import run
+
+pytestmark = pytest.mark.exhaustive
+
+UNCLEAN = {"unclean.leader.election.enable": "true"}
+
+
+def until(cluster, what, holds):
+    cluster.world.poll_until(holds, within_s=120, what=what)
+
+
+def numbers(first, end):
+    return [b"%d" % number for number in range(first, end)]
+
+
+def write_and_upload(cluster, first, end):
+    write(cluster, first, end)
+    leader = leader_of(cluster)
+    log = leader.table.find(TOPIC, 0).log
+    until(cluster, "the closed segments are uploaded", lambda: copies(leader).end_offset >= log.active.base_offset)
+
+
+def logs_in_store(cluster):
+    """The segment files that the metadata names."""
+    ids = {each.segment_id.hex() for each in copies(leader_of(cluster)).segments}
+    return {key for key in cluster.world.object_store.objects if key.removesuffix(".log")[-32:] in ids}
+
+
+def snapshot(cluster):
+    return {broker: deepcopy(broker.machine.disk.names) for broker in cluster.running}
+
+
+def restore(cluster, disks, inode):
+    for broker, names in disks.items():
+        broker.kill()
+        broker.machine.disk = SimulatedFilesystem(names=deepcopy(names), now_ms=broker.machine.clock.now_ms).kill()
+        broker.inode = inode
+    cluster.start()
+    until(cluster, "the restored cluster runs", cluster.is_quiet)
+
+
+def replicas(cluster):
+    leader = leader_of(cluster)
+    return leader, next(each for each in cluster.running if each is not leader and each.table.find(TOPIC, 0))
+
+
+def leave_follower_behind(cluster, first, end):
+    leader, follower = replicas(cluster)
+    follower.kill()
+    until(cluster, "the follower has left", lambda: len(isr(leader)) == 1)
+    write_and_upload(cluster, first, end)
+    return leader, follower
+
+
+def replace_leader(cluster, leader, follower):
+    leader.kill()
+    follower.start()
+    until(cluster, "the follower leads", lambda: follower.leads(TOPIC, 0))
+    leader.start()
+    until(cluster, "the replicas agree", cluster.is_quiet)
+
+
+def lose_replicas(cluster):
+    lost = replicas(cluster)
+    for broker in lost:
+        broker.kill()
+        broker.machine.disk.remove_directory(f"{DATA_DIRECTORY}/{TOPIC}-0")
+    for broker in lost:
+        broker.start()
+    until(cluster, "a replica leads", lambda: cluster.is_quiet() and any(each.leads(TOPIC, 0) for each in lost))
+
+
+def run_mishaps(seed):
+    cluster, rng = start(replicas=2, settings=UNCLEAN, seed=seed), Random(seed)
+    store, uploaded = cluster.world.object_store, set()
+    write_and_upload(cluster, 0, 3)
+    for first, mishap in zip((100, 200, 300), rng.sample(("lost disks", "unclean", "restore"), 3), strict=True):
+        leader, end = leader_of(cluster), first + rng.randrange(2, 6)
+        pair = leave_follower_behind(cluster, first, end) if mishap == "unclean" else None
+        kept = keys(leader)[: copies(leader).end_offset]
+        uploaded |= logs_in_store(cluster)
+        if pair:
+            replace_leader(cluster, *pair)
+        elif mishap == "lost disks":
+            lose_replicas(cluster)
+        else:
+            disks = snapshot(cluster)
+            write_and_upload(cluster, first, end)
+            uploaded |= logs_in_store(cluster)
+            restore(cluster, disks, rng.choice(("original", "copy")))
+
+        write_and_upload(cluster, end, end + 4)
+        until(cluster, "the replicas agree", cluster.is_quiet)
+
+        assert uploaded <= store.objects.keys(), f"no uploaded segment is deleted: {mishap}"
+        for found in map(keys, replicas(cluster)):
+            assert found[: len(kept)] == kept, f"uploaded records stay readable: {mishap}"
+            assert found[-4:] == numbers(end, end + 4), f"new records stay readable: {mishap}"
+    assert not cluster.world.faults
+    cluster.world.close()
+
+
+def test_uploaded_and_new_records_survive_lost_disks_unclean_elections_and_restores():
+    run_mishaps(seed=1)
+
+
+def test_new_records_get_no_offsets_of_deleted_ones_after_an_unclean_election():
+    cluster = start(replicas=2, settings=UNCLEAN)
+    write(cluster, 0, 1)
+    leader, follower = leave_follower_behind(cluster, 1, 5)
+    run(cluster, delete_records(cluster, 5))
+
+    replace_leader(cluster, leader, follower)
+    write_and_upload(cluster, 5, 11)
+
+    assert keys(follower) == numbers(5, 11)
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_unclean_leader_keeps_its_records_while_the_store_cannot_supply_them(is_lost):
+    cluster = start(replicas=2, settings=UNCLEAN)
+    store = cluster.world.object_store
+    write(cluster, 0, 1)
+    leader, follower = leave_follower_behind(cluster, 1, 3)
+    store.objects, store.refused = ({}, set()) if is_lost else (store.objects, {"get_range"})
+
+    leader.kill()
+    follower.start()
+    if not is_lost:
+        cluster.world.run_for(15)
+        assert (follower.leads(TOPIC, 0), local_start(follower)) == (False, 0)
+        store.refused = set()
+
+    until(cluster, "the follower leads", lambda: follower.leads(TOPIC, 0))
+    assert keys(follower) == numbers(0, 1 if is_lost else 2)
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("deleted", ["records", "topic", "tiering"])
+def test_copy_deletes_inherited_objects_only_after_the_hand_over(deleted):
+    cluster = start(nodes=1, replicas=1)
+    store, node = cluster.world.object_store, leader_of(cluster)
+    # A hand-over to the original does not count for its copy.
+    alter_configs(cluster, RESOURCE_BROKER, "", remote_log_delete_inherited="true")
+    write_and_upload(cluster, 0, 3)
+    until(cluster, "failed attempts are deleted", lambda: store_has_only_copies(cluster))
+    inherited = dict(store.objects)
+    restore(cluster, snapshot(cluster), "copy")
+    write_and_upload(cluster, 3, 5)
+    assert keys(node) == numbers(0, 5)
+    assert Kind.REMOTE_OBJECTS_INHERITED in findings(cluster)
+
+    if deleted == "tiering":
+        alter_configs(
+            cluster, RESOURCE_TOPIC, TOPIC, remote_storage_enable="false", remote_log_delete_on_disable="true"
+        )
+    else:
+        run(cluster, delete_topic(cluster) if deleted == "topic" else delete_records(cluster, 5))
+    until(cluster, "the copy has deleted its own objects", lambda: store.objects.keys() <= inherited.keys())
+    cluster.world.run_for(15)
+    assert store.objects == inherited
+
+    if deleted == "topic":
+        run(cluster, admin_create_topic(cluster.bootstrap[0], TOPIC, 1, 1, {}))
+    alter_configs(cluster, RESOURCE_BROKER, "", remote_log_delete_inherited="true")
+    until(cluster, "the inherited objects are deleted", lambda: not store.objects)
+    assert not findings(cluster)
+    cluster.world.close()
+
+
+def test_cloned_machine_counts_as_a_copy_when_the_store_is_newer():
+    cluster = start(nodes=1, replicas=1)
+    write_and_upload(cluster, 0, 3)
+    disks = snapshot(cluster)
+    write_and_upload(cluster, 3, 5)
+    uploaded = logs_in_store(cluster)
+
+    restore(cluster, disks, "original")
+    run(cluster, delete_records(cluster, 1))
+
+    wait_for_finding(cluster, Kind.REMOTE_OBJECTS_UNKNOWN)
+    assert Kind.REMOTE_OBJECTS_INHERITED in findings(cluster)
+    assert uploaded <= cluster.world.object_store.objects.keys()
+    cluster.world.close()
+
+
+def test_cluster_stays_the_owner_when_its_nodes_move_one_at_a_time():
+    cluster = start()
+    write_and_upload(cluster, 0, 2)
+    owner = owner_of(leader_of(cluster).image)
+
+    for broker in cluster.running:
+        broker.kill()
+        until(cluster, "another controller is active", lambda: any(each.quorum.is_leader for each in cluster.running))
+        broker.inode = "moved"
+        broker.start()
+        until(cluster, "the node has joined", cluster.is_quiet)
+        until(cluster, "its place is known", lambda each=broker: place_of(each.image, each.node_id).inode == "moved")
+    restore(cluster, snapshot(cluster), "moved")
+    assert owner_of(leader_of(cluster).image) == owner
+
+    restore(cluster, snapshot(cluster), "copy")
+    assert owner_of(leader_of(cluster).image) != owner
+    cluster.world.close()
+
+
+def test_all_replicas_keep_their_segments_until_the_uploads_can_be_read():
+    cluster = start(replicas=2)
+    cluster.world.object_store.refused = {"get_range"}
+    write_and_upload(cluster, 0, 6)
+
+    wait_for_finding(cluster, Kind.REMOTE_UPLOADS_FAIL)
+    assert list(map(local_start, replicas(cluster))) == [0, 0]
+
+    cluster.world.object_store.refused = set()
+    until(cluster, "local segments are deleted", lambda: all(map(local_start, replicas(cluster))))
+    cluster.world.close()
+
+
+def test_health_reports_a_lost_object_until_its_records_are_deleted():
+    cluster = start(nodes=1, replicas=1)
+    write_and_upload(cluster, 0, 3)
+    del cluster.world.object_store.objects[min(logs_in_store(cluster))]
+    restore(cluster, snapshot(cluster), "original")
+
+    wait_for_finding(cluster, Kind.REMOTE_OBJECTS_MISSING)
+
+    run(cluster, delete_records(cluster, 1))
+    assert Kind.REMOTE_OBJECTS_MISSING not in findings(cluster)
+    cluster.world.close()
