@@ -19,8 +19,10 @@ import re
 import shutil
 import sys
 import uuid
+import warnings
 from collections.abc import Callable, Generator, Iterator, Mapping
-from typing import TYPE_CHECKING
+from contextlib import closing
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -32,9 +34,24 @@ if TYPE_CHECKING:
 BOOTSTRAP_VARIABLE = "MILLSTREAM_BOOTSTRAP"
 # The URLs of a running cluster's schema registry. `millstream cluster run` sets this and BOOTSTRAP_VARIABLE.
 REGISTRY_VARIABLE = "SCHEMA_REGISTRY_URL"
+# The directory of the cluster of `millstream cluster run`.
+CLUSTER_VARIABLE = "MILLSTREAM_CLUSTER"
 # How much of a test's name goes into the names of its topics and groups, which have at most 249 characters.
 TEST_NAME_LENGTH_MAX = 100
 
+# The parameters of each mark, in their order, with their types.
+MARK_PARAMETERS: Mapping[str, Mapping[str, Any]] = {
+    "kafka_topic": {"partitions": int, "replication_factor": int, "configs": Mapping},
+    "millstream_cluster": {
+        "nodes": int,
+        "settings": Mapping,
+        "restore": str | os.PathLike | None,
+        "setup": str | os.PathLike | None,
+    },
+}
+
+# The environment at the start of pytest. Tests may change it before a fixture starts.
+_environment = pytest.StashKey[Mapping[str, str]]()
 _failed = pytest.StashKey[bool]()
 
 
@@ -51,6 +68,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    config.stash[_environment] = dict(os.environ)
     for marker in (
         "kafka_topic(partitions=1, replication_factor=-1, configs={}): the topic of the fixture kafka_topic",
         "millstream_cluster(nodes=3, settings={}, restore=None, setup=None): the cluster of that fixture",
@@ -104,17 +122,18 @@ def millstream(
     millstream_setup: str | os.PathLike[str] | None,
 ) -> Iterator[ClusterClient]:
     """One node that all tests share, or the running cluster that --millstream-bootstrap names."""
-    from millstream.broker.tools.testing import Cluster, ClusterClient
+    from millstream.broker.tools.testing import Cluster
 
     bootstrap = request.config.getoption("--millstream-bootstrap")
     if bootstrap:
-        if millstream_setup is not None:
-            from millstream.broker.tools.testing.running_setup import apply_to_running
+        if millstream_backup is not None:
+            _warn(f"millstream_backup cannot apply, because the cluster at {bootstrap} is already running")
+        with closing(_running_cluster(request.config, bootstrap, millstream_settings)) as client:
+            if millstream_setup is not None:
+                from millstream.broker.tools.testing.running_setup import apply_to_running
 
-            apply_to_running(millstream_setup, bootstrap, os.environ.get(REGISTRY_VARIABLE, ""))
-        client = ClusterClient(bootstrap)
-        yield client
-        client.close()
+                apply_to_running(millstream_setup, bootstrap, client.schema_registry)
+            yield client
         return
     directory = tmp_path_factory.mktemp("millstream")
     cluster = Cluster(
@@ -145,8 +164,7 @@ def _kafka(kafka_bootstrap: str) -> Iterator[ClusterClient]:
 def kafka_topic(request: pytest.FixtureRequest, _kafka: ClusterClient) -> Iterator[str]:
     """The name of a new topic. It is deleted after the test."""
     topic = _unique_name(request)
-    marker = request.node.get_closest_marker("kafka_topic")
-    _kafka.create_topic(topic, **(marker.kwargs if marker else {}))
+    _kafka.create_topic(topic, **_options_of_mark(request, "kafka_topic"))
     yield topic
     _delete_topics(_kafka, lambda name: name == topic)
 
@@ -174,13 +192,49 @@ def millstream_cluster(
     """Three nodes for one test, which may end them."""
     from millstream.broker.tools.testing import Cluster
 
-    marker = request.node.get_closest_marker("millstream_cluster")
     directory = tmp_path_factory.mktemp("millstream")
-    options = {"nodes": 3, "setup": millstream_setup, **(marker.kwargs if marker else {})}
+    options = {"nodes": 3, "setup": millstream_setup, **_options_of_mark(request, "millstream_cluster")}
+    for name in ("restore", "setup"):
+        # An earlier fixture may have changed the working directory.
+        if options.get(name) is not None and not os.path.exists(options[name]):
+            options[name] = request.config.invocation_params.dir / options[name]
     with Cluster(**options, directory=directory) as cluster:
         yield cluster
     if not request.node.stash.get(_failed, False):
         shutil.rmtree(directory, ignore_errors=True)
+
+
+def _running_cluster(config: pytest.Config, bootstrap: str, settings: Mapping[str, object]) -> ClusterClient:
+    from millstream.broker.tools.testing import ClusterClient
+    from millstream.broker.tools.testing.surrounding_cluster import SurroundingCluster
+
+    environment = {**config.stash[_environment], **os.environ}
+    cluster = SurroundingCluster.at(bootstrap, environment.get(CLUSTER_VARIABLE))
+    if cluster is None:
+        if settings:
+            _warn(f"millstream_settings cannot apply, because the cluster at {bootstrap} is already running")
+        return ClusterClient(bootstrap, environment.get(REGISTRY_VARIABLE, ""))
+    if overruled := cluster.configure(settings or {}):
+        _warn(f"`millstream cluster run` overrules {', '.join(overruled)} of millstream_settings")
+    cluster.schema_registry = cluster.schema_registry or environment.get(REGISTRY_VARIABLE, "")
+    return cluster
+
+
+def _options_of_mark(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
+    marker, types = request.node.get_closest_marker(name), MARK_PARAMETERS[name]
+    if marker is None:
+        return {}
+    given = zip(types, marker.args, strict=False)
+    options = {key: value for key, value in given if isinstance(value, types[key]) and key not in marker.kwargs}
+    if len(options) < len(marker.args):
+        _warn(f"an argument of the mark {name} has no effect: it takes {', '.join(types)}, in this order")
+    return {**options, **marker.kwargs}
+
+
+def _warn(text: str) -> None:
+    """Add a warning to pytest's summary. It fails no test, even with `-W error`."""
+    with warnings.catch_warnings(action="always"):
+        warnings.warn(pytest.PytestWarning(text), stacklevel=2)
 
 
 def _delete_topics(kafka: ClusterClient, is_chosen: Callable[[str], bool]) -> None:

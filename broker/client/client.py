@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, TypeVar
 from millstream.broker.client.connection import CLIENT_ID, Address, Connection
 from millstream.broker.client.dialing import dialer
 from millstream.broker.client.errors import ClientError, InvalidArgument, TimedOut, UnknownTopic, Unreachable, check
+from millstream.broker.platform.real_time import monotonic_s
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, Request, Response, TopicPartition
 from millstream.protocol.messages.find_coordinator import (
     GROUP_KEY,
@@ -124,8 +125,9 @@ class Client:
 
     def any(self) -> Connection:
         """An open connection to any broker, or a new one to the first broker that is reachable."""
-        if self._connections:
-            return next(iter(self._connections.values()))
+        for connection in self._connections.values():
+            if connection.is_usable:
+                return connection
         failures: list[Unreachable] = []
         # Brokers known from metadata are tried too, in case all bootstrap servers have stopped.
         for address in dialer.as_looked_up([*self._preferred, *self._bootstrap.addresses, *self._brokers.values()]):
@@ -207,9 +209,9 @@ class Client:
                     else:
                         self.disconnect()
                         may_pass = self._has_connected and not isinstance(error, TimedOut)
-                    if not may_pass or time.monotonic() > failed_s + self._bootstrap.timeout_s:
+                    if not may_pass or monotonic_s() > failed_s + self._bootstrap.timeout_s:
                         raise
-                    failed_s = min(failed_s, time.monotonic())
+                    failed_s = min(failed_s, monotonic_s())
                     self.retrying = Failure(str(error), failed_s)
                 time.sleep(interval_s)
         finally:
@@ -283,13 +285,13 @@ class Client:
         `led` must come from `with_leader`, which looks up the leaders. Failures are cached for a while, because an
         attempt to connect to a leader behind a firewall takes the whole timeout."""
         leaders = {one: self._brokers.get(self._leaders.get(one, -1)) for one in led}
-        known = {address: each for address, each in self._unreachable.items() if each.at_s > time.monotonic()}
+        known = {address: each for address, each in self._unreachable.items() if each.at_s > monotonic_s()}
         for address in filter(None, set(leaders.values()) - known.keys()):
-            began_s = time.monotonic()
+            began_s = monotonic_s()
             try:
                 self._connect(address)
             except Unreachable as error:
-                known[address] = Failure(str(error), began_s + UNREACHABLE_PAUSE_FACTOR * (time.monotonic() - began_s))
+                known[address] = Failure(str(error), began_s + UNREACHABLE_PAUSE_FACTOR * (monotonic_s() - began_s))
         self._unreachable = known
         return {one: known[address].why for one, address in leaders.items() if address in known}
 
@@ -302,6 +304,9 @@ class Client:
 
     def _connect(self, address: Address) -> Connection:
         connection = self._connections.get(address)
+        if connection is not None and not connection.is_usable:
+            self._connections.pop(address).close()
+            connection = None
         if connection is None:
             connection = self._connections[address] = self._new_connection(address)
             self._has_connected = True

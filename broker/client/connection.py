@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import math
+import os
+import selectors
 import socket
 import ssl
 import struct
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from millstream.broker.client.dialing import dialer
 from millstream.broker.client.errors import ClientError, InvalidArgument, LoginRefused, NoBroker, TimedOut, Unreachable
 from millstream.broker.platform.keepalive import keep_alive, limit_retransmissions
+from millstream.broker.platform.real_time import monotonic_s
 from millstream.protocol import ApiKey, ErrorCode, ProtocolError, Request, Response, decode, encode
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.framing import frame
@@ -36,6 +40,10 @@ UNACKNOWLEDGED_S_MAX = 12
 SMALL_REQUEST_BYTES_MAX = 32 * 1024
 # How much longer a response may take when the client has exceeded a quota.
 THROTTLE_S_MAX = 300.0
+# KIP-368: a login is repeated after this part of its lifetime. By then, the source of OAuth tokens has a new one.
+LOGIN_REPEATED_AFTER = 0.85
+# Brokers refuse a login within a second of the former one.
+LOGIN_INTERVAL_S_MIN = 1.01
 
 # Larger than any response to our requests: a larger size means that the peer is not a Kafka broker.
 RESPONSE_BYTES_MAX = 1 << 30
@@ -46,11 +54,19 @@ _UNSUPPORTED_VERSION = ErrorCode.UNSUPPORTED_VERSION.to_bytes(2)
 R = TypeVar("R", bound=Response)
 
 
+class _Exchange(Protocol):
+    def __call__(self, request: Request, response_class: type[R], version: int) -> R: ...
+
+
 class Connection:
     """A connection for one thread, with one request in flight."""
 
     # The host that was connected to. Empty without a TCP connection.
     _host = ""
+    # True from the start of a request to the end of its response. It stays so if any exception comes in between.
+    _is_in_request = False
+    # The process that owns the socket, if there is one.
+    _pid: int | None = None
 
     def __init__(
         self,
@@ -72,11 +88,24 @@ class Connection:
         self._timeout_s = timeout_s
         # The monotonic time until which the broker ignores this connection after a throttled response (KIP-219).
         self._muted_until_s = 0.0
-        self._socket = connected or open_socket((host, port), timeout_s, security, client_id=client_id)
-        self._socket.settimeout(timeout_s)
-        limit_retransmissions(self._socket, UNACKNOWLEDGED_S_MAX)
-        # Minimum and maximum supported version, by API key.
-        self.api_versions = _api_versions(self._exchange, self.address)
+        self._pid = os.getpid()
+        self._new_login = None if connected or security is None else security.new_login
+        self._logged_in_s, self._next_login_s = -math.inf, math.inf
+        self._socket = connected or _open_transport((host, port), timeout_s, security)
+        with _closed_on_error(self._socket):
+            self._socket.settimeout(timeout_s)
+            limit_retransmissions(self._socket, UNACKNOWLEDGED_S_MAX)
+            # Minimum and maximum supported version, by API key.
+            self.api_versions = _api_versions(self._exchange, self.address)
+            if self._new_login is not None:
+                self._log_in()
+                # A broker may offer more APIs after the login.
+                self.api_versions = _api_versions(self._exchange, self.address)
+
+    @property
+    def is_usable(self) -> bool:
+        """False if the next response may belong to another request: after an interruption, or in a forked process."""
+        return not self._is_in_request and self._pid in (None, os.getpid())
 
     def version(self, api: AnyApi, *, max_version: int | None = None) -> int:
         """The newest version of `api` that both sides support, up to `max_version`."""
@@ -101,16 +130,24 @@ class Connection:
 
         `extra_wait_s` is added to the timeout. JoinGroup needs it: the broker waits for the group's other members.
         """
-        self._socket.settimeout(self._timeout_s + extra_wait_s + max(0.0, self._muted_until_s - time.monotonic()))
+        with _lost(self.address):
+            self._socket.settimeout(self._timeout_s + extra_wait_s + max(0.0, self._muted_until_s - monotonic_s()))
+        if monotonic_s() >= self._next_login_s:
+            self._log_in()
         response = self._exchange(request, response_class, self.version(_api_of(request), max_version=max_version))
         if throttle_ms := getattr(response, "throttle_time_ms", 0):
-            self._muted_until_s = time.monotonic() + min(throttle_ms / 1000, THROTTLE_S_MAX)
+            self._muted_until_s = monotonic_s() + min(throttle_ms / 1000, THROTTLE_S_MAX)
         return response
 
     def send_without_response(self, request: Request, *, max_version: int | None = None) -> None:
         """Send a Produce request with acks=0, which has no response."""
         version = self.version(_api_of(request), max_version=max_version)
-        with _lost(self.address):
+        if monotonic_s() >= self._next_login_s:
+            self._log_in()
+        with self._request():
+            # The first write after the broker's close succeeds, and its records would be lost.
+            if _is_readable(self._socket):
+                raise ConnectionResetError("the broker closed it")
             _write(self._socket, request, self._next_header(request, version))
 
     def has_moved(self) -> bool:
@@ -128,8 +165,26 @@ class Connection:
     def close(self) -> None:
         self._socket.close()
 
-    def _exchange(self, request: Request, response_class: type[R], version: int) -> R:
+    def _log_in(self) -> None:
+        assert self._new_login is not None
+        time.sleep(max(0.0, self._logged_in_s + LOGIN_INTERVAL_S_MIN - monotonic_s()))
+        with self._request():
+            exchange = _login_exchange(self._socket, self.address, self._client_id)
+            lifetime_s = _log_in(exchange, self._new_login(self._host), self.api_versions, self.address)
+        self._logged_in_s = monotonic_s()
+        self._next_login_s = self._logged_in_s + LOGIN_REPEATED_AFTER * lifetime_s
+
+    @contextmanager
+    def _request(self) -> Iterator[None]:
+        if not self.is_usable:
+            raise Unreachable(f"the connection to {self.address} was lost (an earlier request did not end)")
+        self._is_in_request = True
         with _lost(self.address):
+            yield
+        self._is_in_request = False
+
+    def _exchange(self, request: Request, response_class: type[R], version: int) -> R:
+        with self._request():
             return _exchange(self._socket, request, response_class, self._next_header(request, version))
 
     def _next_header(self, request: Request, version: int) -> RequestHeader:
@@ -141,6 +196,15 @@ def open_socket(
     address: Address, timeout_s: float, security: ClientSecurity | None = None, *, client_id: str = CLIENT_ID
 ) -> socket.socket:
     """Connect to a broker, with TLS and a login if `security` has them."""
+    connected = _open_transport(address, timeout_s, security)
+    if security is not None and security.new_login is not None:
+        with _closed_on_error(connected):
+            exchange = _login_exchange(connected, _text(address), client_id)
+            _log_in(exchange, security.new_login(address[0]), _api_versions(exchange, _text(address)), _text(address))
+    return connected
+
+
+def _open_transport(address: Address, timeout_s: float, security: ClientSecurity | None) -> socket.socket:
     try:
         connected = dialer.connect(address, min(timeout_s, CONNECT_TIMEOUT_S))
     except OSError as error:
@@ -150,8 +214,6 @@ def open_socket(
     connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if security is not None and security.context is not None:
         connected = _encrypted(connected, security.context, address)
-    if security is not None and security.new_login is not None:
-        _log_in(connected, security.new_login(address[0]), address, client_id)
     return connected
 
 
@@ -166,16 +228,21 @@ def _encrypted(connected: socket.socket, context: ssl.SSLContext, address: Addre
         ) from None
 
 
-def _log_in(connected: socket.socket, login: ClientExchange, address: Address, client_id: str) -> None:
+def _login_exchange(connected: socket.socket, address: str, client_id: str) -> _Exchange:
+    def exchange(request: Request, response_class: type[R], version: int) -> R:
+        with _lost(address):
+            return _exchange(connected, request, response_class, RequestHeader(_api_of(request), version, 0, client_id))
+
+    return exchange
+
+
+def _log_in(exchange: _Exchange, login: ClientExchange, offered: dict[int, tuple[int, int]], address: str) -> float:
+    """Returns for how many seconds the login is valid.
+
+    `offered` are the broker's API versions: Kafka 2.1 only has version 0 of SaslAuthenticate."""
     # Imported late, to keep the start of the commands fast that need no login.
     from millstream.broker.security import LoginFailed, next_login_request
 
-    def exchange(request: Request, response_class: type[R], version: int) -> R:
-        with _lost(_text(address)):
-            return _exchange(connected, request, response_class, RequestHeader(_api_of(request), version, 0, client_id))
-
-    # Ask for the broker's API versions before the login, because Kafka 2.1 only has version 0 of SaslAuthenticate.
-    offered = _api_versions(exchange, _text(address))
     response: Response | None = None
     try:
         step = next_login_request(login)
@@ -185,14 +252,12 @@ def _log_in(connected: socket.socket, login: ClientExchange, address: Address, c
             response = exchange(request, response_class, min(version, newest))
             step = next_login_request(login, response)
     except LoginFailed as error:
-        connected.close()
         code = getattr(response, "error_code", ErrorCode.NONE)
-        raise LoginRefused(f"the login at {_text(address)} failed: {error}", code) from None
+        raise LoginRefused(f"the login at {address} failed: {error}", code) from None
+    return getattr(response, "session_lifetime_ms", 0) / 1000 or math.inf
 
 
-def _api_versions(
-    exchange: Callable[[Request, type[ApiVersionsResponse], int], ApiVersionsResponse], address: str
-) -> dict[int, tuple[int, int]]:
+def _api_versions(exchange: _Exchange, address: str) -> dict[int, tuple[int, int]]:
     request = ApiVersionsRequest(client_software_name="millstream", client_software_version="0")
     response = exchange(request, ApiVersionsResponse, 3)
     if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
@@ -246,6 +311,23 @@ def _read(connected: socket.socket, size: int) -> bytearray:
             raise ConnectionResetError("the broker closed it")
         done += count
     return data
+
+
+def _is_readable(connected: socket.socket) -> bool:
+    if connected.fileno() < 0:
+        return True
+    with selectors.DefaultSelector() as selector:
+        selector.register(connected, selectors.EVENT_READ)
+        return bool(selector.select(0))
+
+
+@contextmanager
+def _closed_on_error(connected: socket.socket) -> Iterator[None]:
+    try:
+        yield
+    except BaseException:
+        connected.close()
+        raise
 
 
 @contextmanager

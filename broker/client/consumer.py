@@ -12,6 +12,7 @@ from millstream.broker.client.client import RETRY_BACKOFF_S, Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import check
 from millstream.broker.client.requests import CONSUMER_REPLICA
+from millstream.broker.platform.real_time import monotonic_s
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.fetch import (
     AbortedTransaction,
@@ -92,10 +93,10 @@ def consume(client: Client, progress: Progress) -> Batches:
 
 def fetch_once(client: Client, progress: Progress, partitions: list[TopicPartition]) -> Batches:
     """Like `consume`, but sends only one Fetch request to each leader."""
-    started_s = time.monotonic()
+    started_s = monotonic_s()
     fetched = client.retry(partial(_fetch, client, progress, partitions))
     has_batches = any(data.records for _, data in fetched)
-    progress.idle_s = 0.0 if has_batches else progress.idle_s + time.monotonic() - started_s
+    progress.idle_s = 0.0 if has_batches else progress.idle_s + monotonic_s() - started_s
     for partition, data in fetched:
         progress.fetched_bytes += len(data.records or b"")
         yield from _records(progress, partition, data)
@@ -169,7 +170,7 @@ def fetch_batch(
     """Fetch the one batch that contains `offset`, or else the next batch. The result can have an error code.
 
     If a quota leaves the partition out, this asks again until the timeout. Raises ClientError or KafkaError."""
-    deadline = time.monotonic() + client.timeout_ms / 1000
+    deadline = monotonic_s() + client.timeout_ms / 1000
     while True:
         for _, data in fetch(
             client.leader(*partition),
@@ -180,7 +181,7 @@ def fetch_batch(
             last_epochs={partition: last_epoch},
         ):
             return data
-        if time.monotonic() > deadline:
+        if monotonic_s() > deadline:
             raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, "a quota prevents reading {}-{}".format(*partition))
         time.sleep(RETRY_BACKOFF_S)
 

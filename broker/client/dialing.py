@@ -10,12 +10,12 @@ import ipaddress
 import os
 import selectors
 import socket
-import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import ExitStack
 
 from millstream.broker.platform.host_names import LOOKUP_TIMEOUT_S, NEXT_ADDRESS_S, HostNames
+from millstream.broker.platform.real_time import monotonic_s
 
 Address = tuple[str, int]
 
@@ -64,11 +64,11 @@ class Dialer:
 
 
 # All clients of a process share their look-ups.
-dialer = Dialer(HostNames())
+dialer = Dialer(HostNames(now_s=monotonic_s))
 
 
 def _first_to_accept(untried: list[str], port: int, timeout_s: float) -> tuple[socket.socket, str]:
-    deadline_s = time.monotonic() + timeout_s
+    deadline_s = monotonic_s() + timeout_s
     failures: list[OSError] = []
     with ExitStack() as opened, selectors.DefaultSelector() as selector:
         while untried or selector.get_map():
@@ -79,7 +79,7 @@ def _first_to_accept(untried: list[str], port: int, timeout_s: float) -> tuple[s
                 except OSError as error:
                     failures.append(error)
                     continue
-            ended = selector.select(NEXT_ADDRESS_S if untried else deadline_s - time.monotonic())
+            ended = selector.select(NEXT_ADDRESS_S if untried else deadline_s - monotonic_s())
             if not ended and not untried:
                 raise TimeoutError("timed out")
             for key, _ in ended:

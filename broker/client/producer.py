@@ -46,7 +46,7 @@ class RecordsRefused(Exception):
     `reasons` says why, keyed by the `number` that each record was given in `Producer.add`."""
 
     def __init__(self, reasons: Mapping[int, str]) -> None:
-        super().__init__(f"{len(reasons)} records were refused")
+        super().__init__(f"{len(reasons)} records were refused. The first: {next(iter(reasons.values()))}")
         self.reasons = reasons
 
 

@@ -10,7 +10,7 @@ node, and "two times" means two times in the whole cluster. Files are replaced a
 from __future__ import annotations
 
 import os
-import time
+import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from enum import Enum
@@ -19,12 +19,14 @@ from typing import Any
 
 import msgspec
 
+from millstream.broker.platform.real_time import monotonic_s
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode
 
 RULES_MAX = 1000
 # The subdirectory of `test.control.directory` that has the rules.
 RULES_DIRECTORY = "rules"
+_ID = re.compile(r"[0-9a-f]{16}")
 
 
 def address_file(node_id: int) -> str:
@@ -126,7 +128,9 @@ class FaultRules:
         if len(os.listdir(self._directory)) >= 2 * RULES_MAX:
             raise InvalidRule(f"there are {RULES_MAX} rules already: remove some")
         while True:
-            rule_id = f"{time.time_ns():x}"  # sorts by time, and is never used again
+            # The clock keeps the id of a removed rule from being used again. It is not the date, which tests change.
+            last = max([int(name[:16], 16) for name in os.listdir(self._directory) if _ID.match(name)], default=0)
+            rule_id = f"{max(last + 1, round(monotonic_s() * 1e9)):016x}"
             path = self._path(rule_id, "json")
             new = f"{path}.{os.getpid()}.new"
             with open(new, "wb") as file:

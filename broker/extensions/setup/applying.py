@@ -21,6 +21,7 @@ from millstream.broker.extensions.setup.first_records import FirstRecords
 from millstream.broker.extensions.setup.plan import Change, Outcome, Plan, Step
 from millstream.broker.extensions.setup.subjects import Subjects
 from millstream.broker.extensions.setup.topics import plan_groups, plan_topics, wait_for_topics
+from millstream.broker.platform.real_time import monotonic_s
 
 # The pause before the cluster is compared with the set-up again, while a broker does not show a change yet.
 COMPARE_INTERVAL_S = 0.05
@@ -78,8 +79,8 @@ def apply_with(
             make(for_topics)
             wait_for_topics(client, [setup.topics[name] for name in {step.change.name for step in for_topics}])
             make([step for step in new if step.change.kind != "topic"])
-            deadline = time.monotonic() + client.bootstrap.timeout_s
-        elif time.monotonic() > deadline:
+            deadline = monotonic_s() + client.bootstrap.timeout_s
+        elif monotonic_s() > deadline:
             raise ClientError(f"the cluster accepted a change, but does not show it: {plan.steps[0].change}")
         else:
             time.sleep(COMPARE_INTERVAL_S)

@@ -332,7 +332,7 @@ def _command(name: str, help: str) -> None:
         name, short_help=help, help=f"{help} The cluster must be running with `millstream cluster start` or `run`."
     )
     def command(node: NodeId, data: Directory = DEFAULT_DIRECTORY) -> None:
-        from millstream.broker.tools.cli.cluster_console import send_command
+        from millstream.broker.tools.cli.control_socket import send_command
 
         print(send_command(data, f"{name.removesuffix('-node')} {node}"))
 

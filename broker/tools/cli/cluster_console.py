@@ -1,12 +1,12 @@
 """Main loops of `millstream cluster start` and `run`: they show the cluster's state, and run commands such as `kill 2`.
 
 Commands are typed on the terminal, or arrive on the Unix socket `DIRECTORY/control` from another process, for example
-`millstream cluster kill 2`. The protocol is one line for the command and one line for the result. After a failure, the
-result is `error: ` and the reason.
+`millstream cluster kill 2`. `run` also takes the requests of the pytest plugin there (cluster_requests.py).
 """
 
 from __future__ import annotations
 
+import json
 import os
 import select
 import shutil
@@ -16,65 +16,39 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import chdir, contextmanager
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from millstream.broker.client.errors import ClientError
+from millstream.broker.tools.cli.cluster_requests import answer_request
 from millstream.broker.tools.cli.cluster_screen import LiveScreen, PlainScreen, Screen
 from millstream.broker.tools.cli.cluster_state import observe
+from millstream.broker.tools.cli.control_socket import CONTROL_SOCKET, control_address
 from millstream.broker.tools.cli.local_cluster import LocalCluster
-from millstream.broker.tools.cli.output import say
+from millstream.broker.tools.cli.output import say, warn
 from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY, settings_for_tests
 
-CONTROL_SOCKET = "control"
-# The longest path of a socket on macOS. Linux allows four bytes more.
-SOCKET_PATH_BYTES_MAX = 103
 REFRESH_INTERVAL_S = 1.0
 SENDER_TIMEOUT_S = 1.0
-CONTROL_TIMEOUT_S = 90.0
-LINE_BYTES_MAX = 1000
+LINE_BYTES_MAX = 1024 * 1024
 HELP = "kill N, stop N, start N, pause N, resume N, quit"
 
 
-def send_command(directory: Path, command: str) -> str:
-    """Send a command to the cluster that runs in `directory`. Returns the result. Raises ClientError on failure."""
-    with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(CONTROL_TIMEOUT_S)
-        try:
-            with _control_address(directory) as address:
-                connection.connect(address)
-        except OSError:
-            raise ClientError(
-                f"no cluster is running in {directory}; start it with `millstream cluster start --data {directory}`"
-            ) from None
-        connection.sendall(f"{command}\n".encode())
-        result = connection.makefile().readline().strip()
-    if result.startswith("error: "):
-        raise ClientError(result.removeprefix("error: "))
-    return result
-
-
-@contextmanager
-def _control_address(directory: Path) -> Iterator[str]:
-    """The path of the control socket. If it is too long, changes into `directory` and yields a relative path."""
-    path = directory / CONTROL_SOCKET
-    if len(bytes(path)) <= SOCKET_PATH_BYTES_MAX:
-        yield str(path)
-        return
-    with chdir(directory):
-        yield CONTROL_SOCKET
-
-
 class Console:
-    def __init__(self, cluster: LocalCluster, *, reads_terminal: bool) -> None:
+    """Only a cluster for tests has `fixed_settings`: those of its command line, which the tests cannot change."""
+
+    def __init__(
+        self, cluster: LocalCluster, *, reads_terminal: bool, fixed_settings: Mapping[str, str] | None = None
+    ) -> None:
+        self._fixed_settings = fixed_settings
         self._cluster = cluster
         self._reads_terminal = reads_terminal
         self._screen: Screen = PlainScreen()
         self._path = cluster.directory / CONTROL_SOCKET
         self._path.unlink(missing_ok=True)
         self.control = socket.socket(socket.AF_UNIX)
-        with _control_address(cluster.directory) as address:
+        with control_address(cluster.directory) as address:
             self.control.bind(address)
         self.control.listen()
         self._commands: dict[str, Callable[[int], str]] = {
@@ -129,7 +103,11 @@ class Console:
         with connection:
             connection.settimeout(SENDER_TIMEOUT_S)
             try:
-                line = connection.recv(LINE_BYTES_MAX).decode(errors="replace")
+                data = connection.recv(LINE_BYTES_MAX)
+                if data.startswith(b"{") and not data.endswith(b"\n"):
+                    with connection.makefile("rb") as rest:
+                        data += rest.readline(LINE_BYTES_MAX)
+                line = data.decode(errors="replace")
                 result = self._run_command(line).replace("\n", " ")
                 connection.sendall(f"{result}\n".encode())
             except OSError as error:
@@ -138,6 +116,9 @@ class Console:
     # --- commands ------------------------------------------------------------------------------------------------
 
     def _run_command(self, line: str) -> str:
+        if self._fixed_settings is not None and line.startswith("{"):
+            with suppress(json.JSONDecodeError):
+                return json.dumps(answer_request(self._cluster, json.loads(line), self._fixed_settings))
         name, _, number = line.strip().partition(" ")
         command = self._commands.get(name)
         if command is None or not number.strip().isdecimal() or int(number) not in self._cluster.node_ids:
@@ -205,7 +186,7 @@ def run_with_cluster(command: Sequence[str], *, nodes: int, settings: Mapping[st
         )
         try:
             cluster.start(cluster.node_ids)
-            status = _run(command, cluster, wake)
+            status = _status_after_signal(wake) or _run(command, cluster, settings, wake)
         finally:
             cluster.stop(cluster.node_ids, signal.SIGKILL)
     finally:
@@ -218,7 +199,13 @@ def run_with_cluster(command: Sequence[str], *, nodes: int, settings: Mapping[st
     return status
 
 
-def _run(command: Sequence[str], cluster: LocalCluster, wake: int) -> int:
+def _status_after_signal(wake: int) -> int:
+    """The exit status for a Ctrl-C or SIGTERM that has arrived, or 0."""
+    arrived = os.read(wake, 1000) if select.select([wake], [], [], 0)[0] else b""
+    return next((128 + number for number in (signal.SIGINT, signal.SIGTERM) if number in arrived), 0)
+
+
+def _run(command: Sequence[str], cluster: LocalCluster, settings: Mapping[str, str], wake: int) -> int:
     """Run the user's program, and meanwhile serve control commands such as `millstream cluster kill 2`."""
     environment = {
         **os.environ,
@@ -230,7 +217,9 @@ def _run(command: Sequence[str], cluster: LocalCluster, wake: int) -> int:
         # Append our directory to PATH, so that the command finds `millstream` but keeps its own `python`.
         "PATH": os.pathsep.join([os.environ.get("PATH", os.defpath), str(Path(sys.executable).parent)]),
     }
-    console = Console(cluster, reads_terminal=False)
+    if os.environ.get("MILLSTREAM_BOOTSTRAP_SERVERS"):
+        warn("MILLSTREAM_BOOTSTRAP_SERVERS is set, so `millstream` commands use that address, and not this cluster")
+    console = Console(cluster, reads_terminal=False, fixed_settings=settings)
     sources: list[socket.socket | int] = [console.control, wake]
     try:
         process = subprocess.Popen(command, env=environment)

@@ -91,10 +91,7 @@ class LocalCluster:
     ) -> None:
         self.directory = directory
         self._interrupts = [] if interrupt is None else [interrupt]
-        self._settings = dict(settings)
-        if settings.get(SETUP_FILE):
-            # Use an absolute path, so that node.properties works from any working directory.
-            self._settings[SETUP_FILE] = os.path.abspath(settings[SETUP_FILE])
+        self._settings = _with_absolute_paths(settings)
         self._running: dict[int, _Process] = {}
         self._paused: set[int] = set()
         self._reserved = ReservedPorts()
@@ -109,13 +106,9 @@ class LocalCluster:
                 metadata = None if self._has_data(self.plan[0]) else EMPTY_IMAGE
                 checked_setup(config, metadata=metadata, brokers_max=node_count)
             self._http_ports = HttpPorts(
-                config,
-                self._reserved,
-                chosen=settings.keys(),
-                node_count=node_count,
-                uses_usual_ports=bool(first_port),
-                has_console=has_console,
+                self._reserved, node_count=node_count, uses_usual_ports=bool(first_port), has_console=has_console
             )
+            self._http_ports.reserve_for(config, settings.keys())
         except BaseException:
             self._reserved.close()
             raise
@@ -197,6 +190,23 @@ class LocalCluster:
         for process in stopping.values():
             process.wait_until_exited(deadline)
 
+    def change_settings(self, settings: Mapping[str, str]) -> None:
+        """Replace the settings, and restart the nodes if they differ. Ports and data stay.
+
+        Raises ConfigError or ClientError. Invalid settings change nothing."""
+        former, self._settings = self._settings, _with_absolute_paths(settings)
+        if self._settings == former:
+            return
+        try:
+            self._http_ports.reserve_for(BrokerConfig.from_properties(self._settings_of(self.plan[0])), settings.keys())
+        except (ClientError, ConfigError):
+            self._settings = former
+            raise
+        self._reserved.hand_over()
+        self.stop(self.node_ids)
+        self._write_files()
+        self.start(self.node_ids)
+
     def close(self) -> None:
         """Release the ports. They are also released when this process exits."""
         self._reserved.close()
@@ -266,6 +276,11 @@ class LocalCluster:
                 self.security.add_users(path / "data")
             lines = [f"{key}={escape_value(value)}\n" for key, value in settings.items()]
             write_private(path / "node.properties", "".join(lines))
+
+
+def _with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:
+    """With these, node.properties works from any working directory."""
+    return {key: os.path.abspath(value) if key == SETUP_FILE and value else value for key, value in settings.items()}
 
 
 def _plan(directory: Path, node_count: int, first_port: int, reserved: ReservedPorts) -> list[NodePlan]:

@@ -78,41 +78,39 @@ class ReservedPorts:
 
 
 class HttpPorts:
-    """Reserves the ports of the HTTP servers. `chosen` are the names of the settings that the user has set.
+    """Reserves the ports of the HTTP servers.
 
     Without `uses_usual_ports`, the servers without a chosen port get any free one. If `has_console`, each node has an
     admin port, unless the user turns it off. Raises ClientError if a port is in use."""
 
-    def __init__(
-        self,
-        config: BrokerConfig,
-        reserved: ReservedPorts,
-        *,
-        chosen: Collection[str],
-        node_count: int,
-        uses_usual_ports: bool,
-        has_console: bool,
-    ) -> None:
-        self._config = config
+    def __init__(self, reserved: ReservedPorts, *, node_count: int, uses_usual_ports: bool, has_console: bool) -> None:
+        self._reserved = reserved
+        self._node_count = node_count
+        self._uses_usual_ports = uses_usual_ports
+        self._has_console = has_console
         # The port of each node, by setting.
         self._ports: dict[str, list[int]] = {}
-        first_ports = {CONSOLE_PORT: config.admin_port}
-        if config.test_control_port > 0:  # with port 0, each node picks one and reports it in a file
-            first_ports[CONTROL_PORT] = config.test_control_port
+
+    def reserve_for(self, config: BrokerConfig, chosen: Collection[str]) -> None:
+        """Reserve ports for the servers that have none yet. `chosen` are the settings that the user has set."""
+        self._config = config
+        node_count, uses_usual_ports = self._node_count, self._uses_usual_ports
+        first_ports = {CONSOLE_PORT: config.admin_port, CONTROL_PORT: config.test_control_port}
         if config.schema_registry_enable:
             first_ports[REGISTRY_PORT] = config.schema_registry_port
         for key, first in first_ports.items():
             if key in chosen and first >= 0:
-                self._reserve(reserved, key, _following(key, first, node_count))
+                self._reserve(key, _following(key, first, node_count))
         if config.schema_registry_enable and REGISTRY_PORT not in chosen:
             usual = usual_registry_ports(config.schema_registry_port, node_count)
-            self._reserve(reserved, REGISTRY_PORT, usual if uses_usual_ports else [0] * node_count)
-        if has_console and CONSOLE_PORT not in chosen:
+            self._reserve(REGISTRY_PORT, usual if uses_usual_ports else [0] * node_count)
+        if self._has_console and CONSOLE_PORT not in (*chosen, *self._ports):
             wanted = _following(CONSOLE_PORT, CONSOLE_FIRST_PORT if uses_usual_ports else 0, node_count)
-            self._ports[CONSOLE_PORT] = [reserved.reserve_if_free(port) for port in wanted]
+            self._ports[CONSOLE_PORT] = [self._reserved.reserve_if_free(port) for port in wanted]
 
-    def _reserve(self, reserved: ReservedPorts, key: str, wanted: list[int]) -> None:
-        self._ports[key] = [reserved.reserve(port, f"give the first node another {key}") for port in wanted]
+    def _reserve(self, key: str, wanted: list[int]) -> None:
+        if key not in self._ports:
+            self._ports[key] = [self._reserved.reserve(port, f"give the first node another {key}") for port in wanted]
 
     def settings_of(self, index: int) -> dict[str, str]:
         """The port settings of one node. `index` is the place of the node in the cluster."""
@@ -121,6 +119,8 @@ class HttpPorts:
     @property
     def registry_urls(self) -> list[str]:
         config = self._config
+        if not config.schema_registry_enable:
+            return []
         return self._urls(REGISTRY_PORT, config.schema_registry_host, uses_tls=config.schema_registry_ssl_enable)
 
     @property

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable, Coroutine, Mapping
-from functools import wraps
+from functools import partial, wraps
 from os import PathLike
 from pathlib import Path
 from types import TracebackType
@@ -16,6 +17,17 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
+async def _in_thread(call: Callable[[], T]) -> T:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        pass  # anyio's plugin also runs each test on trio
+    else:
+        return await asyncio.to_thread(call)
+    result: T = await sys.modules["trio"].to_thread.run_sync(call, abandon_on_cancel=True)
+    return result
+
+
 def _awaited(
     method: Callable[Concatenate[Cluster, P], T],
 ) -> Callable[Concatenate[AsyncCluster, P], Coroutine[Any, Any, T]]:
@@ -23,7 +35,7 @@ def _awaited(
 
     @wraps(method)
     async def call(self: AsyncCluster, /, *arguments: P.args, **named: P.kwargs) -> T:
-        return await asyncio.to_thread(method, self.cluster, *arguments, **named)
+        return await _in_thread(partial(method, self.cluster, *arguments, **named))
 
     return call
 
@@ -70,8 +82,16 @@ class AsyncCluster:
     def directory(self) -> Path:
         return self.cluster.directory
 
+    @property
+    def schema_registry(self) -> str:
+        return self.cluster.schema_registry
+
+    @property
+    def control_address(self) -> str:
+        return self.cluster.control_address
+
     async def start(self, *nodes: int) -> Self:
-        await asyncio.to_thread(self.cluster.start, *nodes)
+        await _in_thread(partial(self.cluster.start, *nodes))
         return self
 
     stop = _awaited(Cluster.stop)
@@ -100,9 +120,16 @@ class AsyncCluster:
     clear_faults = _at_once(Cluster.clear_faults)
 
     async def __aenter__(self) -> Self:
-        return await self.start()
+        try:
+            return await self.start()
+        except BaseException:
+            self.cluster.close()  # the thread of a cancelled task still starts the nodes
+            raise
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await asyncio.to_thread(self.cluster.__exit__, kind, error, trace)
+        try:
+            await _in_thread(partial(self.cluster.__exit__, kind, error, trace))
+        finally:
+            self.cluster.close()  # after a timeout of anyio or trio, every `await` is cancelled before its thread runs

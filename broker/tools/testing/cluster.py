@@ -58,12 +58,10 @@ class Cluster(ClusterClient):
         if setup is not None:
             self._settings["setup.file"] = str(Path(setup).absolute())
         self._is_temporary = directory is None
-        self._restore = None if restore is None else Path(restore)
-        self.directory = Path(directory) if directory is not None else Path()
+        self._restore = None if restore is None else Path(restore).absolute()
+        self.directory = Path(directory).absolute() if directory is not None else Path()
         self._host: HostProcess | None = None
         self._running: set[int] = set()
-        # The URLs of the schema registry on each node, if `schema.registry.enable` is set. Otherwise empty.
-        self.schema_registry = ""
 
     # --- nodes -------------------------------------------------------------------------------------------------
 
@@ -75,14 +73,16 @@ class Cluster(ClusterClient):
     def start(self, *nodes: int) -> Self:
         """Start nodes and wait until they are ready: `cluster.start(2)`. Without arguments: all that do not run."""
         with self._lock:
-            is_first = self._host is None
+            is_first = not self._is_open
             if is_first:
                 self._open()
             try:
-                self._command("start", nodes or sorted(set(self.nodes) - self._running))
-            except BaseException:
+                self._command("start", nodes or sorted(set(self.nodes) - self._running_nodes()))
+            except BaseException as error:
                 if is_first:
                     self.close()
+                elif not isinstance(error, ClusterError):  # only the wait was interrupted, and the nodes start
+                    self._running.update(nodes or self.nodes)
                 raise
             self._running.update(nodes or self.nodes)
         return self
@@ -162,13 +162,13 @@ class Cluster(ClusterClient):
             call_node(address, "POST", path)
 
     def _control_addresses(self) -> list[str]:
-        if not self._running:
+        if not (running := self._running_nodes()):
             raise ClusterError(NOT_STARTED)
-        return [(self._control_directory / f"node-{node}").read_text() for node in sorted(self._running)]
+        return [(self._control_directory / f"node-{node}").read_text() for node in sorted(running)]
 
     @property
     def _control_directory(self) -> Path:
-        if self._host is None:
+        if not self._is_open:
             raise ClusterError(NOT_STARTED)
         return self.directory / CONTROL_DIRECTORY
 
@@ -183,12 +183,15 @@ class Cluster(ClusterClient):
         )
 
     def _serving_addresses(self) -> str:
-        if not self._running:
+        if not (running := self._running_nodes()):
             raise ClusterError(NOT_STARTED)
         every = zip(self.nodes, self.bootstrap.split(","), strict=True)
-        return ",".join(address for node, address in every if node in self._running)
+        return ",".join(address for node, address in every if node in running)
 
     def _serving(self, client: Client) -> Collection[int]:
+        return self._running_nodes()
+
+    def _running_nodes(self) -> set[int]:
         return self._running
 
     def _explanation(self) -> str:
@@ -197,9 +200,13 @@ class Cluster(ClusterClient):
     # --- start and end -----------------------------------------------------------------------------------------
 
     def close(self, *, keep_data: bool = False) -> None:
-        """End all nodes: `cluster.close()`. Temporary data is deleted, unless `keep_data`."""
+        """End all nodes: `cluster.close()`. Temporary data is deleted, unless `keep_data`.
+
+        In a forked process, this only closes the connections."""
         with self._lock:
             self._disconnect()
+            if self._host is not None and self._host.is_inherited:
+                return
             host, self._host = self._host, None
             self._running.clear()
             if host is None:
@@ -220,6 +227,10 @@ class Cluster(ClusterClient):
         self.close(keep_data=error is not None)
         if error is not None and self._is_temporary:
             error.add_note(f"Kafka's logs and data are kept in {self.directory}{explanation}")
+
+    @property
+    def _is_open(self) -> bool:
+        return self._host is not None
 
     def _open(self) -> None:
         if self._is_temporary:
@@ -257,10 +268,13 @@ class Cluster(ClusterClient):
         unknown = set(wanted) - set(self.nodes)
         if unknown:
             raise ClusterError(f"there is no node {min(unknown)}: the nodes are {', '.join(map(str, self.nodes))}")
+        self._disconnect()
+        self._send(command, wanted)
+
+    def _send(self, command: str, nodes: list[int]) -> None:
         if self._host is None:
             raise ClusterError(NOT_STARTED)
-        self._disconnect()
-        self._host.send(command=command, nodes=wanted)
+        self._host.send(command=command, nodes=nodes)
         # Import the client now, so that the time for it overlaps with the start of the nodes.
         import millstream.broker.client.topics  # noqa: F401
 

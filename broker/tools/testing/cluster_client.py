@@ -5,18 +5,22 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import TYPE_CHECKING, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
+from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.tools.testing.host_process import ClusterError
 
 if TYPE_CHECKING:
     from millstream.broker.client.client import Client
+    from millstream.broker.tools.testing.stored_record import StoredRecord
     from millstream.protocol.messages.metadata import MetadataResponsePartition
-    from millstream.protocol.records import Record
+    from millstream.protocol.records import Header
 
 T = TypeVar("T")
 Content: TypeAlias = bytes | str
-Records: TypeAlias = Content | Iterable[Content | tuple[Content | None, Content | None]]
+Headers: TypeAlias = Mapping[str, Content | None] | Iterable[tuple[str, Content | None]]
+Keyed: TypeAlias = tuple[Content | None, Content | None] | tuple[Content | None, Content | None, Headers]
+Records: TypeAlias = Content | Iterable[Content | Keyed]
 PartitionCondition: TypeAlias = Callable[["MetadataResponsePartition"], bool]
 
 # How long a cluster may take to reach a state that a test waits for.
@@ -28,8 +32,10 @@ POLL_S_MIN, POLL_S_MAX = 0.001, 0.02
 class ClusterClient:
     """Topics, records and groups of the cluster at `bootstrap`. Methods may be called from any thread."""
 
-    def __init__(self, bootstrap: str) -> None:
+    def __init__(self, bootstrap: str, schema_registry: str = "") -> None:
         self.bootstrap = bootstrap
+        # The URLs of the schema registry on each node, if `schema.registry.enable` is set. Otherwise empty.
+        self.schema_registry = schema_registry
         self._client: Client | None = None
         # One request at a time.
         self._lock = threading.RLock()
@@ -77,31 +83,32 @@ class ClusterClient:
 
         self._ask(lambda client: topics.delete_topic(client, topic))
 
-    def produce(self, topic: str, records: Records) -> None:
+    def produce(self, topic: str, records: Records, *, headers: Headers = ()) -> None:
         """Write records: `cluster.produce("orders", ["one coffee", ("table 7", "two teas")])`.
 
-        `records` is one value, or a list of values and of tuples with key and value. Text is encoded as UTF-8. Returns
-        when all in-sync replicas have the records."""
+        `records` is one value, or a list of values and of tuples with key, value and, if wanted, headers. `headers` are
+        added to every record. Text is encoded as UTF-8. Returns when all in-sync replicas have the records."""
         from millstream.broker.client.producer import Producer
 
         listed = [records] if isinstance(records, bytes | str | dict) else records
-        pairs = [_key_and_value(record) for record in listed]
+        parts, shared = [_parts(record) for record in listed], _headers(headers)
 
         def write(client: Client) -> None:
             producer = Producer(client, topic)
-            for key, value in pairs:
-                producer.add(key, value, [])
+            for number, (key, value, own) in enumerate(parts):
+                producer.add(key, value, own + shared, number=number)
             producer.flush()
 
         self._ask(write)
 
-    def records(self, topic: str) -> list[Record]:
+    def records(self, topic: str) -> list[StoredRecord]:
         """All committed records of a topic, partition by partition: `cluster.records("orders")`."""
         from millstream.broker.client.consumer import Progress, consume
         from millstream.broker.client.offsets import list_offsets
+        from millstream.broker.tools.testing.stored_record import StoredRecord
         from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
-        def read(client: Client) -> list[Record]:
+        def read(client: Client) -> list[StoredRecord]:
             partitions = [(topic, partition) for partition in client.partitions(topic)]
             begins = list_offsets(client, partitions, EARLIEST)
             ends = list_offsets(client, partitions, LATEST, read_committed=True)
@@ -110,9 +117,12 @@ class ClusterClient:
                 {one: found.offset for one, found in ends.items()},
                 read_committed=True,
             )
-            found: dict[tuple[str, int], list[Record]] = {one: [] for one in partitions}
+            found: dict[tuple[str, int], list[StoredRecord]] = {one: [] for one in partitions}
             for partition, records in consume(client, progress):
-                found[partition] += records
+                found[partition] += [
+                    StoredRecord(each.offset, each.timestamp, each.key, each.value, each.headers, partition[1])
+                    for each in records
+                ]
             return [record for records in found.values() for record in records]
 
         return self._ask(read)
@@ -222,9 +232,9 @@ class ClusterClient:
         timeout_s: float = WAIT_TIMEOUT_S,
         seen: Callable[[], str] = lambda: "",
     ) -> None:
-        deadline, pause_s = time.monotonic() + timeout_s, POLL_S_MIN
+        deadline, pause_s = monotonic_s() + timeout_s, POLL_S_MIN
         while not holds():
-            if time.monotonic() > deadline:
+            if monotonic_s() > deadline:
                 now = f" ({seen()})" if seen() else ""
                 raise ClusterError(f"waited {timeout_s:g} s until {what}{now}{self._explanation()}")
             time.sleep(pause_s)
@@ -245,12 +255,25 @@ def _all_report(client: Client, nodes: Collection[int], topic: str, holds: Parti
     return True
 
 
-def _key_and_value(record: object) -> tuple[bytes | None, bytes | None]:
+def _parts(record: Any) -> tuple[bytes | None, bytes | None, list[Header]]:
     match record:
         case (key, value):
-            return _encoded(key), _encoded(value)
+            return _encoded(key), _encoded(value), []
+        case (key, value, headers):
+            return _encoded(key), _encoded(value), _headers(headers)
         case _:
-            return None, _encoded(record)
+            return None, _encoded(record), []
+
+
+def _headers(headers: Headers | None) -> list[Header]:
+    found = []
+    for header in headers.items() if isinstance(headers, Mapping) else headers or ():
+        match header:
+            case (str() as name, bytes() | str() | None as value):
+                found.append((name, _encoded(value)))
+            case _:
+                raise TypeError('headers are a dict or a list of tuples, with text or bytes: {"source": "shop"}')
+    return found
 
 
 def _encoded(content: object) -> bytes | None:

@@ -2,15 +2,15 @@
 
 It loads the program once and forks the nodes, so a node starts in a few milliseconds and shares most of its memory.
 
-Every line of standard input is a command in JSON. Each one is answered with a line on standard output: a JSON object
-with the result, or with `error` and the reason.
+Every line of standard input is a request of cli/cluster_requests.py, or one of those below. Each one is answered with a
+line on standard output, which repeats its `id`.
 
     {"nodes": 3, "directory": "/tmp/x", "settings": {}, "is_temporary": true,
-     "restore": null}                                                             the first line; a backup, if any
-    {"command": "start", "nodes": [1, 2, 3]}                                      also stop, kill, pause and resume
-    {"command": "keep", "nodes": []}                                              do not delete the data at the end
+     "restore": null, "owner": 4711}      the first line; a backup, if any, and the process id of the test
+    {"command": "keep"}                   do not delete the data at the end
 
-When standard input ends, the test has ended or was killed. The host then kills all nodes and deletes temporary data.
+After an empty line, or when the test has ended or was killed, the host kills all nodes and deletes temporary data. It
+cannot rely on the end of standard input, because processes that the test has forked keep that pipe open.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from __future__ import annotations
 import gc
 import json
 import os
+import select
 import shutil
 import signal
 from pathlib import Path
@@ -25,17 +26,21 @@ from typing import Any, TextIO
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError
-from millstream.broker.tools.cli.local_cluster import Interrupted, LocalCluster
+from millstream.broker.tools.cli.cluster_requests import answer_request
+from millstream.broker.tools.cli.local_cluster import LocalCluster
 
 STDIN, STDOUT, STDERR = 0, 1, 2
+OWNER_CHECK_S = 0.25
 
 
 def main() -> None:
-    """Run until standard input ends."""
+    """Run until the test closes the cluster, or ends."""
     # Garbage collection during the imports would find nothing to free. Each node enables it again.
     gc.disable()
     answers = os.fdopen(os.dup(STDOUT), "w", encoding="utf-8")
     os.dup2(STDERR, STDOUT)  # nothing that is printed may get between the answers
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if the test ignores it, no exit status of a node could be read
+    parent = os.getppid()
     first = json.loads(_read_line())
     directory = Path(first["directory"])
     try:
@@ -45,20 +50,22 @@ def main() -> None:
         if first["restore"] is not None:
             _restore(first["restore"], directory, cluster)
     except (ClientError, ConfigError) as error:
-        _write(answers, {"error": str(error)})
+        _write(answers, {"id": first["id"], "error": str(error)})
         return
-    addresses = {"bootstrap": cluster.bootstrap, "schema_registry": cluster.schema_registry}
-    _write(answers, {**addresses, "nodes": cluster.node_ids})
+    _write(answers, {"id": first["id"], "bootstrap": cluster.bootstrap, "schema_registry": cluster.schema_registry})
     import millstream.broker.node.process  # noqa: F401 - loaded once, before the nodes are forked
 
     is_temporary = first["is_temporary"]
     try:
-        while line := _read_line():
-            command = json.loads(line)
-            if command["command"] == "keep":
+        while _wait_for_request(parent, first["owner"]) and (line := _read_line().strip()):
+            request, answer = json.loads(line), {}
+            if request["command"] == "keep":
                 is_temporary = False
-            _write(answers, _run(cluster, command["command"], command["nodes"]))
-    except (Interrupted, BrokenPipeError):
+            else:
+                # The next line ends the wait for starting nodes: a timeout has then interrupted the test.
+                answer = answer_request(cluster, request, first["settings"])
+            _write(answers, {"id": request["id"], **answer})
+    except BrokenPipeError:
         pass  # the test was killed while it waited for an answer
     finally:
         cluster.stop(cluster.node_ids, signal.SIGKILL)
@@ -84,39 +91,29 @@ def _restore(backup: str, directory: Path, cluster: LocalCluster) -> None:
         raise ClientError(f"cannot restore the backup {backup}: {error}") from None
 
 
-def _run(cluster: LocalCluster, command: str, nodes: list[int]) -> dict[str, Any]:
-    try:
-        match command:
-            case "start":
-                cluster.start(nodes)
-            case "stop":
-                cluster.stop(nodes)
-            case "kill":
-                cluster.stop(nodes, signal.SIGKILL)
-            case "pause":
-                for node_id in nodes:
-                    cluster.pause(node_id)
-            case "resume":
-                for node_id in nodes:
-                    cluster.resume(node_id)
-    except Interrupted:
-        raise
-    except ClientError as error:
-        return {"error": str(error)}
-    return {}
+def _wait_for_request(parent: int, owner: int) -> bool:
+    """Wait until standard input is readable. Returns False if the test has ended instead."""
+    while not select.select([STDIN], [], [], OWNER_CHECK_S)[0]:
+        try:
+            os.kill(owner, 0)
+        except OSError:
+            return False
+        if os.getppid() != parent:  # the test's id exists until somebody reads its exit status
+            return False
+    return True
 
 
 def _read_line() -> bytes:
     """One line of standard input, or nothing at its end.
 
-    It is read without a buffer, because the cluster watches for the end of standard input while it starts nodes."""
-    line = b""
+    It is read without a buffer, because the cluster watches standard input while it starts nodes."""
+    line = bytearray()
     while not line.endswith(b"\n"):
-        more = os.read(STDIN, 1 << 16)
+        more = os.read(STDIN, 1)
         if not more:
             return b""
         line += more
-    return line
+    return bytes(line)
 
 
 def _write(answers: TextIO, answer: dict[str, Any]) -> None:

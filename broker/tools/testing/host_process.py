@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -33,36 +34,47 @@ class HostProcess:
     ) -> None:
         if sys.platform == "win32":
             raise ClusterError("Millstream does not run on Windows itself: use WSL or Docker")
+        self._owner = os.getpid()
+        self._request_id = ""
         self._log_path = directory / "host.log"
         with self._log_path.open("ab") as log:
             self._process = start_host(log)
         self.send(
             directory=str(directory),
             nodes=nodes,
+            owner=self._owner,
             settings=dict(settings),
             is_temporary=is_temporary,
             restore=None if restore is None else str(restore),
         )
 
     def send(self, **command: object) -> None:
-        """Send a command without waiting. Call `answer` once for each command to get its result."""
+        """Send a command without waiting. `answer` returns its result."""
         assert self._process.stdin is not None
+        self._request_id = os.urandom(8).hex()
         try:
-            self._process.stdin.write(json.dumps(command).encode() + b"\n")
+            self._process.stdin.write(json.dumps({"id": self._request_id, **command}).encode() + b"\n")
             self._process.stdin.flush()
         except BrokenPipeError:
             raise self._ended() from None
 
     def answer(self) -> dict[str, Any]:
-        """Wait for the result of the oldest unanswered command. Raises ClusterError if the command failed."""
+        """Wait for the result of the last command. Raises ClusterError if the command failed."""
         assert self._process.stdout is not None
-        line = self._process.stdout.readline()
-        if not line:
-            raise self._ended()
+        line = b""
+        # The answers to interrupted commands come first.
+        while self._request_id.encode() not in line:
+            if not (line := self._process.stdout.readline()):
+                raise self._ended()
         answer: dict[str, Any] = json.loads(line)
         if "error" in answer:
             raise ClusterError(answer["error"])
         return answer
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process was forked from the one that has started the host."""
+        return os.getpid() != self._owner
 
     def run(self, command: str, nodes: Sequence[int] = ()) -> None:
         self.send(command=command, nodes=list(nodes))
@@ -72,10 +84,10 @@ class HostProcess:
         """Kill all nodes and wait until their data is deleted."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
-        with contextlib.suppress(BrokenPipeError):
-            self._process.stdin.close()
-        self._process.wait()
-        self._process.stdout.close()
+        with contextlib.suppress(BrokenPipeError), self._process.stdin as commands:
+            commands.write(b"\n")
+        with self._process.stdout:
+            self._process.wait()
 
     def _ended(self) -> ClusterError:
         log = self._log_path.read_text(errors="replace")[-2000:] if self._log_path.exists() else ""

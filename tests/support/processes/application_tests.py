@@ -11,11 +11,12 @@ TIMEOUT_S = 90
 PLUGINS = ("millstream.pytest_plugin", "xdist", "pytest_asyncio.plugin")
 
 
-def run_application_tests(directory: Path, *arguments: str) -> str:
-    """Run pytest in `directory` and return its output.
+def run_application_tests(directory: Path, *arguments: str, around=()) -> str:
+    """Run pytest in `directory` and return its output. `around` is a command that runs pytest.
 
     The plugins are named, so that the result does not depend on how this project was installed."""
-    command = [sys.executable, "-m", "pytest", "-rA", "-p", "no:cacheprovider"]
+    command = [*around, sys.executable, "-m", "pytest", "-rA", "-p", "no:cacheprovider"]
+    command += ["-o", "asyncio_default_fixture_loop_scope=function"]  # or that plugin warns
     command += [part for name in PLUGINS for part in ("-p", name)]
     return subprocess.run(
         [*command, f"--basetemp={directory / 'temporary'}", *arguments],

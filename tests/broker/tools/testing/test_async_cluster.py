@@ -25,3 +25,8 @@ def test_event_loop_stays_free_while_nodes_start_and_stop() -> None:
             assert [record.value for record in await cluster.records("orders")] == [b"one", b"two"]
 
     asyncio.run(scenario())
+
+
+def test_it_has_every_public_name_of_cluster() -> None:
+    missing = set(dir(millstream.Cluster())) - set(dir(millstream.AsyncCluster()))
+    assert [name for name in missing if not name.startswith("_")] == []

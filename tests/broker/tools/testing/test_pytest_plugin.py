@@ -54,6 +54,12 @@ def test_that_fails(kafka_topic):
 
 TESTS_WITH_A_RUNNING_CLUSTER = """
 import sys
+import pytest
+
+
+@pytest.fixture(scope="session")
+def millstream_settings():
+    return {"num.partitions": 2}
 
 
 def test_unused_plugin_imports_nothing():
@@ -83,6 +89,7 @@ def test_running_cluster_is_used_and_an_unused_plugin_imports_nothing(broker: Br
     output = run_application_tests(tmp_path, f"--millstream-bootstrap={broker.bootstrap}")
 
     assert "2 passed" in output, output
+    assert "millstream_settings cannot apply" in output
     assert f"address {broker.bootstrap}" in output
 
 
