@@ -21,7 +21,7 @@ import os
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from millstream.wal.errors import syncing
+from millstream.wal.errors import SyncError, is_out_of_space, syncing
 from millstream.wal.linux import IS_LINUX, MappedFile, filesystem_type
 
 try:
@@ -105,7 +105,8 @@ class File(Protocol):
     def write_durably(self, buffers: Sequence[Buffer], position: int) -> int:
         """Write all buffers at `position` and return when they are durable. Returns the number of bytes written.
 
-        Earlier writes to this file are not necessarily durable on return. A separate sync that fails raises SyncError.
+        Earlier writes to this file are not necessarily durable on return.
+        A lack of space is a plain OSError only if no sync has failed, and otherwise a SyncError.
         """
         ...
 
@@ -171,11 +172,13 @@ class Filesystem(Protocol):
 class OsFile:
     """A file of the operating system."""
 
-    __slots__ = ("_durably_flag", "_fd", "_last_block", "_last_end", "_size")
+    __slots__ = ("_durably_flag", "_fd", "_last_block", "_last_end", "_size", "_witness")
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
         self._durably_flag: int | None = None  # until a `write_durably` has tried it
+        # It gets the write-back errors a second time, see `require_repeatable`. Without it, the flag is not used.
+        self._witness: MappedFile | None = None
         self._size = os.fstat(fd).st_size
         # The last block of the previous `write_durably`, and the position after it. That is 0 if the block is unknown.
         self._last_block, self._last_end = b"", 0
@@ -207,14 +210,30 @@ class OsFile:
     def plan_durable_write(self, buffers: Sequence[Buffer], position: int) -> DurableWrite | None:
         """Like `write_durably`, but the caller makes the system call. None unless one call is known to be enough.
 
-        If that call writes only a part or lacks space, pass the same arguments to `write_durably`. After any other
-        error, close this file."""
+        If that call writes only a part, pass the same arguments to `write_durably`. After an error, that needs
+        `require_repeatable` first."""
         if not self._durably_flag:
             return None
         repeated = self._start_of_block(position)
         data, start = b"".join([repeated, *buffers]), position - len(repeated)
         self._wrote(start + len(data), data[-BLOCK_BYTES:])
         return self._fd, data, start, self._durably_flag
+
+    def require_repeatable(self, error: OSError, buffers: Sequence[Buffer], position: int) -> None:
+        """Raise SyncError if the `error` of a write with RWF_DSYNC has come from its sync, as on a full thin volume.
+
+        Linux returns both kinds of error alike (`generic_write_sync`). Writing again does not undo a failed sync: ext4
+        leaves the extents marked as unwritten (`ext4_end_io_end`). Two things tell them apart:
+
+        - Each open file gets a failed write-back once (`file_check_and_advance_wb_err`), so the witness still has it.
+        - If the file has all bytes, the write has succeeded. That also shows a failed flush of the disk's cache."""
+        assert self._witness is not None
+        data = b"".join(buffers)
+        with syncing():
+            self._witness.check()
+            is_written = self.pread(len(data), position) == data
+        if is_written:
+            raise SyncError(*error.args) from error
 
     def _start_of_block(self, position: int) -> bytes:
         """The bytes of the block before `position`, if they are known. A durable write repeats them.
@@ -232,7 +251,8 @@ class OsFile:
 
     def _write_and_sync(self, buffers: Sequence[Buffer], position: int, total: int) -> None:
         if self._durably_flag is None and len(buffers) <= BUFFERS_PER_WRITE_MAX:
-            self._durably_flag = _WRITE_DURABLY_FLAG if filesystem_type(self._fd) in _HONOUR_THE_FLAG else 0
+            self._witness = _new_witness(self._fd) if filesystem_type(self._fd) in _HONOUR_THE_FLAG else None
+            self._durably_flag = _WRITE_DURABLY_FLAG if self._witness else 0
         if not self._durably_flag or len(buffers) > BUFFERS_PER_WRITE_MAX:
             self._write_all(buffers, position)
             with syncing():
@@ -241,6 +261,8 @@ class OsFile:
         try:
             done = os.pwritev(self._fd, buffers, position, self._durably_flag)
         except OSError as error:
+            if is_out_of_space(error):
+                self.require_repeatable(error, buffers, position)
             if error.errno not in _FLAG_UNKNOWN:
                 raise
             self._durably_flag = 0
@@ -310,9 +332,18 @@ class OsFile:
 
     def close(self) -> None:
         # A `close` that fails has released the descriptor, too. Its number may soon belong to another file.
-        fd, self._fd = self._fd, -1
+        fd, self._fd, self._witness = self._fd, -1, None
         if fd >= 0:
             os.close(fd)
+
+
+def _new_witness(fd: int) -> MappedFile | None:
+    """Open the file a second time, without keeping a descriptor. A duplicate would share the errors of `fd`."""
+    try:
+        with open(f"/proc/self/fd/{fd}", "r+b", buffering=0) as again:
+            return MappedFile(again.fileno())
+    except OSError:
+        return None
 
 
 def _last_block(buffers: Sequence[Buffer]) -> bytes:

@@ -242,7 +242,7 @@ class CommitThreads:
                 self._waiting_since_s = self._now_s()
             self._end(writer, commit, took_s)
         else:  # a signal or a full disk can cause that
-            writer.commit = commit
+            writer.commit, commit.planned_error = commit, error
             writer.worker.wake()
 
     def _end_written(self) -> None:

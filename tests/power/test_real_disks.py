@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import subprocess
@@ -14,7 +15,7 @@ from support.waiting import wait_until
 from laboratory.loop_disk import loop_disk, missing_for
 from millstream.broker.log import Disk
 from millstream.broker.platform.disk_reserve import RESERVE_BYTES_MAX, DiskReserve
-from millstream.wal import OsFilesystem, SyncFailed
+from millstream.wal import Journal, JournalPoisoned, OsFilesystem, StorageError, SyncFailed
 from power.outages import CUT, WEIGHTS, outages
 
 pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(300)]
@@ -91,6 +92,35 @@ def test_sync_fails_when_another_program_has_seen_the_write_back_error(tmp_path,
         for path in (evicted, still_open):
             with pytest.raises(SyncFailed):
                 disk.sync(path)
+
+
+@pytest.mark.parametrize("filesystem", ["ext4", "xfs"])
+@pytest.mark.parametrize("is_planned", [False, True])
+def test_commit_is_not_repeated_when_a_thin_volume_has_failed_its_sync(tmp_path, filesystem, is_planned):
+    require(filesystem)
+    with (
+        loop_disk(tmp_path / "disk", filesystem) as volume,
+        closing(Journal.open(OsFilesystem(), f"{volume.path}/journal")) as journal,
+    ):
+        journal.use_salts(bytes(8))
+        journal.commit()
+        journal.enqueue(1, [b"x" * (1 << 20)])
+        commit = journal.begin_commit()
+
+        if is_planned:
+            descriptor, data, position, flags = journal.plan_write(commit)
+            with volume.exhausted_pool(), pytest.raises(OSError):
+                os.pwritev(descriptor, [data], position, flags)
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+            commit.planned_error = OSError(errno.ENOSPC, "some kernels report EIO")
+            with pytest.raises(StorageError):
+                journal.write_commit(commit)
+        else:
+            with volume.exhausted_pool(), pytest.raises(StorageError):
+                journal.write_commit(commit)
+
+        with pytest.raises(JournalPoisoned):
+            journal.commit()
 
 
 def test_reserve_makes_room_when_root_has_filled_the_reserved_blocks_of_ext4(tmp_path):

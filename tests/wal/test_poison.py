@@ -91,6 +91,21 @@ def test_commit_that_lacked_space_is_repeated_before_later_entries(count, operat
     assert recovered_sequences(disk.power_loss()) == list(range(1, count + 4))
 
 
+@pytest.mark.parametrize(("count", "operation"), [(1, "datasync"), (3, "datasync"), (3, "sync_directory")])
+def test_sync_that_lacked_space_is_final_although_room_can_be_made(count, operation) -> None:
+    disk = SimulatedFilesystem()
+    journal = journal_with(disk, count)
+    journal.make_room = lambda size_bytes: True
+    journal.enqueue(1, [bytes(600)])
+    disk.fail(operation, errno.ENOSPC)
+
+    with pytest.raises(StorageError, match="ENOSPC"):
+        journal.commit()
+
+    with pytest.raises(JournalPoisoned):
+        journal.commit()
+
+
 def test_queued_entries_are_not_written_when_an_earlier_commit_failed() -> None:
     disk = SimulatedFilesystem()
     journal = journal_with(disk, 1)
