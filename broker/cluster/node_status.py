@@ -63,6 +63,8 @@ class Observation:
     has_successors: bool = True
     # Whether this node leads the metadata log, and the others have committed entries that it has not stored.
     is_overtaken: bool = False
+    # Whether the metadata log waits for disk space.
+    lacks_space: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,9 +120,10 @@ class NodeStatus:
         self._ticks_s.append(seen.now_s)
         asked_at = self._answer.probes_at_offset
         self._disk.tick(seen.disk, is_suspect=is_late or asked_at is not None, may_probe=seen.has_peers)
-        self.has_old_metadata = self.disk.hangs and seen.metadata_offset < self._due_offset
+        stores_nothing = self.disk.hangs or seen.lacks_space
+        self.has_old_metadata = stores_nothing and seen.metadata_offset < self._due_offset
         self._due_offset = asked_at or 0
-        self._overtaken_ms = self._overtaken_ms + self._tick_ms if seen.is_overtaken and self.disk.hangs else 0
+        self._overtaken_ms = self._overtaken_ms + self._tick_ms if seen.is_overtaken and stores_nothing else 0
         self._leaders = {node_id: (count, ms + self._tick_ms) for node_id, (count, ms) in self._leaders.items()}
         if seen.has_successors and self._has_expired:
             self.doubts += 1

@@ -19,7 +19,7 @@ from functools import partial
 
 from millstream.broker.durability.sync_overlap import SPACING_S_MIN, SyncOverlap
 from millstream.broker.platform.disk_estimate import REQUEST_BYTES
-from millstream.broker.platform.disk_reserve import SPACE_RETRY_S
+from millstream.broker.platform.free_space import SPACE_RETRY_S
 from millstream.broker.platform.native_writer import NativeWriter
 from millstream.broker.platform.platform import Platform, Worker
 from millstream.broker.platform.volume import Volume
@@ -47,8 +47,6 @@ class _Writer:
     # The event loop sets it, and the thread clears it when it takes the commit.
     commit: Commit | None = None
     is_writing: bool = False
-    # Its commit has found the disk full, and the reserve has not helped.
-    lacks_space: bool = False
     began_alone: bool = True
     # `CommitThreads.appended_bytes` when the commit began.
     appended_bytes: int = 0
@@ -135,7 +133,7 @@ class CommitThreads:
             ended_count += 1
         waiting_ms = int(1000 * (self._now_s() - self._waiting_since_s)) if writing else 0
         running_bytes = max(writing, default=0) - self._committed_bytes
-        lacks_space = any(writer.lacks_space for writer in self._writers)
+        lacks_space = self._journal.lacks_space
         return CommitActivity(max(waiting_ms, 0), max(running_bytes, 0), self.appended_bytes, ended_count, lacks_space)
 
     def _writing(self) -> list[_Writer]:
@@ -203,7 +201,7 @@ class CommitThreads:
         if commit is None:
             return True
         began_s = self._now_s()
-        if writer.began_alone:
+        if writer.began_alone or commit.lacks_space:  # a wait for space is no wait for the disk
             self._waiting_since_s = began_s
         writer.commit, writer.is_writing = None, True
         try:
@@ -223,7 +221,6 @@ class CommitThreads:
         return True
 
     def _wait_for_space(self, writer: _Writer, commit: Commit, error: OutOfSpace) -> None:
-        writer.lacks_space = True
         self._on_out_of_space(error)
         self._loop.call_later(SPACE_RETRY_S, self._repeat, writer, commit)
 
@@ -261,7 +258,6 @@ class CommitThreads:
         except Exception as error:  # noqa: BLE001 - see `_fail`
             self._fail(error)
             return
-        writer.lacks_space = False
         self._idle.append(writer)
         self._running_count -= 1
         self._ended_count += 1

@@ -118,10 +118,6 @@ class Committer:
     def references(self) -> Committer:
         return self
 
-    @property
-    def lacks_space(self) -> bool:
-        return self.journal.lacks_space
-
     def pending_bytes(self) -> int:
         """The most that the journal must still write for the appended entries. Any thread."""
         return self._collected_bytes + self.journal.pending_bytes()

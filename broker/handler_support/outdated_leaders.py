@@ -18,7 +18,7 @@ PAUSE_MS_MAX = 4000
 def require_current_leaders(services: Services, session: Session, *, is_search: bool) -> None:
     """Raises CloseConnection. `is_search`: the client asks for leaders or coordinators, not only for the brokers."""
     if services.state.status.has_old_metadata:
-        raise CloseConnection("the disk of this node hangs, and its metadata is outdated")
+        raise CloseConnection("the disk of this node hangs or is full, and its metadata is outdated")
     if not services.state.is_cut_off or not is_search or session.is_internal:
         return
     now_ms = services.clock.monotonic_ms()

@@ -245,7 +245,8 @@ async def broker_heartbeat(
     write_settings(response, None)
     write_handover(response, services.brokers.health.wants_handover(request.broker_id))
     write_may_stop(response, services.brokers.confirms_stop(request.broker_id))
-    if services.brokers.health.wants_probes:
+    # The offset also shows a broker with a full disk whether its metadata is outdated.
+    if services.brokers.health.wants_probes or services.brokers.health.disk_of(request.broker_id).refuses_writes:
         write_probe_request(response, services.metadata.image.metadata_offset)
     return response
 

@@ -1,8 +1,4 @@
-"""The disk of the data directory: whether it is full, and what it is doing.
-
-A full disk needs no restart: the node writes again when there is space. So each check measures the disk again, and only
-remembers whether a write has failed. After such a failure, the check also writes a small file, because writes can fail
-despite free space: with a quota, or on a read-only file system.
+"""Checks of the data directory's disk, and what it is doing. `platform/free_space.py` decides whether it is full.
 
 Checks run in one thread at a time, so a disk that hangs blocks only that thread. `cluster/disk_watch.py` decides
 whether it hangs.
@@ -19,11 +15,9 @@ from dataclasses import dataclass
 from millstream.broker.cluster import DiskActivity
 from millstream.broker.durability import CommitActivity
 from millstream.broker.platform.data_directory import PROBE_FILE
-from millstream.broker.platform.disk_reserve import DiskReserve
-from millstream.wal import Filesystem, is_out_of_space
+from millstream.broker.platform.free_space import FreeSpace
+from millstream.wal import Filesystem
 
-# A disk with less free space than this counts as full: a usual client's largest produce request may not fit.
-FULL_BYTES = 1024 * 1024
 # A disk is nearly full if its free space is below both of these limits. The second one is for large disks.
 NEARLY_FULL_SHARE = 0.1
 NEARLY_FULL_BYTES = 10 * 1024 * 1024 * 1024
@@ -31,8 +25,6 @@ NEARLY_FULL_BYTES = 10 * 1024 * 1024 * 1024
 ANSWER_TIMEOUT_S = 2.0
 # The pause between two checks of a disk that refuses writes.
 RECHECK_MS = 1000
-_TRIED_FILE = ".write-check"
-_TRIED_BYTES = 64 * 1024
 _PROBE_BYTES = bytes(512)
 
 
@@ -42,18 +34,15 @@ class DiskState:
 
     `refusal`: why writes fail, if not for lack of space. `hangs`: the disk does not answer."""
 
-    free_bytes: int = FULL_BYTES
+    free_bytes: int = 0
     size_bytes: int = 0
     refusal: str = ""
     hangs: bool = False
-
-    @property
-    def is_full(self) -> bool:
-        return self.free_bytes < FULL_BYTES
+    is_full: bool = False
 
     @property
     def is_nearly_full(self) -> bool:
-        return not self.is_full and self.free_bytes < nearly_full_bytes(self.size_bytes)
+        return self.free_bytes < nearly_full_bytes(self.size_bytes)
 
 
 def nearly_full_bytes(size_bytes: int) -> int:
@@ -69,11 +58,11 @@ class Disk:
         *,
         monotonic_ms: Callable[[], int],
         answer_timeout_s: float = ANSWER_TIMEOUT_S,
-        reserve: DiskReserve | None = None,
+        space: FreeSpace | None = None,
         commits: Callable[[], CommitActivity] = CommitActivity,
     ) -> None:
         self._commits = commits
-        self._reserve = reserve
+        self._space = space or FreeSpace(filesystem, directory)
         self._filesystem = filesystem
         self._directory = directory
         self._answer_timeout_s = answer_timeout_s
@@ -91,12 +80,10 @@ class Disk:
     def write_failed(self) -> None:
         """Note that a write of records failed. The next checks then test the disk by writing a small file."""
         self._has_failed = True
-        if self._reserve is not None and not self._reserve.is_in_use:
-            self._reserve.release()  # if the disk is full, the journal and the metadata log will need room, too
 
     def refuses_writes(self) -> bool:
         """Whether writes fail, as of the last check. Call it regularly: after a failure, it repeats the checks."""
-        if not self._has_failed and not (self._reserve is not None and self._reserve.is_in_use):
+        if not (self._has_failed or self._space.is_full or self._state.refusal):
             return False
         if (now_ms := self._monotonic_ms()) >= self._recheck_ms:
             self._recheck_ms = now_ms + RECHECK_MS
@@ -161,28 +148,10 @@ class Disk:
 
     def _measure(self) -> DiskState:
         """Check the disk. Runs in a thread, because some disks take long to answer."""
-        if self._reserve is not None and self._reserve.is_in_use:
-            self._reserve.restore()
-            if self._reserve.is_in_use:
-                return DiskState(free_bytes=0)
+        filesystem, directory = self._filesystem, self._directory
+        has_failed, self._has_failed = self._has_failed or bool(self._state.refusal), False
         try:
-            state = DiskState(
-                self._filesystem.free_bytes(self._directory), self._filesystem.total_bytes(self._directory)
-            )
-            if self._has_failed and not state.is_full:
-                self._try_to_write()
-                self._has_failed = False
+            is_full = self._space.check(has_failed_write=has_failed)
+            return DiskState(filesystem.free_bytes(directory), filesystem.total_bytes(directory), is_full=is_full)
         except OSError as error:
-            if is_out_of_space(error):
-                return DiskState(free_bytes=0)
             return DiskState(refusal=error.strerror or str(error))
-        return state
-
-    def _try_to_write(self) -> None:
-        path = f"{self._directory}/{_TRIED_FILE}"
-        file = self._filesystem.open(path, create=True)
-        try:
-            file.append([bytes(_TRIED_BYTES)])
-        finally:
-            file.close()
-            self._filesystem.remove(path)

@@ -49,6 +49,7 @@ from millstream.broker.log.recovery.unsynced_tail import LaterSegments
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.newest_writes import WriteMemory
 from millstream.broker.log.segments.synced_entries import SyncedLogs
+from millstream.broker.platform.free_space import FreeSpace
 from millstream.broker.platform.volume import Volume
 from millstream.protocol import TopicIdPartition, TopicPartition
 from millstream.wal import Entry, Filesystem, Journal, StorageError, SyncFailed
@@ -76,6 +77,7 @@ class LogManager:
         new_creation_id: Callable[[], int] = lambda: UNKNOWN_CREATION,
         producers_max: int = PRODUCERS_MAX,
         volume: Volume | None = None,
+        space: FreeSpace | None = None,
         on_failed: Callable[[PartitionLog, bool], None] | None = None,
     ) -> None:
         """`opens_later`: logs that could not be opened at the start may be opened while the node is running.
@@ -87,6 +89,7 @@ class LogManager:
         self.new_creation_id = new_creation_id
         self.disk = Disk(filesystem, open_files_max)
         self.disk.volume = volume or Volume()
+        self.space = self.disk.space = space or FreeSpace(filesystem, data_directory)
         self.data_directory = data_directory
         self.logs: dict[TopicIdPartition, PartitionLog] = {}
         self.files = CheckpointFiles(data_directory)

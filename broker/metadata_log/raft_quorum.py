@@ -29,6 +29,7 @@ from millstream.broker.metadata_log.snapshot_file import Snapshot
 from millstream.broker.metadata_log.transport import Transport
 from millstream.broker.metadata_log.watch import LeadershipWatch
 from millstream.broker.platform.clock import ExpiryClock, SystemClock, read_uptime_ms
+from millstream.broker.platform.free_space import FreeSpace
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.raft import (
     NO_NODE,
@@ -65,8 +66,8 @@ APPLY_BATCH_BYTES_MAX = 64 << 10
 # Limit of one entry. Sending a larger one would delay heartbeats so much that the quorum elects another leader. Kafka
 # has the same limit.
 ENTRY_BYTES_MAX = 8 << 20
-# A cluster's only voter refuses metadata changes if its disk has less free space than this.
-FREE_BYTES_MIN = 128 << 10
+# The room that a cluster's only voter asks for before a change.
+CHANGE_BYTES = 128 << 10
 # The term of an election is at least the number of seconds since 2024, so that controllers that run on old copies of
 # their disks do not use a term again. Kafka's protocol has 31 bits for a term. TERM_OF_CLOCK_MAX caps the value from
 # the clock, so that terms remain for later elections even if a clock is far in the future.
@@ -89,10 +90,9 @@ class RaftQuorum:
         on_failure: Callable[[Exception], None] = lambda reason: None,
         random_source: random.Random | None = None,
         clock: ExpiryClock | None = None,
-        make_room: Callable[[int], bool] = lambda size_bytes: False,
+        space: FreeSpace | None = None,
     ) -> None:
-        """`make_room` is called when the disk is too full for a change, see `Journal.make_room`."""
-        self._make_room = make_room
+        self._space = space or FreeSpace(filesystem, directory)
         self._filesystem = filesystem
         self._directory = directory
         self._node_id = node_id
@@ -190,6 +190,10 @@ class RaftQuorum:
         return self._readies.write_waits_ms
 
     @property
+    def lacks_space(self) -> bool:
+        return self._readies.lacks_space
+
+    @property
     def is_overtaken(self) -> bool:
         """Whether this node leads, and the other voters have committed entries that it has not stored."""
         _, stable_index, committed = self._node.indexes
@@ -198,13 +202,14 @@ class RaftQuorum:
     def bypass_stalled_disk(self) -> None:
         """From now on, apply committed entries even while this node cannot store them."""
         self._readies.may_bypass_disk = True
+        self._space.add_waiter(lambda: self.lacks_space)
 
     # --- start and stop ------------------------------------------------------------------------------------------
 
     async def start(self, publisher: MetadataPublisher) -> None:
         self._applied = AppliedLog(publisher)
         self._storage = open_log(self._filesystem, self._directory, self._settings)
-        self._storage.make_room_with(self._make_room)
+        self._storage.make_room_with(self._space.make_room)
         salt_when_allowed(self._storage.use_salts, publisher, self._random)
         self.began_empty = self._storage.began_empty
         # End of the log when this node started.
@@ -329,17 +334,11 @@ class RaftQuorum:
         return self._pending.expect_proposal(proposal_id)
 
     def _require_space(self) -> None:
-        """Raise KafkaError if this node is the only voter, and its disk is nearly full.
+        """Raise KafkaError if this node is the only voter, and even its reserve has no room for a change.
 
         The change would wait for space, and hold up all later ones. With other voters there is no check, because they
         take over."""
-        if len(self.configuration.voters) > 1:
-            return
-        try:
-            free_bytes = self._filesystem.free_bytes(self._directory)
-        except OSError:
-            return  # the write that follows will report the disk error
-        if free_bytes < FREE_BYTES_MIN and not self._make_room(FREE_BYTES_MIN):
+        if len(self.configuration.voters) == 1 and not self._space.make_room(CHANGE_BYTES):
             raise KafkaError(
                 ErrorCode.KAFKA_STORAGE_ERROR,
                 f"the disk of {self._directory} is full, so topics and settings cannot change: free disk space",

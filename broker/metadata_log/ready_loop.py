@@ -7,7 +7,7 @@ Readies that arrive while the worker is busy are staged and share its next sync:
 without data for the disk is processed at once, unless others are waiting before it. Processing starts in the next
 iteration of the event loop, so that everything that arrives in one iteration shares a Ready.
 
-A write that lacks space is repeated, and counts as one long write. Any other disk error is final.
+A write that lacks space is repeated, and stalls the log meanwhile. Any other disk error is final.
 
 A write that takes longer than STALLED_S does not hold up what the other voters have committed: the node applies that
 without its disk. So it still learns of new leaders, and tells its clients.
@@ -27,7 +27,7 @@ from functools import partial
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log.log_storage import LogStorage
 from millstream.broker.metadata_log.snapshot_file import Snapshot, snapshot_of
-from millstream.broker.platform.disk_reserve import SPACE_RETRY_S
+from millstream.broker.platform.free_space import SPACE_RETRY_S
 from millstream.raft import Message, RaftNode, Ready
 from millstream.wal import OutOfSpace, StorageError
 
@@ -75,8 +75,9 @@ class ReadyLoop:
 
     @property
     def write_waits_ms(self) -> int:
-        """The age of the running write if it is stalled, otherwise 0."""
-        return int(1000 * (self._loop.time() - self._write_began_s)) if self._is_stalled else 0
+        """The age of the running write if the log is stalled, otherwise 0. A wait for space does not count."""
+        is_writing = self._is_stalled and self._writing is not None and not self._writing.done()
+        return int(1000 * (self._loop.time() - self._write_began_s)) if is_writing else 0
 
     def schedule(self) -> None:
         """Process the changes of the Raft core in the next iteration of the event loop."""
@@ -132,8 +133,8 @@ class ReadyLoop:
         writing = self._loop.run_in_executor(self._worker, partial(_write_all, self._storage, staged))
         self._writing = writing
         writing.add_done_callback(partial(self._written, staged))
+        self._write_began_s = self._loop.time()
         if self.may_bypass_disk and not self.lacks_space:
-            self._write_began_s = self._loop.time()
             self._stall_timer = self._loop.call_later(STALLED_S, self._stalled)
 
     def _wait_for_space(self, staged: deque[_Staged], error: OutOfSpace) -> None:

@@ -158,7 +158,7 @@ class Failover:
                 "no controller has answered for %.1f s: leading only where followers still fetch", self._session_s
             )
         if status.must_leave_controller_role and self._quorum.begin_transfer() is not None:
-            logger.warning("handing over the metadata log: the other controllers store it, and this disk hangs")
+            logger.warning("handing over the metadata log: the other controllers store it, and this disk does not")
         self._act()
 
     def _observe(self) -> Observation:
@@ -169,6 +169,7 @@ class Failover:
             has_peers=self._lifecycle.has_other_brokers,
             has_successors=bool(self._lifecycle.other_active_brokers),
             is_overtaken=self._quorum.is_overtaken,
+            lacks_space=self._quorum.lacks_space,
         )
 
     def _on_metadata_update(self, delta: MetadataDelta, image: MetadataImage) -> Steps[None]:

@@ -39,7 +39,7 @@ from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import DescriptorWatch
 from millstream.broker.platform.volume_budget import Work
 from millstream.protocol.errors import KafkaError
-from millstream.wal import PIECE_BYTES, Filesystem, Journal, StorageError, SyncFailed
+from millstream.wal import PIECE_BYTES, Filesystem, Journal, OutOfSpace, StorageError, SyncFailed
 
 logger = logging.getLogger(__name__)
 
@@ -116,6 +116,8 @@ class Housekeeping:
         # partition, and retention is applied after the compaction.
         self._compacting: PartitionLog | None = None
         self._postponed_retention: Partition | None = None
+        # `retention.ms` of the partitions that this node leads without one of their followers, as of the last check.
+        self._lacking_retention_ms: dict[Partition, int] = {}
 
     def start(self, background: BackgroundTasks) -> None:
         config = self._config()
@@ -152,7 +154,7 @@ class Housekeeping:
         """Returns early on a full disk, which has no room for zeros, and if the journal needs a checkpoint.
 
         A journal that grows so fast gets its spares from that checkpoint."""
-        while self._journal.wants_spare and not self._logs.disk.reserve.is_in_use:
+        while self._journal.wants_spare and not self._logs.space.is_full:
             async with self._checkpoint_lock:  # `compact_everything` trims the journal, which may delete the spare
                 if self._journal.wants_spare:
                     await in_worker(self._write_spare_piece)
@@ -177,7 +179,8 @@ class Housekeeping:
     async def _checkpoint_if_due(self) -> None:
         now_ms = self._clock.monotonic_ms()
         if self._checkpoint_failure:
-            if now_ms < self._retry_not_before_ms:
+            # On a full disk, only a checkpoint frees the space of deleted segments.
+            if now_ms < self._retry_not_before_ms and not self._logs.space.is_full:
                 return
         elif now_ms < self._checkpoint_due_ms and self._grown_bytes < JOURNAL_BYTES_PER_CHECKPOINT:
             return
@@ -196,6 +199,8 @@ class Housekeeping:
         """Schedule another attempt after a failed checkpoint.
 
         No data is lost: the journal keeps its entries until a checkpoint succeeds. Logs only the first failure."""
+        if isinstance(error, OutOfSpace):
+            self._logs.space.refused(0)
         self._retry_not_before_ms = self._clock.monotonic_ms() + CHECKPOINT_RETRY_MS
         if self._checkpoint_failure:
             return
@@ -221,6 +226,8 @@ class Housekeeping:
         self._has_kept_journal = not checkpoint.sequence
 
     def journal_findings(self) -> Iterator[Finding]:
+        if self._logs.space.is_full and not (self._logs.need_journal or self._logs.disk.volume.sync_failure):
+            return  # the full disk is the cause, and has its own finding
         if self._checkpoint_failure or (self._has_kept_journal and self._logs.need_journal):
             node_id = self._partitions.node_id
             cause = "checkpoints fail" if self._checkpoint_failure else "a partition is offline or has failed"
@@ -277,6 +284,7 @@ class Housekeeping:
 
         The files of deleted segments stay until the new start of their log is durable."""
         if logs:
+            self._logs.space.make_room()
             await self._sync_now(logs)
             await self._remove_deleted()
 
@@ -297,7 +305,7 @@ class Housekeeping:
                 if unconfirmed is None or partition.leading is None or not await check_segment(log, unconfirmed):
                     return has_deleted
         except StorageError as error:
-            logger.error("retention of %s failed; the next check tries again: %s", log, error)
+            _retention_failed(partition, error)
             return False
 
     def _delete_expired(self, partition: Partition) -> bool:
@@ -461,15 +469,27 @@ class Housekeeping:
 
     async def _reclaim_space(self) -> None:
         """Remove deleted files. If space is short, what an operator deletes does not wait for a retention check."""
-        state, reserve = self._disk_state(), self._logs.disk.reserve
+        state = self._disk_state()
         self._journal.note_free_space(state.free_bytes)
-        if reserve.is_in_use or state.is_full or state.is_nearly_full:
+        if state.is_full or state.is_nearly_full:
             deleted = [partition for partition in self._partitions if _has_segment_before_start(partition.log)]
             await self._free_space([partition.log for partition in deleted if await self._drop_before_start(partition)])
-        if reserve.is_in_use:  # as it is on a full disk after a change of the metadata, such as a shorter retention
+        if state.is_full:
             await self.apply_retention()
             self._checkpoint_due_ms = 0  # it trims the journal
+        await self._free_space([partition.log for partition in self._shortened() if await self._retain(partition)])
         await self._remove_deleted()
+
+    def _shortened(self) -> list[Partition]:
+        """The partitions that got another `retention.ms` while they lack a follower.
+
+        Its disk may be full, and only the leader decides that segments have expired."""
+        table, former = self._partitions, self._lacking_retention_ms
+        now = {
+            each: each.log.config.retention_ms for each in table.unsettled if not table.is_fully_replicated(each.log)
+        }
+        self._lacking_retention_ms = now
+        return [each for each, retention_ms in now.items() if retention_ms != former.get(each, retention_ms)]
 
     async def _drop_before_start(self, partition: Partition) -> bool:
         """Like `_retain`, but also deletes the active segment of an emptied log, which retention keeps as in Kafka."""
@@ -479,11 +499,11 @@ class Housekeeping:
                 await awaited(log.load_producers())
             if partition.is_truncating or not _has_segment_before_start(log):
                 return False
-            self._logs.disk.reserve.release()  # a new segment and the checkpoint need some space first
+            self._logs.disk.make_room()  # a new segment and the checkpoint need some space first
             if log.log_start_offset == log.log_end_offset > log.active.base_offset:
                 log.roll()
         except StorageError as error:
-            logger.error("retention of %s failed; the next check tries again: %s", log, error)
+            _retention_failed(partition, error)
         return await self._retain(partition)
 
     async def _remove_deleted(self) -> None:
@@ -496,11 +516,17 @@ class Housekeeping:
             await in_interruptible_worker(remove_paths, self._filesystem, due)
 
     def _disk_state(self) -> DiskState:
-        directory = self._logs.data_directory
+        filesystem, directory, is_full = self._filesystem, self._logs.data_directory, self._logs.space.is_full
         try:
-            return DiskState(self._filesystem.free_bytes(directory), self._filesystem.total_bytes(directory))
+            return DiskState(filesystem.free_bytes(directory), filesystem.total_bytes(directory), is_full=is_full)
         except OSError:
             return DiskState()  # the health checks report an unreadable disk
+
+
+def _retention_failed(partition: Partition, error: StorageError) -> None:
+    logger.error("retention of %s failed; the next check tries again: %s", partition, error)
+    if isinstance(error, OutOfSpace):
+        partition.append_failed(error)  # a failed roll would otherwise refuse the first record after the full disk
 
 
 def _has_segment_before_start(log: PartitionLog) -> bool:

@@ -46,6 +46,7 @@ from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.security import NodeSecurity
 from millstream.broker.node.shared_settings import SharedSettings
 from millstream.broker.partition import ReplicaFiles
+from millstream.broker.platform.free_space import FreeSpace
 from millstream.broker.platform.host_names import HostNames
 from millstream.broker.request import ANONYMOUS
 from millstream.protocol import Request, Response
@@ -74,10 +75,10 @@ class MetadataServices:
         on_unusable_settings: Callable[[str], None],
         may_begin_cluster: bool,
         is_restored: bool = False,
-        make_room: Callable[[int], bool] = lambda size_bytes: False,
+        space: FreeSpace | None = None,
     ) -> None:
         self._core = core
-        self._make_room = make_room
+        self._space = space
         self._config = config = core.dynamic_config.static
         self._publisher = publisher = core.publisher
         self._identity = identity
@@ -183,7 +184,7 @@ class MetadataServices:
             self._core.platform.filesystem,
             f"{config.data_directory}/metadata",
             node_id=config.node_id,
-            make_room=self._make_room,
+            space=self._space,
             slices=self._core.slices,
             settings=replace(
                 quorum_settings(config, first), directory_id=directory_id, may_begin_cluster=self._may_begin_cluster

@@ -69,7 +69,7 @@ from millstream.broker.node.storage_watch import StorageWatch, log_failed
 from millstream.broker.node.upgrade_log import UpgradeLog
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import share_descriptors
-from millstream.broker.platform.disk_reserve import DiskReserve
+from millstream.broker.platform.free_space import FreeSpace
 from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.volume import Volume
 from millstream.wal import StorageError
@@ -221,8 +221,10 @@ class Node:
     # --- steps of the start ------------------------------------------------------------------------------------
 
     def _open_storage(self, config: BrokerConfig) -> None:
-        self._reserve = DiskReserve(config.data_directory, self._platform.reserve_bytes_max)
-        make_room(self._filesystem, config.data_directory, self._reserve)
+        self._space = FreeSpace(
+            self._filesystem, config.data_directory, self._platform.reserve_bytes_max, self._platform.monotonic_s
+        )
+        make_room(self._filesystem, config.data_directory, self._space)
         self._lock.claim()
         if self._found.must_find_cluster:
             forget_votes(self._found, self._filesystem)
@@ -240,11 +242,11 @@ class Node:
             new_creation_id=partial(self._platform.rng.randrange, 1, CREATION_ID_END),
             boot_id=self._platform.read_boot_id(),
             on_log_failed=partial(log_failed, self._state.failures),
-            reserve=self._reserve,
+            space=self._space,
             volume=Volume(self._platform.monotonic_s, has_threads=self._platform.has_threads),
         )
         self._publisher.subscribe(self._storage.on_metadata_update)
-        self._reserve.restore()
+        self._space.reserve.restore()
         if self._storage.is_unclean:
             self._state.unclean_start_ms = self._core.clock.machine_ms()
 
@@ -356,13 +358,13 @@ class Node:
             on_unusable_settings=self._fail,
             is_restored=self._storage.is_restored,
             may_begin_cluster=not self._found.must_find_cluster,
-            make_room=self._reserve.make_room,
+            space=self._space,
         )
         self._disk = Disk(
             self._filesystem,
             config.data_directory,
             monotonic_ms=self._core.clock.monotonic_ms,
-            reserve=self._reserve,
+            space=self._space,
             commits=lambda: self._partition_services.committer.activity(),
         )
         self._partition_services = PartitionServices(

@@ -58,7 +58,8 @@ class PartitionServices:
             volume=storage.logs.disk.volume,
             on_timed=on_commit,
         )
-        storage.logs.disk.reserve.keep_room_for(self.committer)
+        storage.logs.space.begin_admission(self.committer.pending_bytes)
+        storage.logs.space.add_waiter(lambda: storage.journal.lacks_space)
         self._directory_sync = LogDirectorySync(core.platform.filesystem, loop=loop)
         self._checkpoint_writes = WorkerQueue("checkpoint-files", loop=loop)
         self._truncation_queue = TruncationQueue(core.platform.filesystem, loop=loop)

@@ -31,7 +31,6 @@ from millstream.broker.cluster import (
     write_first_controllers,
 )
 from millstream.broker.config import BrokerConfig
-from millstream.broker.health.disk import FULL_BYTES
 from millstream.broker.log import (
     find_partitions,
     is_deleted_partition,
@@ -53,7 +52,8 @@ from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.newer_formats import refuse_newer_entries, refuse_newer_files
 from millstream.broker.node.optional_parts import OptionalParts
 from millstream.broker.node.security import NodeSecurity
-from millstream.broker.platform.disk_reserve import RESERVE_FILE, DiskReserve
+from millstream.broker.platform.disk_reserve import RESERVE_FILE
+from millstream.broker.platform.free_space import FreeSpace
 from millstream.broker.platform.host_names import HostNames
 from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
@@ -243,13 +243,13 @@ def _lost_metadata(found: DataDirectory, *, has_others: bool) -> str:
     return f"{path} {has}, but its metadata log is missing. Nothing was changed. You can {', or '.join(ways)}"
 
 
-def make_room(filesystem: Filesystem, path: str, reserve: DiskReserve) -> None:
+def make_room(filesystem: Filesystem, path: str, space: FreeSpace) -> None:
     """Free space if the disk is full: remove unneeded files, and then the file that reserves space for this case.
 
     This is the first step of a start that changes the disk."""
-    if filesystem.exists(path) and filesystem.free_bytes(path) < FULL_BYTES:
+    if filesystem.exists(path) and not space.has_room(FREE_BYTES_MIN):
         remove_paths(filesystem, _unneeded(filesystem, path))
-    reserve.release_for_start()
+    space.reserve.release_for_start()
 
 
 def _unneeded(filesystem: Filesystem, path: str) -> list[str]:

@@ -31,7 +31,7 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.metadata_log import is_metadata_log_file
 from millstream.broker.partition import HighWatermarkCheckpoint
-from millstream.broker.platform.disk_reserve import DiskReserve
+from millstream.broker.platform.free_space import FreeSpace
 from millstream.broker.platform.volume import Volume
 from millstream.wal import (
     Filesystem,
@@ -83,7 +83,7 @@ def open_storage(
     now_ms: int,
     new_creation_id: Callable[[], int],
     boot_id: str,
-    reserve: DiskReserve | None = None,
+    space: FreeSpace | None = None,
     volume: Volume | None = None,
     on_log_failed: Callable[[PartitionLog, bool], None] | None = None,
 ) -> Storage:
@@ -102,10 +102,9 @@ def open_storage(
         opens_later=config.flush != "os",
         new_creation_id=new_creation_id,
         volume=volume,
+        space=space,
         on_failed=on_log_failed,
     )
-    if reserve is not None:
-        logs.disk.reserve = reserve
     journal_path, limits = f"{data}/journal", JournalLimits.named(config.journal_profile)
     # Do not create a missing journal yet: `may_lack_records` must first see that it is missing.
     journal = Journal.open(filesystem, journal_path, limits) if filesystem.exists(journal_path) else None
@@ -144,8 +143,7 @@ def open_storage(
         else:
             logs.checkpoint(0)
             journal = replace_journal(journal, filesystem, journal_path)
-    if reserve is not None:
-        journal.make_room = reserve.make_room
+    journal.make_room = logs.space.make_room
     if flush != "os":
         logs.name_returned(journal)
     if flush != "commit" or not logs.offline:

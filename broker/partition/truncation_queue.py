@@ -23,7 +23,7 @@ from functools import partial
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.log import Disk, Truncation, prepare_together, sync_together
 from millstream.broker.partition.partition import Partition
-from millstream.broker.platform.disk_reserve import SPACE_RETRY_S
+from millstream.broker.platform.free_space import SPACE_RETRY_S
 from millstream.wal import Filesystem, OutOfSpace, StorageError
 
 # How many logs are truncated in one event-loop iteration.
@@ -73,7 +73,7 @@ class TruncationQueue:
                     if partition.log.segments.is_swapping or not steps.is_prepared:
                         self.add(partition, steps)
                     elif self._may_wait(partition, error := _truncate(partition, steps)):
-                        partition.log.disk.reserve.release()
+                        partition.log.disk.make_room()
                         self.add(partition, steps)
                         lacks_space = True
                     elif _may_continue(partition, error):
@@ -100,7 +100,7 @@ class TruncationQueue:
         errors = await in_worker(step, batch, together)
         for index, item in enumerate(batch):
             while self._may_wait(item[0], errors[index]):
-                item[0].log.disk.reserve.release()
+                item[0].log.disk.make_room()
                 await asyncio.sleep(SPACE_RETRY_S)
                 [errors[index]] = await in_worker(step, [item], [])
         return errors
@@ -150,7 +150,7 @@ def _run(step: Callable[[Disk], None], disk: Disk) -> StorageError | None:
 
 def _truncate(partition: Partition, steps: Truncation) -> StorageError | None:
     if steps.restarts:
-        partition.log.disk.reserve.release()  # a full disk needs room for the new segment
+        partition.log.disk.make_room()  # a full disk needs room for the new segment
     try:
         steps.make()
     except StorageError as error:

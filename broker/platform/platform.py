@@ -133,7 +133,7 @@ class Platform:
     # A random id of the running kernel. Empty if the system has none.
     read_boot_id: Callable[[], str] = read_boot_id
     locate: Callable[[str], tuple[str, str]] = locate
-    # The largest size of the `DiskReserve`. 0 if `filesystem` is not that of the operating system.
+    # The largest size of the `DiskReserve`.
     reserve_bytes_max: int = RESERVE_BYTES_MAX
     memory: MemoryShares = field(default_factory=MemoryShares)
     # Opens the object store at a URL, with options. None selects the default, `extensions/tiering/cloud_store.py`.

@@ -15,6 +15,7 @@ from support.waiting import wait_until
 from laboratory.loop_disk import loop_disk, missing_for
 from millstream.broker.log import Disk
 from millstream.broker.platform.disk_reserve import RESERVE_BYTES_MAX, DiskReserve
+from millstream.broker.platform.free_space import FreeSpace
 from millstream.wal import Journal, JournalPoisoned, OsFilesystem, StorageError, SyncFailed
 from power.outages import CUT, WEIGHTS, outages
 
@@ -126,11 +127,12 @@ def test_commit_is_not_repeated_when_a_thin_volume_has_failed_its_sync(tmp_path,
 def test_reserve_makes_room_when_root_has_filled_the_reserved_blocks_of_ext4(tmp_path):
     require("ext4")
     with loop_disk(tmp_path / "disk", "ext4") as disk:
-        reserve = DiskReserve(str(disk.path))
+        space = FreeSpace(OsFilesystem(), str(disk.path), RESERVE_BYTES_MAX)
+        reserve = space.reserve
         reserve.restore()
         disk.fill()
 
-        assert all(reserve.make_room(100_000) for _ in range(5))
+        assert all(space.make_room(100_000) for _ in range(5))
 
         (disk.path / "file").write_bytes(bytes(100_000))
         assert reserve.kept_bytes >= RESERVE_BYTES_MAX // 2
@@ -140,7 +142,7 @@ def test_reserve_makes_room_when_root_has_filled_the_reserved_blocks_of_ext4(tmp
 def test_reserve_makes_room_more_than_once_when_the_disk_is_full(tmp_path, filesystem):
     require(filesystem)
     with loop_disk(tmp_path / "disk", filesystem) as disk:
-        reserve = DiskReserve(str(disk.path))
+        reserve = DiskReserve(OsFilesystem(), str(disk.path))
         reserve.restore()
         reserve.release_for_start()
         assert reserve.kept_bytes == RESERVE_BYTES_MAX

@@ -125,6 +125,8 @@ class SimulatedBroker:
         self.inode = "original"
         # An operator has changed files since the broker ran. Until it has joined, the in-sync sets do not show that.
         self.has_changed_files = False
+        # Writing a reserve would slow every simulated start.
+        self.reserve_bytes_max = 0
         # Replaces the `WorkingClock`, which ends slices of long work at random.
         self.working_ms: Callable[[], int] | None = None
         # Called directly before the process is killed, also when it has stopped by itself.
@@ -153,7 +155,7 @@ class SimulatedBroker:
                 uptime_ms=machine.clock.monotonic_ms,
                 rng=process.rng,
                 lock_directory=lambda directory: _NoLock(),
-                reserve_bytes_max=0,
+                reserve_bytes_max=self.reserve_bytes_max,
                 new_worker=lambda name: SimulatedWorker(process.loop),
                 look_up=process.world.network.look_up,
                 working_ms=self.working_ms or WorkingClock(process.rng).now_ms,

@@ -41,11 +41,13 @@ FAILOVER_S = 8
 class Scene:
     """Three nodes that each lead one partition. `follower` is not the controller."""
 
-    def __init__(self, settings=None):
+    def __init__(self, settings=None, reserve_bytes_max=0):
         self.world = World(seed=1)
         settings = {"leader.imbalance.check.interval.seconds": "1", **(settings or {})}
         self.cluster = SimulatedCluster(self.world, settings=settings)
         self.brokers = list(self.cluster.brokers.values())
+        for broker in self.brokers:
+            broker.reserve_bytes_max = reserve_bytes_max
         self.cluster.start()
         self.world.run_until(self.cluster.is_ready, within_s=10)
         self.client = self.world.machine("client").start_process()
@@ -77,8 +79,9 @@ class Scene:
 
         return self.run(call())
 
-    def produce(self, broker, index, *, topic=TOPIC, acks=-1):
-        data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=index, records=batch(b"x"))])
+    def produce(self, broker, index, *, topic=TOPIC, acks=-1, records=None):
+        records = records or batch(b"x")
+        data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=index, records=records)])
         response = self.call(broker, ProduceRequest(acks=acks, timeout_ms=30_000, topic_data=[data]), 12)
         return response.responses[0].partition_responses[0]
 
@@ -320,9 +323,14 @@ def test_node_starts_after_a_power_loss_with_metadata_that_it_never_stored(scene
 
 
 @pytest.mark.exhaustive
-def test_metadata_is_refused_when_the_sick_node_receives_no_more_changes(scene):
+@pytest.mark.parametrize("is_full", [False, True])
+def test_metadata_is_refused_when_the_sick_node_receives_no_more_changes(scene, is_full):
     scene.keep_producing()
-    scene.hang_until_out(scene.follower)
+    if is_full:
+        scene.follower.machine.capacity_bytes = 0
+        scene.world.run_for(2)
+    else:
+        scene.hang_until_out(scene.follower)
 
     for _ in range(UNACKNOWLEDGED_APPENDS_MAX):
         scene.run(scene.controller.node._services.controller.allocate_producer_ids(1), scene.controller.process)
@@ -331,6 +339,7 @@ def test_metadata_is_refused_when_the_sick_node_receives_no_more_changes(scene):
     with pytest.raises(Disconnected):
         scene.call(scene.follower, MetadataRequest(topics=None), 12)
     scene.follower.machine.disk_delays.release()
+    scene.follower.machine.capacity_bytes = None
     scene.world.run_for(1)
     assert scene.call(scene.follower, MetadataRequest(topics=None), 12).topics
 

@@ -23,7 +23,7 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 from millstream.broker.log.files.written_file import WrittenFile
 from millstream.broker.platform.disk_estimate import REQUEST_BYTES
-from millstream.broker.platform.disk_reserve import DiskReserve
+from millstream.broker.platform.free_space import FreeSpace
 from millstream.broker.platform.volume import Volume
 from millstream.broker.platform.volume_budget import Work
 from millstream.wal import (
@@ -44,7 +44,6 @@ OPEN_FILES_DEFAULT = 256
 
 _NO_DESCRIPTOR_LEFT = frozenset({errno.EMFILE, errno.ENFILE})
 _NOT_OPENED = _NO_DESCRIPTOR_LEFT | {errno.ENOENT, errno.EACCES}
-_NO_RESERVE = DiskReserve("", 0)
 _IDLE_VOLUME = Volume()
 
 
@@ -119,16 +118,15 @@ class Disk:
         "_written",
         "before_read",
         "filesystem",
-        "reserve",
+        "space",
         "volume",
     )
 
     def __init__(self, filesystem: Filesystem, open_files_max: int = OPEN_FILES_DEFAULT) -> None:
         assert open_files_max > 0
         self.filesystem = filesystem
-        # Space that the node holds back for itself in case the disk fills up. While `reserve.is_in_use`, the disk is
-        # full and only segments of internal topics may grow.
-        self.reserve = _NO_RESERVE
+        # It admits the appends to segments. The disks of worker threads have none.
+        self.space: FreeSpace | None = None
         self.volume = _IDLE_VOLUME
         # Called with the path, length and position of each read, during `ColdRead.attempt`. Raises NotCached.
         self.before_read: Callable[[str, int, int], None] | None = None
@@ -216,10 +214,10 @@ class Disk:
 
     def append(self, path: str, buffers: Sequence[Buffer]) -> int:
         """Append to `path` and create it if it does not exist. Returns the number of bytes written."""
+        space, size_bytes = self.space, len(buffers[0]) if len(buffers) == 1 else sum(map(len, buffers))
+        if space is not None and not space.covers(size_bytes) and path.endswith(".log"):
+            self.require_room(path, 2 * size_bytes)
         try:
-            size_bytes = len(buffers[0]) if len(buffers) == 1 else sum(map(len, buffers))
-            if not self.reserve.covers(size_bytes) and path.endswith(".log"):
-                _require_room(self.reserve, path, size_bytes)
             file = self._file(path, True)  # hot path: `_change` without its calls
             written = self._writers.get(path) or self._attach(path, file)
             try:
@@ -227,7 +225,20 @@ class Disk:
             finally:
                 written.is_unsynced = True
         except OSError as error:
+            if space is not None and is_out_of_space(error):
+                space.refused(2 * size_bytes)
             raise storage_error(error, "write", path) from error
+
+    @_reports("write")
+    def require_room(self, path: str, needed_bytes: int) -> None:
+        """Raise OutOfSpace if the segment at `path` must not grow, see `FreeSpace.admit`."""
+        if self.space is not None:
+            self.space.admit(needed_bytes, is_internal=parent_of(path).rpartition("/")[2].startswith("__"))
+
+    def make_room(self) -> None:
+        """Use the reserve for a small change that must not fail, if space is short."""
+        if self.space is not None:
+            self.space.make_room()
 
     @_reports("write")
     def rewrite(self, path: str, data: Buffer, position: int) -> None:
@@ -371,7 +382,7 @@ class Disk:
             except OSError as error:
                 if not is_out_of_space(error):
                     raise
-                self.reserve.release()  # a name may need space, too, and a swap of segments cannot end halfway
+                self.make_room()  # a name may need space, too, and a swap of segments cannot end halfway
                 self.filesystem.rename(source, target)
         except OSError as error:
             raise storage_error(error, "rename", source) from error
@@ -559,7 +570,7 @@ class LogDisk(Disk):
         super().__init__(self._log_filesystem, disk._limit)
         self._files, self._files_in, self._held = disk._files, disk._files_in, disk._held
         self._written, self._writers = disk._written, disk._writers
-        self.reserve, self.volume = disk.reserve, disk.volume
+        self.space, self.volume = disk.space, disk.volume
         self._directory = directory
 
     @property
@@ -571,16 +582,6 @@ class LogDisk(Disk):
         self.forget_directory(self._directory)
         self._log_filesystem.close()
         self._files, self._files_in, self._written, self._writers = OrderedDict(), {}, {}, {}
-
-
-def _require_room(reserve: DiskReserve, path: str, size_bytes: int) -> None:
-    """Raise OSError if the segment at `path` must not grow on a full disk.
-
-    Internal topics may still grow for a while, because consumer groups must write to them to keep consuming."""
-    if parent_of(path).rpartition("/")[2].startswith("__"):
-        reserve.require_rest(size_bytes)
-    else:
-        reserve.require_room(size_bytes)
 
 
 def parent_of(path: str) -> str:

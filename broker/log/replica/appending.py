@@ -270,7 +270,10 @@ class LogAppender:
         try:
             if self._new_files.paths:
                 self._new_files.make_durable()
-            self._segments.active.append_part(_between(self.pending.buffers, self._parts_bytes, end))
+            active = self._segments.active
+            # All parts must fit. The removal of the first ones would otherwise look like room for the refused one.
+            active.disk.require_room(active.log_path, self.pending.size_bytes - self._parts_bytes + PART_BYTES)
+            active.append_part(_between(self.pending.buffers, self._parts_bytes, end))
         except StorageError as error:
             self._drop_unjournalled(error)
             return False

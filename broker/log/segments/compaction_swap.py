@@ -43,7 +43,7 @@ from millstream.broker.log.segments.segment import (
     Segment,
     build_indexes,
 )
-from millstream.broker.platform.disk_reserve import SPACE_RETRY_S
+from millstream.broker.platform.free_space import SPACE_RETRY_S
 from millstream.wal import CorruptionError, OutOfSpace
 
 logger = logging.getLogger(__name__)
@@ -88,7 +88,7 @@ def swap_segment(segments: LogSegments, old: list[Segment]) -> WorkerSteps[str]:
     assert segments.is_swapping, "nothing else may remove these segments"
     directory, first, kept_path = segments.directory, old[0], ""
     worker_disk, log_path = Disk(segments.disk.filesystem, 2), first.log_path
-    worker_disk.reserve = segments.disk.reserve
+    worker_disk.space = segments.disk.space
     yield from with_space(segments, partial(begin_swap, worker_disk, directory, first.base_offset), blocks=True)
     if first.damage:
         kept_path = _name_for_damaged(segments.disk, log_path)
@@ -128,7 +128,7 @@ def with_space(segments: LogSegments, step: Callable[[], None], *, blocks: bool 
             if not has_warned:
                 logger.warning("a swap of segments waits for disk space: %s", error)
             has_warned = True
-        yield segments.disk.reserve.release
+        yield segments.disk.make_room
         yield SPACE_RETRY_S
 
 

@@ -11,7 +11,7 @@ from simulation.simulated_filesystem import SimulatedFilesystem
 
 from millstream.broker.cluster import Cause, Observation
 from millstream.broker.durability.commit_threads import CommitThreads
-from millstream.broker.health.disk import FULL_BYTES, Disk, DiskState
+from millstream.broker.health.disk import Disk, DiskState
 from millstream.broker.health.findings import Kind
 from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.platform.platform import Platform
@@ -19,6 +19,7 @@ from millstream.broker.platform.volume import Volume
 from millstream.broker.security.tls import UsedCertificate
 from millstream.wal import Journal
 
+MIB = 1 << 20
 DAY_MS = 24 * 3600 * 1000
 NOW_MS = int(datetime(2030, 1, 31, tzinfo=UTC).timestamp() * 1000)
 
@@ -87,11 +88,11 @@ def test_full_disk_refuses_writes_until_there_is_space_again():
     node = Node()
     assert node.why_no_writes() == ""
 
-    node.filesystem.capacity_bytes = FULL_BYTES - 1
+    node.filesystem.capacity_bytes = 100_000
     assert node.why_no_writes().startswith("The disk of node 1 is full, so the node refuses writes. Free space")
     assert node.kinds() == [Kind.DISK_FULL]
 
-    node.filesystem.capacity_bytes = 100 * FULL_BYTES
+    node.filesystem.capacity_bytes = 100 * MIB
     assert (node.why_no_writes(), node.kinds()) == ("", [])
 
 
@@ -107,9 +108,9 @@ def test_restart_is_only_needed_when_the_disk_has_space_again():
 
 def test_nearly_full_disk_is_a_warning_and_accepts_writes():
     node = Node()
-    node.filesystem.capacity_bytes = 20 * FULL_BYTES
+    node.filesystem.capacity_bytes = 20 * MIB
     file = node.filesystem.open("/data/segment", create=True)
-    file.append([bytes(FULL_BYTES)] * 18 + [bytes(FULL_BYTES // 2)])
+    file.append([bytes(MIB)] * 18 + [bytes(MIB // 2)])
 
     assert (node.kinds(), node.why_no_writes()) == ([Kind.DISK_NEARLY_FULL], "")
 
@@ -136,10 +137,10 @@ def test_disk_that_hangs_is_found_and_occupies_one_thread():
     measured = []
 
     def free_bytes(path):
-        measured.append(path)
+        measured.append(threading.get_ident())
         has_begun.set()
         answers.wait()
-        return FULL_BYTES
+        return MIB
 
     node.filesystem.free_bytes = free_bytes
 
@@ -153,12 +154,12 @@ def test_disk_that_hangs_is_found_and_occupies_one_thread():
         return found
 
     assert [[finding.kind for finding in each] for each in asyncio.run(run())] == [[]] * 4 + [[Kind.DISK_HANGS]]
-    assert len(measured) == 1
+    assert len(set(measured)) == 1
 
 
 def test_node_serves_reads_from_a_full_disk_but_not_from_one_that_hangs():
     node = Node()
-    node.filesystem.capacity_bytes = FULL_BYTES - 1
+    node.filesystem.capacity_bytes = 100_000
     assert node.why_no_writes()
     assert asyncio.run(node.health.why_no_reads()) == ""
 

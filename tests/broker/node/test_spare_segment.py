@@ -10,7 +10,6 @@ from support.groups.loop import VirtualTimeLoop
 from support.processes.data_node import data_node
 
 from millstream.broker.node import housekeeping as housekeeping_module
-from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.broker.platform.volume_budget import Work
 from millstream.wal import Journal, JournalLimits
 from millstream.wal.directory import PIECE_BYTES
@@ -77,17 +76,17 @@ def test_no_piece_is_written_while_another_task_makes_a_checkpoint():
         assert node.disk.size(SPARE) == LIMITS.segment_bytes
 
 
-def test_no_piece_is_written_while_the_disk_is_full(tmp_path):
+def test_no_piece_is_written_while_the_disk_is_full():
     with data_node() as node, closing(VirtualTimeLoop()) as loop:
-        reserve = node.services.logs.disk.reserve = DiskReserve(str(tmp_path), bytes_max=4096)
+        space = node.services.logs.space
         journal = Journal.open(node.disk, "data/other-journal", LIMITS)
         housekeeping = node.housekeeping(journal)
         grow(journal, PIECE_BYTES)
-        after_first_piece(node, lambda: setattr(reserve, "is_in_use", True))
+        after_first_piece(node, lambda: space.refused(1000))
 
         loop.run(housekeeping._maintain_journal())
         assert node.disk.size(SPARE) == PIECE_BYTES
 
-        reserve.restore()
+        space.check()
         loop.run(housekeeping._maintain_journal())
         assert node.disk.size(SPARE) == LIMITS.segment_bytes

@@ -8,7 +8,8 @@ import pytest
 from support.faults.small_disk import mounted
 
 from millstream.broker.log import Disk
-from millstream.broker.platform.disk_reserve import DiskReserve
+from millstream.broker.platform.disk_reserve import RESERVE_BYTES_MAX
+from millstream.broker.platform.free_space import FreeSpace
 from millstream.wal import Journal, OsFilesystem, OutOfSpace
 
 pytestmark = pytest.mark.slow
@@ -24,10 +25,10 @@ def test_burst_is_admitted_as_far_as_its_copies_fit(tmp_path, write_bytes, topic
         closing(Disk(OsFilesystem())) as disk,
         closing(Journal.open(OsFilesystem(), f"{tmp_path}/journal")) as journal,
     ):
-        reserve = disk.reserve = DiskReserve(str(tmp_path))
-        reserve.restore()
-        reserve.keep_room_for(journal)
-        journal.make_room = reserve.make_room
+        space = disk.space = FreeSpace(OsFilesystem(), str(tmp_path), RESERVE_BYTES_MAX)
+        space.check()
+        space.begin_admission(journal.pending_bytes)
+        journal.make_room = space.make_room
         disk.make_directory(f"{tmp_path}/{topic}-0")
         records, count = [bytes(write_bytes)], 0
 
