@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulation.simulated_broker import records_in
+from simulation.simulated_broker import DATA_DIRECTORY, records_in
 
 from millstream.broker.metadata import RESOURCE_TOPIC, records
 from millstream.protocol.errors import ErrorCode
@@ -50,6 +50,9 @@ class ScriptedPartition:
     def stored(self):
         """The values in the node's log, committed or not."""
         return [record.value for record in self.node.stored(self.topic) if not record.is_control]
+
+    def segment_path(self):
+        return f"{DATA_DIRECTORY}/{self.topic}-0/{0:020d}.log"
 
     # --- clients ---
 

@@ -11,10 +11,10 @@ from simulation.simulated_broker import records_in
 
 from millstream.protocol import replica_window
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages import REQUESTS, fetch
+from millstream.protocol.messages import fetch
 from millstream.protocol.messages.api_versions import ApiVersion, ApiVersionsRequest, ApiVersionsResponse
 from support.log.batches import batch
-from support.scripted.wire import Served
+from support.scripted.wire import API_KEYS, Served
 
 BYTES_MAX = 1024 * 1024
 FETCH_VERSION = 18
@@ -171,4 +171,4 @@ class _Session:
 
 
 def _all_versions(request):
-    return ApiVersionsResponse(api_keys=[ApiVersion(api_key=key, max_version=FETCH_VERSION) for key in REQUESTS])
+    return ApiVersionsResponse(api_keys=[ApiVersion(api_key=key, max_version=FETCH_VERSION) for key in API_KEYS])

@@ -8,6 +8,7 @@ from simulation.clients import Connection
 from simulation.clients.connection import FRAME_BYTES_MAX, Disconnected
 
 from millstream.protocol import decode, encode
+from millstream.protocol.api_keys import ApiKey, PrivateApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.framing import FrameSplitter, frame
 from millstream.protocol.headers import decode_request_header, response_header
@@ -15,6 +16,7 @@ from millstream.protocol.messages import REQUESTS
 
 # Longer than any test, in simulated time.
 RESPONSE_TIMEOUT_S = 3600
+API_KEYS = {int(key): key for key in (*ApiKey, *PrivateApiKey)}
 
 
 class Call:
@@ -73,7 +75,7 @@ class Served(asyncio.Protocol):
 
     def _received(self, body):
         header, position = decode_request_header(body)
-        key, version = header.api_key, header.api_version
+        key, version = API_KEYS[header.api_key], header.api_version
 
         def respond(response):
             if response is None:

@@ -1,0 +1,164 @@
+"""Every replica that the controller may elect has all committed records."""
+
+from __future__ import annotations
+
+import pytest
+from support.log.batches import batch
+from support.scripted.peers import copied
+
+from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages import offset_for_leader_epoch as epochs
+
+
+def with_one_record(node):
+    """Brokers 1 and 2 are in sync, and have committed a record."""
+    orders = node.create("orders", isr=[1, 2])
+    orders.produce(batch(b"a"))
+    return orders, orders.follower(2, 1)
+
+
+def test_replica_joins_only_with_all_committed_records(scripted_node):
+    orders, _ = with_one_record(scripted_node())
+    third = orders.follower(3, 0)
+    orders.produce(batch(b"b"))
+    orders.follower(2, 2)
+
+    third.acknowledge(1)
+
+    assert orders.assigned.isr == (1, 2)
+    third.acknowledge(2)
+    assert orders.assigned.isr == (1, 2, 3)
+
+
+def test_replica_joins_only_with_all_records_that_an_earlier_leader_may_have_committed(scripted_node):
+    orders, _ = with_one_record(scripted_node())
+    orders.produce(batch(b"b"))
+    orders.change(leader=1)
+
+    third = orders.follower(3, 1)
+
+    assert orders.assigned.isr == (1, 2)
+    third.acknowledge(2)
+    assert orders.assigned.isr == (1, 2, 3)
+
+
+@pytest.mark.parametrize("is_fenced", [False, True])
+def test_high_watermark_waits_for_a_proposed_replica_while_the_answer_is_missing(scripted_node, is_fenced):
+    orders, second = with_one_record(scripted_node())
+    orders.node.register(3, fenced=is_fenced)
+    orders.node.hold_syncs("metadata")
+    orders.follower(3, 1)
+
+    produced = orders.produce(batch(b"b"))
+    second.acknowledge(2)
+    orders.node.run(2.1)
+
+    assert produced.is_waiting != is_fenced
+
+
+def test_high_watermark_waits_for_a_proposed_replica_after_the_request_has_timed_out(scripted_node):
+    orders, second = with_one_record(scripted_node(is_separate=True))
+    orders.node.lose_controller()
+    orders.follower(3, 1)
+
+    produced = orders.produce(batch(b"b"))
+    for _ in range(12):
+        second.acknowledge(2)
+        orders.node.run(0.4)
+
+    assert produced.is_waiting and orders.consume() == [b"a"]
+
+
+def test_proposed_replica_does_not_count_towards_the_minimum(scripted_node):
+    orders = scripted_node().create("orders", isr=[1])
+    orders.node.hold_syncs("metadata")
+
+    orders.follower(2)
+
+    assert orders.produce(batch(b"a")).error is ErrorCode.NOT_ENOUGH_REPLICAS
+    orders.node.release_syncs()
+    assert orders.produce(batch(b"a")).is_waiting
+
+
+def test_high_watermark_waits_for_a_lagging_replica_until_the_controller_has_removed_it(scripted_node):
+    orders = scripted_node({"replica.lag.time.max.ms": "1000"}).create("orders")
+    orders.node.hold_syncs("metadata")
+    produced = orders.produce(batch(b"a"))
+    orders.follower(2, 1)
+
+    orders.node.run(1.6)
+
+    assert produced.is_waiting
+    orders.node.release_syncs()
+    assert (produced.error, orders.assigned.isr) == (ErrorCode.NONE, (1, 2))
+
+
+def test_replica_does_not_join_when_its_broker_has_restarted_since_it_caught_up(scripted_node):
+    orders, second = with_one_record(scripted_node())
+    third = orders.follower(3, 0)
+    orders.node.hold_syncs("metadata")
+    orders.node.register(3)
+
+    third.acknowledge(1)
+    orders.node.release_syncs()
+    orders.node.run(0.6)
+
+    assert orders.assigned.isr == (1, 2)
+    produced = orders.produce(batch(b"b"))
+    second.acknowledge(2)
+    assert produced.error is ErrorCode.NONE
+
+
+def test_leader_without_a_controller_acknowledges_nothing_that_a_successor_would_lack(scripted_node):
+    node = scripted_node(is_separate=True)
+    followed, alone = node.create("orders", isr=[1, 2]), node.create("payments", isr=[1], min_isr=1)
+    second = followed.follower(2)
+
+    node.lose_controller()
+    for _ in range(9):
+        second.poll()
+        node.run(0.5)
+
+    produced = followed.produce(batch(b"a"), acks=1)
+    assert produced.is_waiting
+    assert alone.produce(batch(b"a"), acks=1).error is ErrorCode.NOT_LEADER_OR_FOLLOWER
+    second.acknowledge(1)
+    assert produced.error is ErrorCode.NONE
+    second.forget()
+    node.run(0.5)
+    assert followed.fetch().error is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+@pytest.mark.parametrize("loss", ["nothing", "records", "directory"])
+def test_replica_that_has_lost_committed_records_does_not_lead(scripted_node, loss):
+    node = scripted_node({"flush": "os", "replica.high.watermark.checkpoint.interval.ms": "100"})
+    orders = node.create("orders", isr=[1], min_isr=1)
+    orders.produce(batch(b"a"))
+    node.run(0.2)
+    node.kill()
+    if loss == "records":
+        node.disk.open(orders.segment_path()).truncate(0)
+    elif loss == "directory":
+        node.disk.remove_directory("data/orders-0")
+
+    node.start()
+
+    assert (orders.produce(batch(b"b"), acks=1).error is ErrorCode.NONE) == (loss == "nothing")
+
+
+def test_stopping_follower_first_stores_what_its_leader_may_have_acknowledged(scripted_node):
+    orders = scripted_node(is_separate=True).create("orders", leader=2)
+    leader = orders.leader
+    ends = epochs.OffsetForLeaderTopicResult(topic="orders", partitions=[epochs.EpochEndOffset(end_offset=1)])
+    leader.handlers[epochs.OffsetForLeaderEpochRequest] = lambda _: epochs.OffsetForLeaderEpochResponse(topics=[ends])
+    orders.node.lose_controller()
+
+    orders.node.ask_to_stop()
+    for _ in range(12):
+        leader.respond()
+        orders.node.run(1)
+
+    leader.respond(copied(0, b"a"))
+    assert leader.acknowledged == 1
+    orders.node.run(1)
+    assert not orders.node.is_running
