@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
 from functools import partial
@@ -18,7 +19,7 @@ from laboratory.time_limit import TimeIsUp
 from millstream.broker.platform.descriptors import raise_descriptor_limit
 
 # Starts and turns: all rows give an overview in a few minutes, and chosen ones get the time for a narrow interval.
-OVERVIEW, CHOSEN = (6, 7), (10, 20)
+OVERVIEW, CHOSEN = (6, 6), (10, 20)
 LINE = "{:<14} {:<32} {:<32} {:<18} {}"
 LEGEND = """
 Each ratio is this build / the other, with its 95 % interval. Above 1 is better.
@@ -53,6 +54,8 @@ def main(
         return
     exit_unless_on_disk()
     raise_descriptor_limit()
+    # Otherwise only the other build would compile its sources at each start.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     pythons = {OURS: sys.executable, THEIRS: python_of(build) if build else sys.executable}
     for name, python in pythons.items():
         say(f"{name}: {python}, {version_of(python)}")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -20,6 +20,7 @@ from confluent_kafka import KafkaException
 from laboratory.cluster_servers import ClusterServers
 from laboratory.comparison_rows import Row
 from laboratory.intervals import Ratio, estimate
+from laboratory.loads import connected_producers
 from laboratory.servers import Millstream, UnderTest
 from laboratory.suite import TURN_LIMIT_S
 from laboratory.time_limit import time_limit
@@ -27,10 +28,17 @@ from laboratory.together import together
 from laboratory.turn import RunLoad, Turn
 from millstream.broker.client.errors import ClientError
 from millstream.protocol import KafkaError
+from millstream.protocol.messages.produce import ACKS_ALL
+from millstream.wal.directory import PREPARED_NAME
 
 OURS, THEIRS = "this build", "the other build"
 TURN_S = 0.1
 WARM_UP_TURNS = 2
+# Of 1 KB each: enough for a node to want a spare WAL file. Its housekeeping notices that within _HOUSEKEEPING_S.
+_FIRST_RECORDS = 2000
+_HOUSEKEEPING_S = 1.0
+# The spare files are complete when they have not grown for this time.
+_STEADY_S = 0.3
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,9 +151,31 @@ def _started(build: str, python: str, nodes: int) -> Iterator[_Nodes]:
             with _blaming(build, "the start"):
                 server.prepare()
                 server.start()
+                _warm_up(server, directory, nodes)
             yield _Nodes(build, server, directory)
         finally:
             server.kill()
+
+
+def _warm_up(server: UnderTest, directory: Path, nodes: int) -> None:
+    """After its first records, a node spends seconds on filling a spare WAL file. No row should pay for that."""
+    turn, count = Turn(server, "warm-up", {}, TURN_S, directory), 0
+    with connected_producers(turn, replication_factor=nodes, acks=ACKS_ALL) as run:
+        while count < _FIRST_RECORDS:
+            count += run(TURN_S)
+    time.sleep(_HOUSEKEEPING_S)
+    before_bytes = -1
+    while (size_bytes := _spare_bytes(directory)) > before_bytes:
+        before_bytes = size_bytes
+        time.sleep(_STEADY_S)
+
+
+def _spare_bytes(directory: Path) -> int:
+    total = 0
+    for path in directory.rglob(PREPARED_NAME):
+        with suppress(FileNotFoundError):  # the node has begun to use it
+            total += path.stat().st_size
+    return total
 
 
 @contextmanager
