@@ -199,6 +199,9 @@ class Committer:
         self.append(kind, [payload], on_durable)
         self._threads.wake()
 
+    def append_deletion(self, kind: int, payload: Buffer, on_durable: OnDurable, log: Hashable) -> None:
+        self.append(kind, [payload], on_durable)
+
     def sync_within(self, delay_ms: int, prepare_sync: PrepareSync) -> None:
         """Does nothing, because every entry is synced before it is acknowledged."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Awaitable, Callable, Container, Hashable, Sequence
 from typing import Protocol
 
 from millstream.broker.config import BrokerConfig
@@ -50,6 +50,12 @@ class Durability(Protocol):
 
     def append_durably(self, kind: int, payload: Buffer, on_durable: OnDurable) -> None:
         """Append an entry that must be on disk before `on_durable` runs, whatever `flush` is. Needs no `wake`."""
+        ...
+
+    def append_deletion(self, kind: int, payload: Buffer, on_durable: OnDurable, log: Hashable) -> None:
+        """Like `append`, for a new start offset of `log`. It is synced whatever `flush` is.
+
+        The segments do not show that offset, so even the crash of a process would bring the records back."""
         ...
 
     def sync_within(self, delay_ms: int, prepare_sync: PrepareSync) -> None:
@@ -148,6 +154,10 @@ class IntervalCommitter:
     def append_durably(self, kind: int, payload: Buffer, on_durable: OnDurable) -> None:
         self._committer.append_durably(kind, payload, on_durable)
 
+    def append_deletion(self, kind: int, payload: Buffer, on_durable: OnDurable, log: Hashable) -> None:
+        self.append(kind, [payload], on_durable)
+        self._required_count = self._appended_count
+
     def after_all(self, on_durable: OnDurable) -> None:
         if self._committer.has_failed:
             on_durable()  # Call it now: after a failure, there is no later sync that would call it.
@@ -191,7 +201,9 @@ class PageCache:
     """`flush=os`: entries are acknowledged from the page cache, as Kafka does by default. There is no journal.
 
     A worker thread syncs the segments of topics with `flush.messages` or `flush.ms`. Callbacks keep their order, so all
-    of them wait while one does. A failed sync is final, as in `Committer`."""
+    of them wait while one does. A failed sync is final, as in `Committer`.
+
+    A deletion waits for a checkpoint of its log, which delays no other callback."""
 
     references = None
 
@@ -211,9 +223,15 @@ class PageCache:
         self._is_holding = self._has_failed = False
         self._timer = EarliestTimer(loop, self._expire)
         self._drainer = Drainer("segment-syncs", self._sync_logs, loop=loop)
+        # Makes a checkpoint of some logs. The node sets it, and `stop` leaves the rest to the last checkpoint.
+        self.checkpoint: Callable[[Container[Hashable]], Awaitable[None]] | None = None
+        self._deletions: list[tuple[Hashable, OnDurable]] = []
+        self._checkpointing = Drainer("deletions", self._checkpoint_deletions, loop=loop)
 
     async def stop(self) -> None:
         self._timer.cancel()
+        self.checkpoint = None
+        await self._checkpointing.settled()
         await self._drainer.settled()
 
     def append(
@@ -244,6 +262,17 @@ class PageCache:
     def append_durably(self, kind: int, payload: Buffer, on_durable: OnDurable) -> None:
         """Run `on_durable` soon: without a journal there is nothing to wait for."""
         self._loop.call_soon(on_durable)
+
+    def append_deletion(self, kind: int, payload: Buffer, on_durable: OnDurable, log: Hashable) -> None:
+        self._deletions.append((log, on_durable))
+        self._checkpointing.begin()
+
+    async def _checkpoint_deletions(self) -> None:
+        while self._deletions:
+            deletions, self._deletions = self._deletions, []
+            if self.checkpoint is not None:
+                await self.checkpoint({log for log, _ in deletions})
+            resume_all([on_durable for _, on_durable in deletions])
 
     def after_all(self, on_durable: OnDurable) -> None:
         self._acknowledged.append(on_durable)

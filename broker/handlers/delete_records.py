@@ -1,8 +1,8 @@
 """DeleteRecords (API key 21): deletes the records before an offset by moving the start of the log (KIP-107).
 
 The response is sent when the new start is durable on all live replicas. Deleted records therefore do not return after a
-crash or a change of the leader. With `flush=os` there is no journal, so that the new start only becomes durable at the
-next checkpoint (log.flush.offset.checkpoint.interval.ms), as in Kafka. v2 is flexible.
+crash or a change of the leader. With `flush=os` there is no journal, so each replica makes a checkpoint of the
+log. v2 is flexible.
 """
 
 from __future__ import annotations

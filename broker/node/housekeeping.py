@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Container, Hashable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 
@@ -234,6 +234,16 @@ class Housekeeping:
             problem = f"The journal of node {node_id} cannot be trimmed, because {cause}"
             advice = "It grows until the disk is full. The node's log says what to do."
             yield Finding(Kind.JOURNAL_NOT_TRIMMED, Severity.WARNING, problem, advice, node_id)
+
+    async def checkpoint_deletions(self, logs: Container[Hashable]) -> None:
+        """Make the new start offsets of these logs durable, for a node without a journal.
+
+        A deletion must work during a backup and on a full disk. Its checkpoint then follows as soon as possible."""
+        with suppress(OSError), self._changing_files() as is_allowed:  # NFS can refuse the lock
+            if is_allowed:
+                await self._sync_now([log for log in self._logs.logs.values() if log in logs])
+                return
+        self._checkpoint_due_ms = 0
 
     async def _sync_now(self, logs: list[PartitionLog]) -> None:
         """Make a checkpoint of only these logs now, because the next checkpoint of all logs may be a minute away."""

@@ -462,7 +462,7 @@ class Node:
             self._state.failures,
             on_journal_lost=partial(self._commit_failed, Cause.JOURNAL),
         )
-        self._partition_services.log_checks.use(self._housekeeping)
+        self._partition_services.use(self._housekeeping)
         apis = self._optional.add_apis(APIS, self._core, self._services, self._housekeeping)
         self._dispatcher = dispatcher(
             apis, quotas=self._services.quotas, budget=request_budget(self._core), pipelined=COORDINATOR_REQUESTS

@@ -15,6 +15,7 @@ from millstream.broker.health.findings import Finding
 from millstream.broker.health.replicas import damage_findings, stalled_findings
 from millstream.broker.health.tiering import tiering_findings
 from millstream.broker.node.core import NodeCore
+from millstream.broker.node.housekeeping import Housekeeping
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.storage import Storage
 from millstream.broker.partition import (
@@ -106,6 +107,11 @@ class PartitionServices:
         self.tiering = build_tiering(self.table)
         if self.tiering is not None:
             self.replication.use_remote_logs(self.tiering.reader.earlier_records)
+
+    def use(self, housekeeping: Housekeeping) -> None:
+        self.log_checks.use(housekeeping)
+        if isinstance(self.table.durability, PageCache):
+            self.table.durability.checkpoint = housekeeping.checkpoint_deletions
 
     def new_throttle(self, settings: replication.ThrottleSettings) -> replication.ReplicationThrottle:
         return replication.ReplicationThrottle(

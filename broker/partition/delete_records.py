@@ -31,10 +31,10 @@ def deletion_target(log: PartitionLog, offset: int, high_watermark: int) -> int:
 class RecordDeletions:
     """The record deletions (DeleteRecords) of one partition.
 
-    A deletion is complete when it is durable on this node and every live replica has moved its log start offset.
+    A deletion is complete when it is durable on every live replica.
 
     `least_log_start` returns the lowest log start offset of all live replicas. `on_moved` is called when the log start
-    offset of this replica has moved.
+    offset of this replica has moved, and `on_stored` when that is durable.
     """
 
     def __init__(
@@ -43,16 +43,23 @@ class RecordDeletions:
         durability: Durability,
         least_log_start: Callable[[], int],
         on_moved: Callable[[], None],
+        on_stored: Callable[[], None],
     ) -> None:
         self._log = log
         self._durability = durability
         self._least_log_start = least_log_start
         self._on_moved = on_moved
-        # The futures of deletions that are not durable on this node yet, as an ordered set.
-        self._unsynced: dict[asyncio.Future[None], None] = {}
+        self._on_stored = on_stored
+        # The futures of deletions that are not durable on this node yet, each with the log start offset before it.
+        self._unsynced: dict[asyncio.Future[None], int] = {}
         # The futures of waiting DeleteRecords requests, each with the log start offset that all live replicas must
         # reach.
         self._unreplicated: dict[asyncio.Future[None], int] = {}
+
+    def durable_start_offset(self) -> int:
+        """The log start offset without the deletions that a crash could still undo. Followers report this one."""
+        start_offset = self._log.log_start_offset
+        return min(start_offset, *self._unsynced.values()) if self._unsynced else start_offset
 
     async def delete_everywhere(self, offset: int, timeout_ms: int) -> int:
         """Delete the records before `offset` on all live replicas. Returns their lowest log start offset."""
@@ -78,15 +85,15 @@ class RecordDeletions:
         """Delete the records before `offset` on this replica. The future completes when that is durable.
 
         Raises KafkaError."""
-        log = self._log
+        log, former_start_offset = self._log, self._log.log_start_offset
         durable: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         try:
             log.advance_log_start(offset)
             payload = journal_entries.encode_log_start(log.topic_id, log.partition, log.log_start_offset)
-            self._durability.append(journal_entries.LOG_START, [payload], lambda: _complete(durable))
+            self._durability.append_deletion(journal_entries.LOG_START, payload, lambda: _complete(durable), log)
         except StorageError as error:
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)) from error
-        self._unsynced[durable] = None
+        self._unsynced[durable] = former_start_offset
         durable.add_done_callback(self._remove)
         self._durability.wake()
         return durable
@@ -96,6 +103,7 @@ class RecordDeletions:
         if not durable.cancelled():
             # Mark the error as retrieved. A follower does not await its deletions, so asyncio would otherwise log it.
             durable.exception()
+        self._on_stored()
 
     async def _wait_for_replicas(self, offset: int) -> int:
         """Wait until every live replica starts at `offset` or later. Returns their lowest log start offset."""
@@ -128,6 +136,7 @@ class RecordDeletions:
         """Drop the reference to the partition, which has no role any more."""
         log = self._log
         self._least_log_start = lambda: log.log_start_offset
+        self._on_stored = lambda: None
 
 
 def _complete(done: asyncio.Future[None]) -> None:

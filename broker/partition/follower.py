@@ -12,11 +12,20 @@ class FollowerRole:
     """The state of a partition while it follows one leader in one leader epoch. Each new epoch gets a new object.
 
     `on_stored` is called when the end of the log became durable, was truncated, or could not be written.
+    `on_deletion_stored` is called when a new start of the log became durable.
     `unclean_leader_epoch` is the epoch of the last unclean election. Committed records may be truncated only if they
     are from an earlier epoch.
     """
 
-    __slots__ = ("has_all", "leader_epoch", "leader_id", "on_stored", "refused_truncations", "unclean_leader_epoch")
+    __slots__ = (
+        "has_all",
+        "leader_epoch",
+        "leader_id",
+        "on_deletion_stored",
+        "on_stored",
+        "refused_truncations",
+        "unclean_leader_epoch",
+    )
 
     def __init__(self, leader_id: int, leader_epoch: int, unclean_leader_epoch: int = ANY_EPOCH) -> None:
         self.leader_id = leader_id
@@ -27,6 +36,7 @@ class FollowerRole:
         # How often this replica has refused to truncate records that the leader lacks, because they may be committed.
         self.refused_truncations = 0
         self.on_stored: Callable[[], None] | None = None
+        self.on_deletion_stored: Callable[[], None] | None = None
 
     def stored(self) -> None:
         if self.on_stored is not None:

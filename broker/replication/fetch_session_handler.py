@@ -121,7 +121,7 @@ def position_of(partition: Partition, partition_max_bytes: int) -> FetchPartitio
         current_leader_epoch=partition.leader_epoch,
         fetch_offset=log.log_end_offset,
         last_fetched_epoch=log.leader_epochs.epoch_of(log.log_end_offset - 1),
-        log_start_offset=log.log_start_offset,
+        log_start_offset=partition.durable_start_offset(),
         partition_max_bytes=partition_max_bytes,
         high_watermark=partition.high_watermark,
     )

@@ -156,7 +156,7 @@ class Followed:
         self._restarting: asyncio.Task[None] | None = None
         self._is_closed = False
         self.progress: Progress = former.progress if former is not None and former.role is role else Progress(partition)
-        role.on_stored = self._stored
+        role.on_stored, role.on_deletion_stored = self._stored, self._deletion_stored
 
     @property
     def is_current(self) -> bool:
@@ -181,7 +181,7 @@ class Followed:
         return "the object store does not answer" if self.is_restarting else ""
 
     def close(self) -> None:
-        self._is_closed, self.role.on_stored = True, None
+        self._is_closed, self.role.on_stored, self.role.on_deletion_stored = True, None, None
         if self._retry is not None:
             self._retry.cancel()
         if self._restarting is not None:
@@ -200,7 +200,7 @@ class Followed:
         partition = self.partition
         is_receiving = self.valid_from != NEVER and partition.following is self.role
         end_offset = partition.durable_end_offset if is_receiving else PAUSE
-        return *self.key, end_offset, partition.log.log_start_offset, partition.readers.waiting_count > 0
+        return *self.key, end_offset, partition.durable_start_offset(), partition.readers.waiting_count > 0
 
     def fetch_again(self) -> None:
         """Send a new fetch offset, unless the partition waits for its disk, the object store or a retry."""
@@ -292,7 +292,6 @@ class Followed:
         if log.written_end_offset < end_offset:
             self._services.loop.call_soon(self._apply_after_write, data)
             return
-        start_offset = log.log_start_offset
         try:
             partition.apply_leader_offsets(high_watermark=data.high_watermark, log_start_offset=data.log_start_offset)
             self.progress.leader_high_watermark = data.high_watermark
@@ -302,9 +301,12 @@ class Followed:
         if self.role.has_all != (end_offset >= data.high_watermark):
             self.role.has_all = not self.role.has_all
             self._services.loop.call_soon(self._services.on_lag_changed, partition)
-        if log.log_start_offset != start_offset and not self.is_storing:
-            # Report the new log start offset. A DeleteRecords request at the leader waits for it.
+
+    def _deletion_stored(self) -> None:
+        """Report the new log start offset. A DeleteRecords request at the leader waits for it."""
+        if not self.is_storing:
             self._acknowledge()
+            self._host.send_soon()
 
     def _apply_after_write(self, data: PartitionData) -> None:
         """Called in each event-loop iteration while a long write continues."""
