@@ -30,6 +30,7 @@ from millstream.broker.log.recovery.replay import LogReplay
 from millstream.broker.log.recovery.replayed_truncations import prepare_truncations
 from millstream.broker.log.recovery.unsynced_tail import GIVE_UP, GIVE_UP_OR_KEEP, LaterSegments, MissingRecords
 from millstream.broker.log.replica.partition_log import PartitionLog
+from millstream.broker.log.segments.leader_epochs import FILE_NAME as LEADER_EPOCHS_FILE
 from millstream.broker.log.segments.leader_epochs import StoredEpochs
 from millstream.broker.log.segments.synced_entries import SyncedLog, SyncedLogs
 from millstream.protocol import TopicIdPartition, TopicPartition
@@ -131,12 +132,14 @@ class LogOpening:
             synced = self.synced.find(identity) or SyncedLog()
             start_offset = max(self._files.log_starts.get(key, 0), synced.start_offset)
             is_put_back = is_returned and id_partition not in self._begun_again
+            later_segments = _later_segments_of_returned(identity) if is_put_back else self.later_segments
+            is_forgotten = recovery_point is None and not is_returned and self._was_checkpointed(directory)
             log, verified = open_log(
                 self._disk,
                 identity,
                 self._config_of(topic),
                 log_start_offset=start_offset,
-                may_start_later=is_returned,
+                may_start_later=is_returned or is_forgotten,
                 recovery_point=recovery_point or 0,
                 empty_producers_until=self._files.empty_until.get(key, -1),
                 epochs=StoredEpochs(
@@ -144,7 +147,7 @@ class LogOpening:
                 ),
                 clean=clean and recovery_point is not None,
                 closed_bytes=self._files.closed_sizes.get(key),
-                later_segments=_later_segments_of_returned(identity) if is_put_back else self.later_segments,
+                later_segments=LaterSegments.SET_ASIDE if is_forgotten else later_segments,
                 synced=synced,
             )
             if recovery_point is None:
@@ -171,6 +174,12 @@ class LogOpening:
             described=described_creation if is_returned else UNKNOWN_CREATION,
             first_sequence=synced.sequence,
         )
+
+    def _was_checkpointed(self, directory: str) -> bool:
+        """Whether recovery relies on the journal, although a checkpoint may have removed this log's entries from it.
+
+        The directory shows that even if the checkpoint files are lost: only a checkpoint writes its leader epochs."""
+        return self.later_segments is LaterSegments.REMOVE and self._disk.exists(f"{directory}/{LEADER_EPOCHS_FILE}")
 
     def _original_of(self, identity: LogIdentity) -> str:
         """Returns the directory of which this one is a copy under another name, or else this directory."""

@@ -232,3 +232,45 @@ def test_directory_is_created_again_when_its_creation_was_interrupted() -> None:
     on_disk.disk.content(f"{on_disk.log.directory}/partition.metadata")[:] = b""
     on_disk.kill()
     assert on_disk.append(batch(b"a")).base_offset == 0
+
+
+def damaged_in_the_middle(on_disk):
+    """Returns the last segment's content."""
+    for number in range(30):
+        on_disk.append(batch(b"%d" % number))
+    on_disk.disk.damage(on_disk.log.segments[1].log_path, 65, b"xx")
+    return on_disk.disk.content(on_disk.log.active.log_path)
+
+
+def set_aside(on_disk):
+    paths = [f"{on_disk.log.directory}/{name}" for name in on_disk.disk.list(on_disk.log.directory)]
+    return [on_disk.disk.content(path) for path in paths if path.endswith(".set-aside")]
+
+
+@pytest.mark.parametrize("deleted_segments", [0, 1])
+def test_records_after_a_damage_are_not_deleted_when_the_checkpoint_files_are_lost(deleted_segments):
+    on_disk = LogOnDisk(LogConfig(segment_bytes=500))
+    last = damaged_in_the_middle(on_disk)
+    if deleted_segments:
+        on_disk.log.delete_oldest_segments(deleted_segments)
+    start_offset = on_disk.log.log_start_offset
+    on_disk.logs.close()
+    on_disk.entries = []
+    for name in on_disk.disk.list(DIRECTORY):
+        if name.endswith("-checkpoint"):
+            on_disk.disk.remove(f"{DIRECTORY}/{name}")
+
+    on_disk.start()
+
+    assert last in set_aside(on_disk)
+    assert on_disk.log.log_start_offset == start_offset
+
+
+def test_nothing_is_set_aside_when_the_journal_has_the_records_of_a_new_log():
+    on_disk = LogOnDisk(LogConfig(segment_bytes=500))
+    damaged_in_the_middle(on_disk)
+
+    on_disk.kill()
+
+    assert len(values(on_disk)) == 30
+    assert not set_aside(on_disk)
