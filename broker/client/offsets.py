@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
-from millstream.broker.client.requests import CONSUMER_REPLICA, list_offsets_request
+from millstream.broker.client.requests import CONSUMER_REPLICA, DEBUGGING_REPLICA, list_offsets_request
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitRequest,
@@ -89,6 +89,18 @@ def end_offsets(
     return _offsets_by_time(client, partitions, LATEST, read_committed=read_committed)
 
 
+def replica_ends(client: Client, node_id: int, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+    """The log end offsets of those partitions of which this node has an open replica, with or without a leader."""
+    request = list_offsets_request(partitions, LATEST, 0)
+    request.replica_id = DEBUGGING_REPLICA
+    return {
+        (topic.name, each.partition_index): each.offset
+        for topic in client.broker(node_id).send(request, ListOffsetsResponse).topics
+        for each in topic.partitions
+        if not each.error_code
+    }
+
+
 def offsets_at(client: Client, partitions: Sequence[TopicPartition], time_ms: int) -> dict[TopicPartition, int]:
     """The offset of the first record in each partition at or after a time. If all are older, the end offset."""
     # Read the end offsets before the search by time. If they were read afterwards, a record that arrives between the
@@ -148,6 +160,12 @@ def _log_end(client: Client, partition: TopicPartition) -> int:
     [topic] = client.metadata([name]).topics
     epoch = next((each.leader_epoch for each in topic.partitions if each.partition_index == index), -1)
     # Ask where the current leader epoch ends. That is the log end offset, which includes uncommitted records.
+    return epoch_end(client, partition, epoch)[1]
+
+
+def epoch_end(client: Client, partition: TopicPartition, epoch: int) -> tuple[int, int]:
+    """The partition's newest leader epoch up to `epoch`, and its end offset. Both are -1 for an unknown epoch."""
+    name, index = partition
     wanted = OffsetForLeaderPartition(partition=index, leader_epoch=epoch)
     request = OffsetForLeaderEpochRequest(
         replica_id=CONSUMER_REPLICA, topics=[OffsetForLeaderTopic(topic=name, partitions=[wanted])]
@@ -155,7 +173,7 @@ def _log_end(client: Client, partition: TopicPartition) -> int:
     response = client.leader(name, index).send(request, OffsetForLeaderEpochResponse)
     [found] = response.topics[0].partitions
     check(found.error_code, None, about=f"{name}-{index}")
-    return found.end_offset
+    return found.leader_epoch, found.end_offset
 
 
 @dataclass(frozen=True, slots=True)

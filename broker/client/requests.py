@@ -11,6 +11,8 @@ from millstream.protocol.messages.topics import DeleteRecordsPartition, DeleteRe
 from millstream.protocol.primitives import ZERO_UUID
 
 CONSUMER_REPLICA = -1
+# With this replica id, ListOffsets is answered by any replica, and includes uncommitted records.
+DEBUGGING_REPLICA = -2
 
 
 def produce_request(

@@ -146,6 +146,9 @@ def _answer(
 
     If `isolation` is None, any replica may answer, and records above the high watermark are included."""
     partition = find_by_name(services, topic, requested.partition_index)
+    if isolation is None and requested.timestamp == LATEST and version and not partition.has_role:
+        answer.offset = partition.whole.end_offset  # what an unclean election of this replica would keep
+        return
     error = (partition.check_replica if isolation is None else partition.check_leader)(requested.current_leader_epoch)
     if error is not ErrorCode.NONE:
         raise KafkaError(error)

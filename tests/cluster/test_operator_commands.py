@@ -287,7 +287,9 @@ def test_preferred_and_unclean_leaders_are_elected(
     health_after(millstream, lambda found: "led-0" in found["offline"], code=1)
 
     monkeypatch.setattr("sys.stdin", io.StringIO("yes\n"))
-    assert "not confirmed" in millstream("partitions", "elect-leaders", "led", "--unclean", code=1)
+    said = millstream("partitions", "elect-leaders", "led", "--unclean", code=1)
+    assert f"led-0 loses any records from offset 0 on if node {first} leads" in said
+    assert "not confirmed" in said
     monkeypatch.setattr("sys.stdin", io.StringIO("lose records\n"))
     assert "New leaders: led-0" in millstream("partitions", "elect-leaders", "led:0", "--unclean")
 

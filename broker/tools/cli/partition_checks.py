@@ -12,7 +12,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.text import size_text
 from millstream.broker.tools.cli.options import Json, Yes, confirm, named_partitions
-from millstream.broker.tools.cli.output import counted, partition_names, say, show_json, show_rows
+from millstream.broker.tools.cli.output import counted, say, show_json, show_rows
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import CheckLogRequest, CheckLogResponse
@@ -82,16 +82,28 @@ def check(
     replicas = [each for each in _replicas(client, wanted) if node in (None, each.node)]
     if node is not None and not replicas and node not in client.brokers():
         raise ClientError(f"there is no node {node}; the available nodes are: {', '.join(map(str, client.brokers()))}")
-    if give_up and not yes:
-        say(
-            f"Damaged records of {', '.join(partition_names(wanted or []))} that no running replica has are then lost "
-            "permanently. If you can start a missing node again or restore a backup, do that instead."
-        )
-        confirm(CONFIRMATION, otherwise="nothing was checked")
-    report = _check_all(client, replicas, gives_up=give_up)
+    report = _check_all(client, replicas, gives_up=False)
+    if give_up:
+        _give_up(client, replicas, report, yes=yes)
     _show(report, repaired="repaired or given up" if give_up else "repaired", as_json=as_json)
     if report.unchecked or any(found.problem for found in report.damage):
         raise typer.Exit(1)
+
+
+def _give_up(client: Client, replicas: list[Replica], report: Report, *, yes: bool) -> None:
+    """Name the damaged records that the check could not repair, remove them, and update `report`."""
+    left = [found for found in report.damage if found.problem]
+    for each in left:
+        place = f"{each.topic}-{each.partition} on node {each.node}"
+        say(f"This gives up the offsets {each.first_offset} to {each.last_offset} of {place}.")
+    if left and not yes:
+        say("They are lost for good. If you can start a missing node again or restore a backup, do that instead.")
+        confirm(CONFIRMATION, otherwise="nothing was given up")
+    places = {(each.topic, each.partition, each.node) for each in left}
+    damaged = [each for each in replicas if (each.topic, each.partition, each.node) in places]
+    again = _check_all(client, damaged, gives_up=True)
+    report.damage = [found for found in report.damage if not found.problem] + again.damage
+    report.unchecked += again.unchecked
 
 
 def _replicas(client: Client, wanted: list[TopicPartition] | None) -> Iterator[Replica]:

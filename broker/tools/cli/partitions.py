@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import asdict
 from typing import Annotated
 
@@ -10,6 +11,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.moves import Move
+from millstream.broker.client.offsets import replica_ends
 from millstream.broker.client.partition_plans import Plan
 from millstream.broker.client.reassignments import elect_leaders, running_moves
 from millstream.broker.metadata import name_partitions
@@ -251,6 +253,7 @@ def elect(
     wanted = named_partitions(client, partitions) if partitions else None
     if unclean:
         wanted = _without_leader(client, wanted)
+        _say_losses(client, wanted)
         if wanted and not yes:
             _confirm(wanted)
     elected, failures = elect_leaders(client, wanted, unclean=unclean) if wanted != [] else ([], [])
@@ -271,6 +274,20 @@ def _without_leader(client: Client, wanted: list[TopicPartition] | None) -> list
         if partition.leader_id < 0
     ]
     return sorted(key for key in leaderless if wanted is None or key in wanted)
+
+
+def _say_losses(client: Client, partitions: list[TopicPartition]) -> None:
+    """Say where the running replicas end. Only the missing ones know how many records came after that."""
+    ends: dict[TopicPartition, list[str]] = {one: [] for one in partitions}
+    for node_id in sorted(client.brokers()) if partitions else ():
+        with suppress(ClientError):
+            for one, end in replica_ends(client, node_id, partitions).items():
+                ends[one].append(f"from offset {end} on if node {node_id} leads")
+    for name, found in zip(partition_names(ends), ends.values(), strict=True):
+        if found:
+            say(f"{name} loses any records {', or '.join(found)}.")
+        else:
+            say(f"{name} may lose all records that are not in an object store: no running replica reports any.")
 
 
 def _confirm(partitions: list[TopicPartition]) -> None:
