@@ -58,6 +58,10 @@ class CreateMirror(msgspec.Struct, tag="create"):
         return f"CreateMirror({self.name!r})"
 
 
+class PlanMirror(CreateMirror, tag="plan"):
+    """Ask what `CreateMirror` would do. It is a command of its own, because earlier releases would ignore a flag."""
+
+
 class AlterMirror(msgspec.Struct, tag="alter"):
     """Change settings. None resets one to its default."""
 
@@ -117,7 +121,9 @@ class DescribeMirrors(msgspec.Struct, tag="describe"):
     topics: list[str] | None = None
 
 
-Command = CreateMirror | AlterMirror | ChangeTopics | SyncMirror | CopySchemas | DeleteMirror | DescribeMirrors
+Command = (
+    CreateMirror | PlanMirror | AlterMirror | ChangeTopics | SyncMirror | CopySchemas | DeleteMirror | DescribeMirrors
+)
 
 
 class Event(msgspec.Struct, omit_defaults=True):

@@ -17,6 +17,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import ClientError, TimedOut, Unreachable, check
 from millstream.broker.client.requests import produce_request
+from millstream.broker.client.retention import RetentionCheck
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse, ProduceResponse
@@ -58,7 +59,8 @@ class _Collected(NamedTuple):
 class Producer:
     """Collects records in batches. `flush` sends them and waits for the acknowledgements.
 
-    With `compresses_too_large`, a record that the topic refuses for its size is sent again with compression."""
+    With `compresses_too_large`, a record that the topic refuses for its size is sent again with compression.
+    `warn` gets a sentence about the first record that is older than the topic's retention."""
 
     def __init__(
         self,
@@ -69,7 +71,9 @@ class Producer:
         compression: Compression = Compression.NONE,
         partition: int | None = None,
         compresses_too_large: bool = False,
+        warn: Callable[[str], None] | None = None,
     ) -> None:
+        self._warn, self._retention = warn, RetentionCheck(client, topic)
         self._client = client
         self._topic = topic
         self._acks = acks
@@ -123,6 +127,8 @@ class Producer:
             )
         if timestamp is None:
             timestamp = time.time_ns() // 1_000_000
+        elif self._warn is not None and (warning := self._retention.warning(timestamp)):
+            self._warn(warning)
         record = Record(0, timestamp, key, value, list(headers))
         self._collected.setdefault(partition, []).append(_Collected(number, record))
         size = len(key or b"") + len(value or b"")

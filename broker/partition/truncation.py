@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 
-from millstream.broker.log import EarlierRecords, FullTruncation, PartitionLog, Truncation
+from millstream.broker.log import EarlierRecords, FullTruncation, LeaderEpochs, PartitionLog, Truncation
 from millstream.broker.partition.partition import Partition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import EpochEndOffset, PartitionData
@@ -122,8 +122,10 @@ def restart_at(partition: Partition, offset: int, earlier: EarlierRecords | None
     partition.truncate(FullTruncation(log, offset, earlier, refuses_gaps=partition.may_lose_records))
 
 
-def truncation_offset(log: PartitionLog, leader_epoch: int, leader_end_offset: int) -> int:
-    """Return where to truncate `log`, given the leader's point of divergence.
+def truncation_offset(
+    log: PartitionLog, leader_epoch: int, leader_end_offset: int, epochs: LeaderEpochs | None = None
+) -> int:
+    """Return where to truncate `log`, given the leader's point of divergence. `epochs` replace the log's own.
 
     `leader_epoch` is the leader's largest epoch that is not above the follower's last one, and `leader_end_offset` is
     where it ended on the leader.
@@ -131,10 +133,10 @@ def truncation_offset(log: PartitionLog, leader_epoch: int, leader_end_offset: i
     KIP-279: if this log does not have that epoch, truncate at the end of its own next lower epoch. The next fetch
     compares that epoch. So the follower steps back through its history until both logs agree.
     """
-    end_offset = log.log_end_offset
+    end_offset, epochs = log.log_end_offset, epochs or log.leader_epochs
     if leader_epoch == UNDEFINED:
         return min(leader_end_offset, end_offset)
-    epoch, own_end_offset = log.leader_epochs.end_offset_for(min(leader_epoch, log.leader_epochs.latest), end_offset)
+    epoch, own_end_offset = epochs.end_offset_for(min(leader_epoch, epochs.latest), end_offset)
     if epoch == UNDEFINED:
         return min(leader_end_offset, end_offset)
     if epoch != leader_epoch:

@@ -243,7 +243,8 @@ class Followed:
                 self.fetch_when_stored()  # the disk has refused earlier records, or there is a gap
                 return False
             overlaps = base_offset < end_offset
-            if data.error_code or diverges or overlaps:
+            has_hole = 0 <= data.log_start_offset < self.partition.log.log_start_offset and self._has_hole(data)
+            if data.error_code or diverges or overlaps or has_hole:
                 self.interrupt()
                 self._next_offset = -1
                 if self.is_storing:
@@ -253,6 +254,9 @@ class Followed:
                 self._fetch_offset = end_offset
             if data.error_code:
                 self._refused(data)
+                return False
+            if has_hole:
+                self._begin_again(data)
                 return False
             if diverges:
                 offset = truncate_to_leader(
@@ -313,6 +317,28 @@ class Followed:
         if not self._is_closed:
             self.apply_leader_offsets(data)
             self._host.send_next()
+
+    def _has_hole(self, data: PartitionData) -> bool:
+        """Whether the leader may have replaced records that this replica has deleted, and the object store lacks.
+
+        A failback or an unclean election does that. An empty log has no leader epoch that would show it."""
+        log = self.partition.log
+        keeps_nothing = log.log_start_offset == log.log_end_offset
+        keeps_nothing |= 0 <= data.diverging_epoch.end_offset < log.log_start_offset
+        return (
+            keeps_nothing
+            and 0 < self.role.unclean_leader_epoch <= self.role.leader_epoch
+            and self.partition.whole.remote.end_offset < log.log_start_offset
+        )
+
+    def _begin_again(self, data: PartitionData) -> None:
+        """Restart the log where that of the leader begins. Raises KafkaError and StorageError."""
+        require_accepted(self.partition, data.log_start_offset, data.high_watermark)
+        if self.partition.whole.remote.segments and (find := self._services.earlier_records) is not None:
+            self._restarting = self._host.start_task(self._restart(data.log_start_offset, find))
+        else:
+            restart_at(self.partition, data.log_start_offset)
+            self._host.begin_storing(self)
 
     def _overlaps(self, data: PartitionData) -> None:
         """Handle a response whose first batch begins before the end of this log. Raises KafkaError and StorageError."""

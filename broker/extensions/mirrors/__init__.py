@@ -18,6 +18,7 @@ replicate them as always. One node looks for new topics and for everything else 
 | `setting_rules.py`, `group_settings.py`, `cluster_differences.py` | each difference is copied or named |
 | `outgoing.py` | the other direction |
 | `verify.py`, `late_records.py` | compare both sides as a client; `checks.py` does so on a node |
+| `deletions.py` | which records a failback will delete |
 | `mirrors.py` | the mirrors of a node |
 | `commands.py`, `moving.py` | carry out the commands; `completeness.py` finds out what the copies lack |
 | `rhythms.py` | whether a slow producer may still write to the source |

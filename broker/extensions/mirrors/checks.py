@@ -7,12 +7,14 @@ comparison of `millstream mirrors verify`. Settings and groups are not compared 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing
+from functools import partial
 from typing import TypeVar
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.mirrors import Skipped
+from millstream.broker.client.mirrors import NOT_CHECKED, Outcome, Skipped
+from millstream.broker.extensions.mirrors.deletions import planned_deletions
 from millstream.broker.extensions.mirrors.late_records import LateRecords
 from millstream.broker.extensions.mirrors.link import require_same_cluster
 from millstream.broker.extensions.mirrors.origins import sent_to
@@ -54,6 +56,13 @@ class Checks:
 
         return await self._on_both(check) if topics else Report()
 
+    async def planned_deletions(self, partitions: Sequence[TopicPartition]) -> list[str]:
+        """Sentences about the records that these partitions lose if they follow the source."""
+        try:
+            return await self._on_both(partial(planned_deletions, self._settings, partitions)) if partitions else []
+        except KafkaError as error:
+            return [f"{NOT_CHECKED}: which records are deleted: {error.message}."]
+
     async def late_records(
         self, matches: Callable[[str], bool], timeout_s: float | None = None
     ) -> tuple[list[Skipped], list[Skipped]]:
@@ -72,10 +81,8 @@ class Checks:
         except TimeoutError:
             raise KafkaError(ErrorCode.INVALID_REQUEST, "the source does not answer in time") from None
 
-    async def append_late_records(self, matches: Callable[[str], bool]) -> tuple[int, list[str], bool]:
-        """Append the records that the source got after the promotion, to the topics whose names `matches` accepts.
-
-        Returns the number of appended records, the reasons for refusals, and whether time ran out."""
+    async def append_late_records(self, matches: Callable[[str], bool]) -> Outcome:
+        """Append the records that the source got after the promotion, to the topics whose names `matches` accepts."""
         name = self._mirror.name
         ends = promoted(self._services.metadata.image, name, matches)
         if not ends:

@@ -22,6 +22,7 @@ from millstream.broker.client.mirrors import (
     DescribeMirrors,
     MirrorStatus,
     Outcome,
+    PlanMirror,
     SyncMirror,
 )
 from millstream.broker.config import ConfigError
@@ -33,6 +34,7 @@ from millstream.broker.controller.mirrors import (
     require_no_mirrored_topics,
     unknown_mirror,
 )
+from millstream.broker.extensions.mirrors.checks import Checks
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
 from millstream.broker.extensions.mirrors.moving import change_topics, name_topics, release_registry, sync_mirror
 from millstream.broker.extensions.mirrors.origins import FROM_HERE, find_own
@@ -54,7 +56,7 @@ from millstream.broker.extensions.mirrors.sync_schemas import (
     copy_new_schemas,
     require_registry,
 )
-from millstream.broker.metadata import TOPIC_PREFIXES_MIN_LEVEL, is_internal
+from millstream.broker.metadata import TOPIC_PREFIXES_MIN_LEVEL, Mirror, is_internal
 from millstream.broker.metadata.topic_names import topic_name_problem
 from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
 
@@ -115,7 +117,8 @@ async def _create(mirrors: Mirrors, command: CreateMirror) -> Outcome:
         topics = list(filter(settings.includes_topic, names))
         if not topics and settings.topics_include != ".*":
             raise KafkaError(ErrorCode.INVALID_REQUEST, _no_match(settings, "this cluster", names))
-        await mirrors.change(SetMirror(command.name, metadata.cluster_id, command.settings, is_new=True))
+        if not isinstance(command, PlanMirror):
+            await mirrors.change(SetMirror(command.name, metadata.cluster_id, command.settings, is_new=True))
         return Outcome(topics=topics)
     return await _copy_from(mirrors, command, settings, metadata)
 
@@ -130,6 +133,15 @@ async def _copy_from(
     if not wanted and settings.topics_include != ".*":
         visible = sorted(topic.name or "" for topic in metadata.topics.values() if not topic.is_internal)
         raise KafkaError(ErrorCode.INVALID_REQUEST, _no_match(settings, "the source", visible))
+    if isinstance(command, PlanMirror):
+        replaced = [
+            (name, each.partition)
+            for name, there in sorted(wanted.items())
+            if command.existing and (here := image.topics_by_name.get(name)) and here.topic_id == there.topic_id
+            for each in here.partitions
+        ]
+        checks = Checks(Mirror(command.name, metadata.cluster_id, command.settings), settings, mirrors.services)
+        return Outcome(messages=await checks.planned_deletions(replaced))
     await mirrors.change(SetMirror(command.name, metadata.cluster_id, command.settings, is_new=True))
     image = mirrors.services.metadata.image
     new = {name: topic for name, topic in wanted.items() if name not in own}
@@ -227,6 +239,7 @@ async def _copy_schemas(mirrors: Mirrors, command: CopySchemas) -> Outcome:
 
 _COMMANDS: dict[type, Callable[[Mirrors, Any], Awaitable[Outcome]]] = {
     CreateMirror: _create,
+    PlanMirror: _create,
     AlterMirror: _alter,
     DeleteMirror: _delete,
     ChangeTopics: change_topics,

@@ -24,8 +24,9 @@ from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.consumer import Progress, consume, fetch_batch, fetch_once
 from millstream.broker.client.errors import check
-from millstream.broker.client.mirrors import LATE, TABLE_TOPIC, Skipped
+from millstream.broker.client.mirrors import LATE, TABLE_TOPIC, Outcome, Skipped
 from millstream.broker.client.offsets import end_offsets, first_offsets
+from millstream.broker.client.retention import RetentionCheck
 from millstream.broker.client.transactional_producer import TransactionalProducer, encode_records
 from millstream.broker.extensions.mirrors.outgoing_offsets import Key
 from millstream.broker.extensions.mirrors.outgoing_records import batches_of
@@ -97,24 +98,28 @@ class LateRecords:
         The source may have committed such a transaction later, so the two sides can differ from here on."""
         return min(self._aborted(target).values(), default=self._ends[target])
 
-    def append(self, name: str, seconds_max: float) -> tuple[int, list[str], bool]:
-        """Append late records to their copies. Returns how many, what was refused, and whether time ran out."""
+    def append(self, name: str, seconds_max: float) -> Outcome:
+        """Append late records to their copies. The outcome `has_more` if time ran out."""
         until_s = time.monotonic() + seconds_max
         existing = partition_counts(self._own, [PROGRESS_TOPIC]).get(PROGRESS_TOPIC)
         prepare_topic(self._own, PROGRESS_TOPIC, 1, existing, {"cleanup.policy": "compact"})
         # Create the producer first: it fences any other run of this command before the saved progress is read.
         producer = TransactionalProducer(self._own, f"millstream-mirror-late-{name}")
-        count, refusals = 0, []
+        outcome = Outcome()
         for tail in self._tails():
+            retention = RetentionCheck(self._own, tail.target[0])
             for records, position in self._read(tail):
+                warnings = filter(None, (retention.warning(each.timestamp) for each in records))
+                outcome.messages += [f"Warning: {warning}." for warning in warnings]
                 written, refusal = self._append(producer, tail, records, position)
-                count += written
+                outcome.appended += written
                 if refusal:
-                    refusals.append(f"{tail.source}: {refusal}")
+                    outcome.refusals.append(f"{tail.source}: {refusal}")
                     break
                 if time.monotonic() > until_s:
-                    return count, refusals, True
-        return count, refusals, False
+                    outcome.has_more = True
+                    return outcome
+        return outcome
 
     def _append(
         self, producer: TransactionalProducer, tail: Tail, records: list[Record], position: int

@@ -182,6 +182,8 @@ class Link:
             return
         if state is MirrorState.STOPPING:
             self._begin(mirrored, self._states.finish(mirrored))
+        elif state in READ_STATES and mirrored.has_deleted_remote_records:
+            self._begin(mirrored, mirrored.follow_source_start())
         elif mirrored.events or (state is MirrorState.LOG_TRUNCATION and mirrored.is_aligned):
             self._begin(mirrored, self._states.send_news(mirrored))
         elif state in READ_STATES and mirrored.position is None:
@@ -317,6 +319,10 @@ class Link:
     def begins_after_gap(self, mirrored: MirroredPartition, fetched: Fetched) -> bool:
         first_offset = fetched.pieces[0][0] if fetched.pieces else fetched.offset
         start_offset, end_offset = fetched.log_start_offset, mirrored.end_offset
+        if self._replaces_history(mirrored) and (unproven := mirrored.unproven_from(start_offset)) < end_offset:
+            self._stop_reading(mirrored)
+            self._lost_at_source(mirrored, unproven)
+            return True
         if end_offset < start_offset and end_offset:
             mirrored.events.append((MirrorEventKind.EXPIRED, end_offset, start_offset))
         is_beyond = start_offset > end_offset or (mirrored.is_empty and fetched.offset > end_offset)
@@ -328,12 +334,21 @@ class Link:
             mirrored.events.append((MirrorEventKind.TOMBSTONES, end_offset, fetched.high_watermark))
         return False
 
+    def _replaces_history(self, mirrored: MirroredPartition) -> bool:
+        """Whether the copy is being compared after `--existing` or `recover`, and is to get all of the source."""
+        begins_later = self.settings.mirror_start_time is not None or self.settings.mirror_start_records is not None
+        return self._states.state_of(mirrored) is MirrorState.LOG_TRUNCATION and not begins_later
+
     def appended(self, mirrored: MirroredPartition) -> None:
         self._logged_problem = ""
         if mirrored.mirrored_epoch + EPOCH_MARGIN > mirrored.leader_epoch:
             self._stop_reading(mirrored)
             self.tend([mirrored])
-        elif mirrored.events or self._states.state_of(mirrored) is MirrorState.LOG_TRUNCATION:
+        elif (
+            mirrored.events
+            or mirrored.has_deleted_remote_records
+            or self._states.state_of(mirrored) is MirrorState.LOG_TRUNCATION
+        ):
             self.tend([mirrored])
 
     def failed(self, mirrored: MirroredPartition, problem: str) -> None:

@@ -4,6 +4,9 @@ The leader appends the source's batches as a follower would: unchanged, with the
 followers fetch them from it as usual. So all replicas have the source's history, and can be compared with it by leader
 epoch. The partition's leader epoch in this cluster is higher than that of the source, but no record has it until the
 copy stops.
+
+A copy uploads nothing, but after a failback it has the remote records of its former life. They are compared and cut
+like the local ones.
 """
 
 from __future__ import annotations
@@ -16,10 +19,17 @@ from dataclasses import dataclass, field
 import msgspec
 
 from millstream.broker.extensions.mirrors.source_reader import Fetched, Position, SourceReader
-from millstream.broker.log import AppendOrigin, Truncation, awaited
+from millstream.broker.log import AppendOrigin, FullTruncation, Truncation, awaited
 from millstream.broker.metadata import MirrorEvent, MirrorEventKind, MirrorPartition
 from millstream.broker.metadata.mirrors import EVENTS_MAX
-from millstream.broker.partition import BulkRecords, Partition, PartitionTable, restart_at
+from millstream.broker.partition import (
+    BulkRecords,
+    IsolationLevel,
+    Partition,
+    PartitionTable,
+    TieredStorage,
+    restart_at,
+)
 from millstream.broker.partition.truncation import truncation_offset
 from millstream.broker.platform.volume_budget import Work
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -55,10 +65,15 @@ class Progress:
 
 
 class MirroredPartition:
-    def __init__(self, partition: Partition, leader_epoch: int, partitions: PartitionTable) -> None:
+    def __init__(
+        self, partition: Partition, leader_epoch: int, partitions: PartitionTable, tiering: TieredStorage | None = None
+    ) -> None:
         self.partition = partition
         self.leader_epoch = leader_epoch
         self._partitions = partitions
+        self._tiering = tiering
+        # The source's log start offset in its last fetch response.
+        self._source_start = 0
         self.progress = Progress()
         # The fetch position at the source, and the thread that fetches. Both are None while nothing is fetched.
         self.position: Position | None = None
@@ -117,12 +132,23 @@ class MirroredPartition:
 
     @property
     def is_empty(self) -> bool:
-        return self.partition.log.log_start_offset == self.end_offset
+        return self.partition.whole.is_empty
 
     @property
     def mirrored_epoch(self) -> int:
         """The source's leader epoch of the last record. -1 for an empty copy."""
-        return self.partition.log.leader_epochs.epoch_of(self.end_offset - 1)
+        whole = self.partition.whole
+        epochs = whole.local.leader_epochs if whole.has_local_records else whole.leader_epochs
+        return epochs.epoch_of(self.end_offset - 1)
+
+    def unproven_from(self, source_start: int) -> int:
+        """From where on the copy must be fetched again, because it has no last record to compare. Usually its end.
+
+        The source may have other records at the offsets that have expired here."""
+        whole = self.partition.whole
+        if whole.has_local_records:
+            return self.end_offset
+        return min(self.end_offset, max(0, source_start) if whole.is_empty else whole.remote.end_offset)
 
     def _drop_own_epoch(self) -> None:
         """Remove this leader's epoch from the log's leader epochs.
@@ -172,8 +198,20 @@ class MirroredPartition:
             if self.end_offset >= fetched.high_watermark:
                 self.progress.complete_s = fetched.answered_s
         # Follow the source's log start offset, so that the copy deletes the same records as the source.
-        if fetched.log_start_offset > self.partition.log.log_start_offset:
-            self.partition.delete_below(min(fetched.log_start_offset, self.partition.high_watermark))
+        self._source_start = min(fetched.log_start_offset, self.partition.high_watermark)
+        if not self.has_deleted_remote_records:
+            self.partition.delete_below(self._source_start)
+
+    @property
+    def has_deleted_remote_records(self) -> bool:
+        """Whether the object store has records that the source has deleted."""
+        remote_start = self.partition.whole.remote.start_offset
+        return remote_start is not None and remote_start < self._source_start
+
+    async def follow_source_start(self) -> None:
+        """Delete the remote records that the source has deleted. Raises KafkaError."""
+        if self._tiering is not None and self.has_deleted_remote_records:
+            await self._tiering.delete_records_before(self.partition, self._source_start)
 
     @property
     def _away_s(self) -> float:
@@ -204,16 +242,22 @@ class MirroredPartition:
         if self.partition.log.config.compact:
             return None
         batch = await self.last_batch()
-        return None if self.is_empty else read_batch_header(batch).crc
+        return read_batch_header(batch).crc if batch else None
 
     async def last_batch(self) -> bytes:
-        """The last batch of the copy. Empty if there is none. Raises StorageError."""
+        """The last batch of the copy. Empty if there is none. Raises KafkaError or StorageError."""
+        if self._tiering is not None and self._tiering.reader.covers(self.partition, self.end_offset - 1):
+            isolation = IsolationLevel.READ_UNCOMMITTED
+            read = await self._tiering.reader.read(
+                self.partition, self.end_offset - 1, max_bytes=1, isolation=isolation, at_least_one_batch=True
+            )
+            return bytes(read.records)
         if not self.is_empty:
             self._write_out()
         return await awaited(self.partition.log.without_blocking(self._read_last_batch))
 
     def _read_last_batch(self) -> bytes:
-        if self.is_empty:
+        if not self.partition.whole.has_local_records:
             return b""
         return bytes(self.partition.log.read(self.end_offset - 1, max_bytes=1, max_offset=self.end_offset).records)
 
@@ -231,18 +275,32 @@ class MirroredPartition:
         `source_epoch` is -1 if the source does not know the copy's last epoch. All of that epoch is then cut off, and
         the next comparison is about the one before it."""
         self._drop_own_epoch()
-        log = self.partition.log
+        log, epochs = self.partition.log, self.partition.whole.leader_epochs
         if source_epoch < 0:
-            return log.truncation_offset(log.leader_epochs.entries[-1][1])
-        return log.truncation_offset(truncation_offset(log, source_epoch, source_end_offset))
+            return log.truncation_offset(epochs.entries[-1][1])
+        return log.truncation_offset(truncation_offset(log, source_epoch, source_end_offset, epochs))
 
-    def cut(self, offset: int) -> None:
-        """Drop the records from `offset` on, which the source does not have. Raises StorageError."""
+    async def cut_remote(self, offset: int) -> None:
+        """Drop the remote records from `offset` on. `cut` must follow. Raises KafkaError."""
+        if self._tiering is not None:
+            await self._tiering.truncate(self.partition, offset)
+
+    async def cut(self, offset: int) -> None:
+        """Drop the local records from `offset` on, which the source lacks. Raises KafkaError or StorageError."""
+        partition, log, remote = self.partition, self.partition.log, self.partition.whole.remote
+        earlier = None
+        if self._tiering is not None and remote.segments and offset < log.log_start_offset:
+            offset = min(offset, remote.end_offset)
+            earlier = await self._tiering.reader.earlier_records(partition, offset)
+        if not self.is_current:
+            return
         self._write_out()
-        partition, log = self.partition, self.partition.log
         partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         logger.warning("%s: deleting the records from offset %d on, which the source of the mirror lacks", self, offset)
-        partition.truncate(Truncation(log, offset, refuses_gaps=partition.may_lose_records))
+        if offset < log.log_start_offset:
+            partition.truncate(FullTruncation(log, offset, earlier, refuses_gaps=partition.may_lose_records))
+        else:
+            partition.truncate(Truncation(log, offset, refuses_gaps=partition.may_lose_records))
 
     # --- the end of a copy ----------------------------------------------------------------------------------------
 

@@ -156,7 +156,7 @@ class Mirrors:
             if other is not link or leader_epoch is None:
                 other.drop(key)
         if link is not None and leader_epoch is not None:
-            link.lead(MirroredPartition(partition, leader_epoch, self.services.partitions))
+            link.lead(MirroredPartition(partition, leader_epoch, self.services.partitions, self.services.tiering))
 
     def _lead_or_drop(self, partition: Partition) -> None:
         self._leadership_changed(partition, partition.leader_epoch if partition.is_leader else None)

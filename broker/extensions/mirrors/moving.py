@@ -99,9 +99,9 @@ async def change_topics(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
 async def _after_promotion(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
     checks, matches = _checks(mirrors, command.name), matcher(command.topics, "")
     if command.action == COPY_LATE:
-        appended, refusals, has_more = await checks.append_late_records(matches)
-        messages = [SENT_BACK] if appended and checks.is_sent_back(matches) else []
-        return Outcome(messages=messages, refusals=refusals, appended=appended, has_more=has_more)
+        outcome = await checks.append_late_records(matches)
+        outcome.messages += [SENT_BACK] if outcome.appended and checks.is_sent_back(matches) else []
+        return outcome
     late, doubts = await checks.late_records(matches, BRIEFLY_S if command.action == COMPARE_BRIEFLY else None)
     return Outcome(
         messages=list(map(_doubt, doubts)), refusals=list(map(_sentence, late)), late=late, is_partial=bool(doubts)
@@ -139,6 +139,11 @@ async def _change_state(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
     outcome = Outcome(topics=[topic.name for topic in topics], messages=not_copied)
     if command.action == "promote":
         await _prepare_promotion(mirrors, command, topics, outcome)
+    if command.action == "recover" and command.dry_run:
+        failed = [
+            (topic.name, each.partition) for topic in topics for each in topic.partitions if each.state == "FAILED"
+        ]
+        outcome.messages = await _checks(mirrors, command.name).planned_deletions(failed)
     if not command.dry_run and not outcome.refusals:
         await _set_state(mirrors, command, outcome)
     if command.action == "failover":

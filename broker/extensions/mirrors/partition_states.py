@@ -138,18 +138,23 @@ class PartitionStates:
     async def _cut(self, mirrored: MirroredPartition, offset: int) -> None:
         """Cut off the records from `offset` on, or first ask the controller to allow that.
 
-        Followers truncate committed records only in a leader epoch that the controller has marked as unclean."""
+        Followers truncate committed records only in a leader epoch that the controller has marked as unclean. The
+        remote records go first, so that every follower in that epoch knows their new end."""
         log = mirrored.partition.log
         if log.config.compact:
             # Copy a compacted partition again from its start. Truncation can remove a key's newest value after
             # compaction has removed the older ones, and the key would then be missing.
-            offset = log.log_start_offset
+            offset = min(offset, log.log_start_offset)
+        first_deleted = max(offset, mirrored.partition.log_start_offset)
+        await mirrored.cut_remote(offset)
+        if not mirrored.is_current:
+            return
         assigned = self._publisher.image.topics_by_id[mirrored.partition.topic_id].partitions[mirrored.partition.index]
         if assigned.unclean_leader_epoch == mirrored.leader_epoch:
-            mirrored.cut(offset)
+            await mirrored.cut(offset)
             return
         status = with_event(
-            self._status(mirrored), MirrorEventKind.CUT, offset, mirrored.end_offset, self._clock.now_ms()
+            self._status(mirrored), MirrorEventKind.CUT, first_deleted, mirrored.end_offset, self._clock.now_ms()
         )
         await self._send(mirrored, status, accepts_loss=True)
 

@@ -22,6 +22,8 @@ Configs = Mapping[str, DescribeConfigsResourceResult]
 POLICY = "cleanup.policy"
 # The settings for which a lower value makes a topic delete records sooner. A negative value means no limit.
 KEEPING = ("delete.retention.ms", "max.compaction.lag.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms")
+# Turning it off can delete a topic's remote records, so a mirror never does that.
+TIERING = "remote.storage.enable"
 # These decide what a topic deletes.
 DELETING = (POLICY, *KEEPING)
 # This setting is never compared or copied: it selects the storage format, and consumers get the same records either
@@ -111,6 +113,8 @@ def plan(
             reasons[name] = "the cluster of the copy does not have it"
         elif difference.source is None:
             reasons[name] = f"it is {difference.target} at the copy, and the source does not have it"
+        elif name == TIERING and difference.target.lower() == "true":
+            reasons[name] = f"{difference.text}. The copy would lose its records in the object store"
         elif why := why_kept(difference):
             reasons[name] = f"{difference.text}. {why}"
         else:

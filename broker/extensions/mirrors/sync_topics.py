@@ -22,6 +22,7 @@ from millstream.broker.extensions.mirrors.run import MirrorRun
 from millstream.broker.extensions.mirrors.setting_rules import (
     DELETING,
     FORMAT,
+    TIERING,
     Configs,
     Difference,
     copy_settings,
@@ -114,7 +115,7 @@ class _SettingsCopier:
         whether there was a setting to remove."""
         run = self._run
         known, former = run.image.topic_configs(name), run.source.topic_settings.get(name, {})
-        removed = [each for each in gone if each not in DELETING and known.get(each) == former[each]]
+        removed = [each for each in gone if each not in (*DELETING, TIERING) and known.get(each) == former[each]]
         if removed:
             try:
                 alter_configs(self._own, ResourceType.TOPIC, name, Alterations(delete=removed), validate_only=False)

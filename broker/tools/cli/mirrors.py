@@ -11,7 +11,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import ChangeTopics, DeleteMirror, Outcome, describe_mirror, send_command
 from millstream.broker.metadata import name_partitions
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
-from millstream.broker.tools.cli.mirrors_create import alter, create
+from millstream.broker.tools.cli.mirrors_create import alter, create, say_deletions
 from millstream.broker.tools.cli.mirrors_options import DryRun, Name, Topics, end_with_differences
 from millstream.broker.tools.cli.mirrors_promote import compare_with_source, copy_late, failover, promote, sync
 from millstream.broker.tools.cli.mirrors_status import list_all, status
@@ -58,9 +58,12 @@ def resume(client: Client, name: Name, topics: Topics = ".*") -> None:
 
 
 @app.command("recover", cls=KafkaCommand)
-def recover(client: Client, name: Name, topics: Topics = ".*") -> None:
-    """Continue with copies that have failed. Their records that the source lacks are deleted."""
-    _change(client, ChangeTopics(name, "recover", topics), "Recovering")
+def recover(client: Client, name: Name, topics: Topics = ".*", dry_run: DryRun = False) -> None:
+    """Continue with copies that have failed. Their records that the source lacks are named, and then deleted."""
+    plan = send_command(client, ChangeTopics(name, "recover", topics, dry_run=True), Outcome)
+    say_deletions(plan, dry_run=dry_run)
+    if not dry_run:
+        _change(client, ChangeTopics(name, "recover", topics), "Recovering")
 
 
 def _change(client: Client, command: ChangeTopics, done: str) -> Outcome:

@@ -8,8 +8,9 @@ from urllib.parse import unquote
 import msgspec
 import typer
 
-from millstream.broker.client.client import parse_addresses
-from millstream.broker.client.mirrors import AlterMirror, CreateMirror, Outcome, send_command
+from millstream.broker.client.client import Client, parse_addresses
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.mirrors import NOT_CHECKED, AlterMirror, CreateMirror, Outcome, PlanMirror, send_command
 from millstream.broker.tools.cli.mirrors_options import (
     BootstrapServer,
     ClusterConfig,
@@ -85,6 +86,7 @@ def create(
     from_time: FromTime = None,
     records: Records = None,
     once: Once = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only name the records that --existing deletes.")] = False,
     command_config: SourceConfig = None,
     schema_registry: OtherRegistry = None,
     bootstrap_server: BootstrapServer = DEFAULT_BOOTSTRAP,
@@ -116,6 +118,13 @@ def create(
     }
     is_incomplete = False
     with connected(bootstrap_server, command_config=cluster_config) as client:
+        if existing or dry_run:
+            plan = _plan(client, PlanMirror(name, texts, existing))
+            say_deletions(plan, dry_run=dry_run)
+            if dry_run:
+                if as_json:
+                    show_json({"messages": plan.messages})
+                return
         outcome = send_command(client, CreateMirror(name, texts, existing), Outcome)
         if once:
             from millstream.broker.tools.cli.mirrors_once import copy_once
@@ -129,6 +138,22 @@ def create(
             say(f"Not copied: {refusal}")
     if is_incomplete:
         end_with_differences("the copy lacks what is named above, and the mirror has ended")
+
+
+def _plan(client: Client, command: PlanMirror) -> Outcome:
+    try:
+        return send_command(client, command, Outcome)
+    except ClientError as error:
+        if "does not know the command" not in str(error):
+            raise
+        return Outcome(messages=[f"{NOT_CHECKED}: which records are deleted, because the node has an older release."])
+
+
+def say_deletions(plan: Outcome, *, dry_run: bool) -> None:
+    for message in plan.messages:
+        say(message)
+    if dry_run:
+        say("This was a dry run, so nothing has changed.")
 
 
 def alter(

@@ -17,7 +17,7 @@ from millstream.broker.client.mirrors import (
     send_command,
 )
 from millstream.broker.extensions.mirrors.completeness import known_losses
-from millstream.broker.tools.cli.mirrors_promote import wait_until_writable
+from millstream.broker.tools.cli.mirrors_promote import wait_until_writable, warn_of_retention
 from millstream.broker.tools.cli.output import counted, progress_bar, say
 
 POLL_S = 0.5
@@ -44,6 +44,7 @@ def copy_once(client: Client, name: str, created: Outcome) -> bool:
     synced = send_command(client, SyncMirror(name, with_topics=False), Outcome)
     for message in [*losses, *synced.messages]:
         say(message)
+    warn_of_retention(client, created.topics)
     topics = send_command(client, ChangeTopics(name, "failover"), Outcome).topics
     wait_until_writable(client, name, [topic.name for topic in describe_mirror(client, name).topics])
     for message in send_command(client, DeleteMirror(name), Outcome).messages:
@@ -87,7 +88,9 @@ def _progress(client: Client, name: str) -> dict[tuple[str, int], tuple[int, int
         for partition in topic.partitions:
             if partition.state == "FAILED":
                 raise ClientError(f"{topic.name}-{partition.partition} has failed: {partition.reason or topic.reason}")
-            found[topic.name, partition.partition] = (partition.end_offset, partition.source_end_offset)
+            # With --existing, the end of a copy says nothing until it was compared with the source.
+            source_end = -1 if partition.state == "LOG_TRUNCATION" else partition.source_end_offset
+            found[topic.name, partition.partition] = (partition.end_offset, source_end)
     return found
 
 

@@ -22,9 +22,10 @@ from millstream.broker.client.mirrors import (
     is_partial,
     send_command,
 )
+from millstream.broker.client.retention import stored_records_warning
 from millstream.broker.tools.cli.mirrors_options import DryRun, Name, Topics, end_with_differences
 from millstream.broker.tools.cli.options import Json
-from millstream.broker.tools.cli.output import counted, say, show_json
+from millstream.broker.tools.cli.output import counted, say, show_json, warn
 from millstream.protocol import KafkaError
 
 PROMOTE_POLL_S = 0.5
@@ -70,6 +71,7 @@ def promote(
     status 1, nothing has changed. With 3, copies were promoted, but something needs attention.
     """
     outcome = _promote(client, ChangeTopics(name, "promote", topics, dry_run), wait_s=0 if dry_run else wait)
+    warn_of_retention(client, outcome.topics)
     if dry_run:
         _show_plan(outcome, as_json, "All records are copied")
         return
@@ -123,6 +125,7 @@ def failover(client: Client, name: Name, topics: Topics = ".*", dry_run: DryRun 
     Transactions that were open at the source are aborted.
     """
     outcome = send_command(client, ChangeTopics(name, "failover", topics, dry_run), Outcome)
+    warn_of_retention(client, outcome.topics)
     if dry_run:
         _show_plan(outcome, as_json, "Nothing is known to be missing")
         return
@@ -164,6 +167,12 @@ def copy_late(client: Client, name: Name, topics: Topics = ".*") -> None:
         end_with_differences("the source still has records that this cluster lacks")
     if is_partial(ChangeTopics, left):
         raise ClientError("the source may have more late records, because not everything could be checked")
+
+
+def warn_of_retention(client: Client, topics: Sequence[str]) -> None:
+    """A copy keeps what its source keeps. Its own retention applies as soon as it is writable."""
+    if warning := stored_records_warning(client, topics):
+        warn(warning)
 
 
 def _wait_after_change(client: Client, name: str, topics: list[str]) -> None:

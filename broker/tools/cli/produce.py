@@ -175,6 +175,7 @@ def produce(
             acks=ACKS_ALL if acks is Acks.ALL else int(acks.value),
             compression=Compression[compression.name],
             partition=partition,
+            warn=warn,
         )
         lines = LineImport(producer, parse, headers=headers, skip=skip_lines)
         size = os.path.getsize(file) if file else None

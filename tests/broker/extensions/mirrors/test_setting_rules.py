@@ -123,3 +123,13 @@ def test_other_spellings_are_no_difference():
 )
 def test_values_that_delete_more_are_recognized(setting, source, copy, is_more):
     assert deletes_more(Difference(setting, source, copy)) == is_more
+
+
+@pytest.mark.parametrize(("source", "target", "is_copied"), [("true", "false", True), ("false", "true", False)])
+def test_tiered_storage_is_turned_on_but_never_off(source, target, is_copied):
+    name = "remote.storage.enable"
+    sides = [{name: DescribeConfigsResourceResult(name=name, value=value)} for value in (source, target)]
+
+    changes, reasons = plan(*sides, IS_EXCLUDED, lambda _: "")
+
+    assert (name in changes, name in reasons) == (is_copied, not is_copied)

@@ -1,0 +1,93 @@
+"""Warnings about records that are older than their topic's retention when they are written or copied.
+
+Retention goes by the timestamps of records, and not by their arrival. So it can delete a copy within minutes.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.configs import describe_topics_configs
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.offsets import first_offsets, offsets_at
+from millstream.broker.metadata import name_some
+from millstream.protocol import KafkaError
+
+POLICY, RETENTION, TIMESTAMP_TYPE = "cleanup.policy", "retention.ms", "message.timestamp.type"
+# Kafka's default. It is assumed if the user may not read the settings.
+DEFAULT_RETENTION_MS = 7 * 24 * 3600 * 1000
+
+
+class RetentionCheck:
+    """Checks the timestamps that a producer gives to the records of a topic. It reads the settings when needed."""
+
+    def __init__(self, client: Client, topic: str) -> None:
+        self._client, self._topic = client, topic
+        self._kept_from_ms: int | None = None
+        self._warning = old_records_warning([topic])
+
+    def warning(self, timestamp: int) -> str:
+        """A sentence for the first record that is too old, and "" for all others."""
+        if self._kept_from_ms is None:
+            self._kept_from_ms = self._read()
+        if not 0 <= timestamp < self._kept_from_ms:
+            return ""
+        self._kept_from_ms = 0
+        return self._warning
+
+    def _read(self) -> int:
+        try:
+            settings = _settings(self._client, [self._topic]).get(self._topic, {})
+        except (ClientError, KafkaError):
+            self._warning = (
+                f"records are older than the default retention, and retention.ms of {self._topic} cannot be read. "
+                "Retention may delete them within minutes"
+            )
+            return _now_ms() - DEFAULT_RETENTION_MS
+        return 0 if settings.get(TIMESTAMP_TYPE) == "LogAppendTime" else _kept_from_ms(settings, _now_ms())
+
+
+def stored_records_warning(client: Client, topics: Sequence[str]) -> str:
+    """A sentence about the topics that begin with records older than their retention. Empty if there are none."""
+    try:
+        old = sorted(set(_with_old_records(client, topics))) if topics else []
+    except (ClientError, KafkaError) as error:
+        return f"it is not known whether retention deletes copied records: {error}"
+    return old_records_warning(old) if old else ""
+
+
+def old_records_warning(topics: Sequence[str]) -> str:
+    return (
+        f"records of {name_some(topics)} are older than retention.ms, so retention may delete them within minutes. To "
+        f"keep them: `millstream configs alter topic {topics[0]} --set retention.ms=-1`"
+    )
+
+
+def _with_old_records(client: Client, topics: Sequence[str]) -> Iterator[str]:
+    by_time: dict[int, list[str]] = {}
+    now_ms = _now_ms()
+    for topic, settings in _settings(client, topics).items():
+        if kept_from_ms := _kept_from_ms(settings, now_ms):
+            by_time.setdefault(kept_from_ms, []).append(topic)
+    for kept_from_ms, names in by_time.items():
+        described = client.metadata(names).topics
+        led = client.with_leader((one.name or "", each.partition_index) for one in described for each in one.partitions)
+        first, kept = first_offsets(client, led), offsets_at(client, led, kept_from_ms)
+        yield from (one[0] for one in led if first[one] < kept[one])
+
+
+def _settings(client: Client, topics: Sequence[str]) -> dict[str, dict[str, str]]:
+    described = describe_topics_configs(client, topics, keys=[POLICY, RETENTION, TIMESTAMP_TYPE])
+    return {topic: {name: each.value or "" for name, each in configs.items()} for topic, configs in described.items()}
+
+
+def _kept_from_ms(settings: dict[str, str], now_ms: int) -> int:
+    """The oldest timestamp that retention keeps. 0 if records never expire."""
+    retention = settings.get(RETENTION, "")
+    return max(0, now_ms - int(retention)) if retention.isdecimal() and "delete" in settings.get(POLICY, "") else 0
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000

@@ -1,0 +1,77 @@
+"""Predicts which records `create --existing` and `recover` delete here, by reading both clusters as a consumer.
+
+The leaders decide later, with the same leader epochs (`mirrored_partition.py`).
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterator, Sequence
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.comparing import Log
+from millstream.broker.client.consumer import fetch_batch
+from millstream.broker.client.errors import check
+from millstream.broker.client.mirrors import NOT_CHECKED
+from millstream.broker.client.offsets import end_offsets, epoch_end, first_offsets
+from millstream.broker.extensions.mirrors.settings import MirrorSettings
+from millstream.broker.metadata import name_partitions
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+from millstream.protocol.records import read_batch_header
+
+# The partitions that are left after this time are reported as not checked.
+COMPARING_S_MAX = 20.0
+
+
+def planned_deletions(
+    settings: MirrorSettings, partitions: Sequence[TopicPartition], source: Client, own: Client
+) -> list[str]:
+    """A sentence for each partition that loses records. Raises ClientError or KafkaError."""
+    until_s = time.monotonic() + COMPARING_S_MAX
+    at_source = {one: (settings.source_name(one[0]), one[1]) for one in own.with_leader(partitions)}
+    starts, ends = first_offsets(own, at_source), end_offsets(own, at_source)
+    led = source.with_leader(at_source.values())
+    source_starts, source_ends = first_offsets(source, led), end_offsets(source, led)
+    sentences, unchecked = [], set(partitions)
+    for one, there in at_source.items():
+        if there not in source_starts or time.monotonic() > until_s:
+            continue
+        here = range(starts[one], ends[one])
+        both = range(max(here.start, source_starts[there]), min(here.stop, source_ends[there]))
+        try:
+            shared = _shared(Log(own, one), Log(source, there), both)
+        except KafkaError:
+            continue
+        unchecked.remove(one)
+        lost = [range(here.start, shared.start), range(shared.stop, here.stop)] if shared else [here]
+        if offsets := " and ".join(f"{each[0]} to {each[-1]}" for each in lost if each):
+            sentences.append(f"{Log(own, one)} loses the offsets {offsets}, whose records the source lacks.")
+    return [*sentences, *_doubts(unchecked)]
+
+
+def _shared(ours: Log, theirs: Log, offsets: range) -> range:
+    """The first part of `offsets`, in which both logs have the same history (KIP-101, KIP-279)."""
+    end = offsets.stop
+    while end > offsets.start:
+        epoch = _epoch_at(ours, end - 1)
+        if epoch < 0:
+            break
+        their_epoch, their_end = epoch_end(theirs.client, theirs.partition, epoch)
+        if their_epoch == epoch:
+            return range(offsets.start, min(end, their_end))
+        end = min(end - 1, epoch_end(ours.client, ours.partition, epoch - 1)[1])
+    return range(offsets.start, end)
+
+
+def _epoch_at(log: Log, offset: int) -> int:
+    data = fetch_batch(log.client, log.partition, offset)
+    check(data.error_code, None, about=str(log))
+    if not data.records:
+        raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, "the object store has not answered in time")
+    return read_batch_header(data.records).partition_leader_epoch
+
+
+def _doubts(unchecked: Collection[TopicPartition]) -> Iterator[str]:
+    if unchecked:
+        names = name_partitions(["{}-{}".format(*one) for one in sorted(unchecked)])
+        yield f"{NOT_CHECKED}: {names} may lose records that the source lacks."
