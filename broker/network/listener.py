@@ -173,7 +173,7 @@ class Listener:
         return self._acceptor.rules.context
 
     def set_security(self, login_rules: LoginRules | None, tls_rules: TlsRules | None) -> None:
-        """Use changed users, mechanisms or certificates for new connections. Cannot turn SASL or TLS on or off."""
+        """Use changed users, mechanisms or certificates from now on. Cannot turn SASL or TLS on or off."""
         if self._logins is not None and login_rules is not None:
             self._logins.rules = login_rules
         if self._acceptor is not None and tls_rules is not None:

@@ -63,7 +63,7 @@ _KEY_AND_VERSION = struct.Struct(">hh")
 
 
 class Logins:
-    """The logins of one listener. `rules` may be replaced at any time, for later connections."""
+    """The logins of one listener. `rules` may be replaced at any time, and apply to open connections too."""
 
     def __init__(self, listener_name: str, rules: LoginRules, dispatcher: Dispatcher) -> None:
         self.listener_name = listener_name
@@ -103,7 +103,6 @@ class Login(asyncio.Protocol):
     def __init__(self, connection: Connection, logins: Logins, loop: asyncio.AbstractEventLoop) -> None:
         self._connection = connection
         self._logins = logins
-        self._rules = logins.rules
         self._loop = loop
         self.began_s = loop.time()
         self._transport: asyncio.Transport | None = None
@@ -116,6 +115,10 @@ class Login(asyncio.Protocol):
         # Set while a worker thread computes the answer. Meanwhile, no further request is read.
         self._responding: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def _rules(self) -> LoginRules:
+        return self._logins.rules
 
     @property
     def _has_ended(self) -> bool:
@@ -240,17 +243,16 @@ class Login(asyncio.Protocol):
             self._close(f"the mechanism {mechanism[:40]!r} is not enabled, only {', '.join(mechanisms)}")
             return
         self._mechanism = mechanism
-        self._exchange = mechanisms[mechanism]()
         self._state = _State.RAW_TOKENS if header.api_version == 0 else _State.TOKENS
         self._answer(header, response)
 
     def _authenticate(self, token: bytes, answer: Callable[[bytes, ErrorCode], None]) -> None:
-        exchange = self._exchange
-        assert exchange is not None
-        if exchange.blocks:
-            self._responding = self._loop.create_task(self._respond_in_worker(exchange, token, answer), name="login")
-            return
         try:
+            exchange = self._exchange = self._exchange or self._rules.new_exchange(self._mechanism)
+            if exchange.blocks:
+                responding = self._respond_in_worker(exchange, token, answer)
+                self._responding = self._loop.create_task(responding, name="login")
+                return
             response = exchange.respond(token)
         except LoginFailed as error:
             self._fail(error, answer)
@@ -288,10 +290,10 @@ class Login(asyncio.Protocol):
     def _succeed(self, exchange: ServerExchange) -> None:
         rest = bytes(self._data)
         self._end()
-        connection = self._connection
+        connection, logins = self._connection, self._logins
         identify(connection.session, exchange)
         if self._rules.session_ms(exchange):
-            again = Reauthentication(connection, self._logins.dispatcher, self._rules, exchange)
+            again = Reauthentication(connection, logins.dispatcher, lambda: logins.rules, exchange)
             connection.dispatcher = connection.session.reauthentication = again
         connection.take_over(rest)
 

@@ -13,6 +13,7 @@ from millstream.broker.security import (
     CLUSTER_NAME,
     AuditLog,
     ClientExchange,
+    LoginFailed,
     Operation,
     Resource,
     ScramServer,
@@ -38,6 +39,12 @@ class LoginRules:
     request_bytes_max: int
     failure_delay_ms: int
     session_ms_max: int = 0
+
+    def new_exchange(self, mechanism: str) -> ServerExchange:
+        """Call it at the client's first token, because the users may change after its handshake. Raises LoginFailed."""
+        if mechanism not in self.mechanisms:
+            raise LoginFailed("the mechanism is no longer enabled")
+        return self.mechanisms[mechanism]()
 
     def session_ms(self, exchange: ServerExchange) -> int:
         """Return the lifetime of the login that this SASL exchange completed, or 0 if it never expires."""

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import struct
+from collections.abc import Callable
+from math import inf
 
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.dispatch import Dispatcher
@@ -35,9 +37,9 @@ class Reauthentication:
     It implements `RequestDispatcher` for the connection, and answers the login requests of the session."""
 
     def __init__(
-        self, connection: Connection, dispatcher: Dispatcher, rules: LoginRules, first: ServerExchange
+        self, connection: Connection, dispatcher: Dispatcher, rules: Callable[[], LoginRules], first: ServerExchange
     ) -> None:
-        """Begin to watch the login's expiry. `first` is the exchange of the first login."""
+        """Begin to watch the login's expiry. `rules` returns the current ones, and `first` is the first login."""
         self.clock = dispatcher.clock
         self.budget = dispatcher.budget
         self.bursts = dispatcher.bursts
@@ -61,40 +63,42 @@ class Reauthentication:
 
     def _renew(self, exchange: ServerExchange) -> None:
         self._began_ms = self.clock.monotonic_ms()
-        self._session_ms = self._rules.session_ms(exchange)
+        self._session_ms = self._rules().session_ms(exchange)
+        self._expires_ms = self._began_ms + (self._session_ms or inf)
+        self._has_handshake = False
         self._exchange = None
 
     def dispatch(self, connection: Connection, data: bytes | bytearray, start: int, end: int) -> None:
-        is_valid = self.clock.monotonic_ms() < self._began_ms + self._session_ms
-        if is_valid or data.startswith(_LOGIN_KEYS, start):
+        if self.clock.monotonic_ms() < self._expires_ms or data.startswith(_LOGIN_KEYS, start):
             self._dispatcher.dispatch(connection, data, start, end)
         else:
             connection.refuse_request("it did not log in again in time (connections.max.reauth.ms)")
 
     def handshake(self, request: SaslHandshakeRequest) -> SaslHandshakeResponse:
-        response = SaslHandshakeResponse(mechanisms=list(self._rules.mechanisms))
+        response = SaslHandshakeResponse(mechanisms=list(self._rules().mechanisms))
         if self.clock.monotonic_ms() < self._began_ms + INTERVAL_MS_MIN:
             response.error_code = ErrorCode.ILLEGAL_SASL_STATE
-        elif request.mechanism != self._mechanism:
+        elif request.mechanism != self._mechanism or self._mechanism not in response.mechanisms:
             response.error_code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
         else:
-            self._exchange = self._rules.mechanisms[self._mechanism]()
+            self._has_handshake, self._exchange = True, None
         return response
 
     async def authenticate(self, request: SaslAuthenticateRequest) -> SaslAuthenticateResponse:
-        connection, exchange = self._connection, self._exchange
-        if connection is None or exchange is None:
+        connection = self._connection
+        if connection is None or not self._has_handshake:
             return SaslAuthenticateResponse(
                 error_code=ErrorCode.ILLEGAL_SASL_STATE, error_message="SaslHandshake must come first"
             )
         try:
+            exchange = self._exchange = self._exchange or self._rules().new_exchange(self._mechanism)
             token = await login_step(exchange, exchange.respond, request.auth_bytes)
             response = SaslAuthenticateResponse(error_message=None, auth_bytes=token)
             if exchange.is_complete and exchange.user != self._user:
                 raise LoginFailed("the user is another one than before")
         except LoginFailed as error:
             connection.refuse_request(f"the new login with {self._mechanism} failed: {error}")
-            await asyncio.sleep(self._rules.failure_delay_ms / 1000)  # slows down password guessing
+            await asyncio.sleep(self._rules().failure_delay_ms / 1000)  # slows down password guessing
             return SaslAuthenticateResponse(
                 error_code=ErrorCode.SASL_AUTHENTICATION_FAILED,
                 error_message=error.message_for_client(self._mechanism),

@@ -227,7 +227,7 @@ class NodeSecurity:
             self.reload()
 
     def reload(self) -> None:
-        """Apply the current settings and files to new connections."""
+        """Apply the current settings and files to all later logins and TLS handshakes."""
         known, self._problems = self._problems, []
         for security in securities_of(self._config()):
             keeps = f"the listener {security.name} keeps its former users"

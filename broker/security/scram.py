@@ -182,6 +182,8 @@ class ScramServer:
             raise LoginFailed("the password is wrong, or the user does not exist")
         if self.is_revoked():
             raise LoginFailed("the user was deleted during the login")
+        if not self.uses_token and self._credential_of_user(self.user) != credential:
+            raise LoginFailed("the password was changed during the login")
         self.is_complete = True
         return b"v=" + base64.b64encode(hmac.digest(credential.server_key, signed, self._hash))
 

@@ -116,7 +116,7 @@ def set_password(
 
 @app.command("delete", cls=KafkaCommand)
 def delete_user(client: Client, user: User, mechanism: Mechanisms = None) -> None:
-    """Delete the password of a user. Open connections stay open.
+    """Delete the password of a user. Millstream closes its connections; Kafka does not.
 
     \b
     Example:

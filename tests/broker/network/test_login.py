@@ -21,6 +21,7 @@ from millstream.broker.request import RequestContext
 from millstream.broker.security import (
     ITERATIONS_MIN,
     SALT_BYTES,
+    LoginFailed,
     PlainServer,
     ScramClient,
     ScramServer,
@@ -403,6 +404,75 @@ def test_client_must_keep_its_mechanism() -> None:
         assert (await handshake(client, mechanism=SCRAM)).error_code == ErrorCode.UNSUPPORTED_SASL_MECHANISM
 
     serve(Expiring(), run)
+
+
+@pytest.mark.parametrize("is_repeated", [False, True])
+@pytest.mark.parametrize(
+    ("mechanisms", "password", "is_accepted"),
+    [
+        ({"PLAIN": lambda: PlainServer({"bob": "other"})}, b"secret", False),
+        ({"PLAIN": lambda: PlainServer({"alice": "new"})}, b"secret", False),
+        ({"PLAIN": lambda: PlainServer({"alice": "new"})}, b"new", True),
+        ({"PLAIN": lambda: OnThread({"alice": "secret"})}, b"secret", True),
+        ({}, b"secret", False),
+    ],
+)
+def test_open_connection_logs_in_by_the_current_rules(mechanisms, password, is_accepted, is_repeated):
+    async def run(served):
+        client = await served.connect()
+        if is_repeated:
+            await handshake(client)
+            await authenticate(client, TOKEN)
+            served.clock.passed_ms += SESSION_MS - 1
+        await handshake(client)
+        served.listener.set_security(replace(served.login_rules, mechanisms=mechanisms), None)
+        answer = await authenticate(client, b"\0alice\0" + password)
+        assert answer.error_code == (0 if is_accepted else ErrorCode.SASL_AUTHENTICATION_FAILED)
+        assert is_accepted or await client.is_closed()
+
+    serve(Expiring(), run)
+
+
+def test_disabled_mechanism_is_refused_at_the_next_handshake():
+    async def run(served):
+        client = await served.connect()
+        await log_in_with_token(client, "one")
+        served.clock.passed_ms += SESSION_MS - 1
+        served.listener.set_security(Expiring.login_rules, None)
+        answer = await handshake(client, mechanism=SCRAM)
+        assert (answer.error_code, answer.mechanisms) == (ErrorCode.UNSUPPORTED_SASL_MECHANISM, ["PLAIN"])
+
+    serve(WithTokens(), run)
+
+
+def test_repeated_login_without_a_lifetime_does_not_expire():
+    async def run(served):
+        client = await served.connect()
+        for lifetime_ms in (SESSION_MS, 0):
+            served.listener.set_security(replace(served.login_rules, session_ms_max=lifetime_ms), None)
+            await handshake(client)
+            assert (await authenticate(client, TOKEN)).session_lifetime_ms == lifetime_ms
+            served.clock.passed_ms += SESSION_MS
+        client.send_heartbeat(3)
+        assert (await client.receive())[0] == 3
+
+    serve(Expiring(), run)
+
+
+@pytest.mark.parametrize("change", ["new password", "deleted user", "deleted token"])
+def test_scram_login_fails_when_its_credential_changes_between_the_messages(change):
+    tokens = WithTokens().tokens
+    users = {"one": tokens["one"].credential}
+    server = ScramServer(SCRAM, users.get, nonce="server", secret=b"", login_of_token=tokens.get)
+    login = ScramClient(SCRAM, "one", "one", nonce="client", extensions=",tokenauth=true" * ("token" in change))
+    proof = login.respond(server.respond(login.first()))
+
+    (tokens if "token" in change else users).clear()
+    if change == "new password":
+        users["one"] = tokens["two"].credential
+
+    with pytest.raises(LoginFailed, match="during the login"):
+        server.respond(proof)
 
 
 def test_client_cannot_become_another_user() -> None:
