@@ -6,6 +6,7 @@ The limit is that of the control group: `docker run --memory`, `limits.memory` i
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -43,6 +44,12 @@ class MemoryShares:
         """The shares of one of `process_count` nodes in the control group of this process."""
         limit_bytes = min(_limits(root), default=_UNLIMITED_BYTES_MIN)
         return cls(limit_bytes // process_count if limit_bytes < _UNLIMITED_BYTES_MIN else None)
+
+    @property
+    def usable_bytes(self) -> int:
+        """All memory beyond that of an idle node. Without a limit, the machine's memory counts."""
+        machine_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+        return min(self.limit_bytes or machine_bytes, machine_bytes) - IDLE_BYTES
 
     @property
     def share_bytes(self) -> int | None:

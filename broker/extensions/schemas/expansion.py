@@ -1,20 +1,47 @@
 """Limits the texts that are built from a schema.
 
 They can be far longer than the schema: each line is indented by its depth, and a namespace or a path is repeated in
-every name below it.
+every name below it. The limits follow the memory, so that only a schema that may not fit is refused.
 """
 
 from __future__ import annotations
 
-CHARACTERS_MAX = 16_000_000
+from dataclasses import dataclass
+
+from millstream.broker.extensions.schemas.model_cache import BYTES_PER_CHARACTER
+from millstream.broker.platform.memory import MemoryShares
+
+# A character can take four bytes, and a comparison holds two schemas and its result.
+BYTES_PER_BUILT_CHARACTER = 12
+# Even the smallest node takes what fits into this much, because it may have stored such schemas.
+MEMORY_BYTES_MIN = 200_000_000
+
+
+@dataclass(slots=True)
+class SchemaLimits:
+    """How many characters one schema may have when it is written in full, and how many its references may have."""
+
+    memory: MemoryShares
+
+    @property
+    def built_characters(self) -> int:
+        return max(self.memory.usable_bytes, MEMORY_BYTES_MIN) // BYTES_PER_BUILT_CHARACTER
+
+    @property
+    def referenced_characters(self) -> int:
+        return max(self.memory.usable_bytes, MEMORY_BYTES_MIN) // BYTES_PER_CHARACTER
+
+
+# Commands parse schemas, too. A registry replaces `memory` with that of its node.
+limits = SchemaLimits(MemoryShares.of_process())
 
 
 class Expansion:
     """Counts the characters of one result while it is built. `reason` begins the message of the refusal."""
 
-    def __init__(self, reason: str, characters_max: int = CHARACTERS_MAX) -> None:
+    def __init__(self, reason: str, characters_max: int | None = None) -> None:
         self._reason = reason
-        self._characters_max = characters_max
+        self._characters_max = characters_max or limits.built_characters
         self._characters = 0
 
     def add(self, characters: int) -> None:

@@ -13,6 +13,7 @@ from importlib.util import find_spec
 from typing import Any, Protocol
 
 from millstream.broker.extensions.schemas.errors import RegistryError, invalid_schema
+from millstream.broker.extensions.schemas.expansion import limits
 from millstream.broker.extensions.schemas.json_text import read_json
 from millstream.broker.extensions.schemas.model_cache import ModelCache
 from millstream.broker.extensions.schemas.records import AVRO, StoredSchema
@@ -26,7 +27,6 @@ _MODULES = {AVRO: (), JSON: ("jsonschema",), PROTOBUF: ("google.protobuf", "grpc
 # Schemas up to this length stay parsed, because producers ask for the same ones at each start.
 CACHED_TEXT_MAX = 32 * 1024
 REFERENCES_MAX = 1000
-REFERENCED_CHARACTERS_MAX = 8_000_000
 FORMATS = ("resolved", "serialized", "ignore_extensions")
 _TOO_DEEP = "it is nested too deeply"
 
@@ -109,8 +109,10 @@ def parse(state: RegistryState, schema: StoredSchema, *, is_new: bool = False, n
 
     `is_new` is the setting `validateNewSchemas`: references must not be deleted, and Avro's defaults must be valid."""
     references = _references(state, schema, may_be_deleted=not is_new)
-    if sum(len(each) for _, each in references) > REFERENCED_CHARACTERS_MAX and not _are_in_use(state, schema):
-        raise _invalid(schema.type, f"its references are too long: more than {REFERENCED_CHARACTERS_MAX:,} characters")
+    characters = sum(len(each) for _, each in references)
+    if references and characters > limits.referenced_characters and not _are_in_use(state, schema):
+        limit = f"more than {limits.referenced_characters:,} characters"
+        raise _invalid(schema.type, f"its references are too long for the memory of the node: {limit}")
     key = schema.type, schema.text, references, is_new and schema.type == AVRO, normalize
     parsed = parsed_schemas.get(key)
     if parsed is None:

@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from millstream.broker.extensions.schemas.expansion import Expansion
+from millstream.broker.extensions.schemas.expansion import Expansion, limits
 from millstream.broker.extensions.schemas.protobuf_tree import (
     FIELD_PARTS,
     NUMBER_MAX,
@@ -29,7 +29,9 @@ from millstream.broker.extensions.schemas.protobuf_tree import (
 )
 
 # Twice what a request can have.
-TEXT_CHARACTERS_MAX = 4 * 1024 * 1024
+TEXT_CHARACTERS_MIN = 4 * 1024 * 1024
+# The text is stored, and no node loads a batch of more than 128 MiB. A character can take four bytes.
+TEXT_CHARACTERS_MAX = 30_000_000
 # The groups of members in their order. Within a group, the kinds have an order, too.
 _FILE_GROUPS = (
     ("import", "import public", "import weak", "import option"), ("option",), ("message", "enum"), ("extend",),
@@ -49,7 +51,9 @@ _ESCAPES = {
 
 def canonical_text(file: Block, source_characters: int) -> str:
     """Raises ValueError if the text would be too long. It may always be as long as its source, which may be stored."""
-    _measure(file.members, 0, Expansion("its canonical text is too long", max(TEXT_CHARACTERS_MAX, source_characters)))
+    fitting = min(limits.referenced_characters // 2, TEXT_CHARACTERS_MAX)  # a comparison parses two such texts
+    characters_max = max(TEXT_CHARACTERS_MIN, fitting, source_characters)
+    _measure(file.members, 0, Expansion("its canonical text is too long", characters_max))
     head = f'{"edition" if file.prefix.isdigit() else "syntax"} = "{file.prefix}";\n' if file.prefix else ""
     head += f"package {file.name};\n" if file.name else ""
     groups = ["\n" + "".join(map(_statement, group)) for group in _grouped(file.members, _FILE_GROUPS)]

@@ -12,13 +12,13 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import NamedTuple
 
-from millstream.broker.extensions.schemas.expansion import CHARACTERS_MAX, Expansion
+from millstream.broker.extensions.schemas.expansion import Expansion, limits
 from millstream.broker.extensions.schemas.protobuf_options import META, META_NAMES
 from millstream.broker.extensions.schemas.protobuf_parser import parse_proto
 from millstream.broker.extensions.schemas.protobuf_tree import Block, Field, Import, within
 
-# The limit of the characters in all full names that are tried for one schema. A long name counts at each use.
-NAME_CHARACTERS_MAX = 100_000_000
+# The full names that are tried for one schema may always have this many characters. A long name counts at each use.
+NAME_CHARACTERS_MIN = 100_000_000
 # What a use of a name counts besides its length.
 USE_CHARACTERS = 50
 # The names may always be this many times as long as the files, whose syntax trees take more memory than that.
@@ -71,9 +71,11 @@ class Names:
         self._files = dict(files)
         self._definitions: _Definitions = {}
         self._characters = 0
+        self._characters_max = max(NAME_CHARACTERS_MIN, limits.built_characters)
         # Counts what the pass keeps in memory.
         self.expansion = Expansion(
-            "its names are too long, or are used too often", max(CHARACTERS_MAX, EXPANSION_FACTOR * source_characters)
+            "its names are too long, or are used too often",
+            max(limits.built_characters, EXPANSION_FACTOR * source_characters),
         )
         imported = [each.name for file in files.values() for each in file.all(Import)]
         for name in dict.fromkeys([main, *imported, *files]):
@@ -125,7 +127,7 @@ class Names:
 
     def _full_name(self, scope: str, name: str) -> str:
         self._characters += len(scope) + len(name)
-        if self._characters > NAME_CHARACTERS_MAX:
+        if self._characters > self._characters_max:
             raise ValueError("its names are too long")
         return within(scope, name)
 

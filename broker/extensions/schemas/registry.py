@@ -31,6 +31,7 @@ from millstream.broker.event_loop.background import in_worker, short_pauses
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.extensions.schemas import routes
 from millstream.broker.extensions.schemas.errors import RegistryError
+from millstream.broker.extensions.schemas.expansion import limits
 from millstream.broker.extensions.schemas.model_cache import CACHE_BYTES_MAX
 from millstream.broker.extensions.schemas.parsing import parsed_schemas
 from millstream.broker.extensions.schemas.records import RegistryRecord
@@ -98,6 +99,7 @@ class SchemaRegistry:
         memory: MemoryShares = UNLIMITED,
     ) -> None:
         parsed_schemas.bytes_max = memory.share(CACHE_BYTES_MAX, 1 / 2)
+        limits.memory = memory
         self._node_id = node_id
         self._publisher = publisher
         self._controller = controller

@@ -1,4 +1,4 @@
-"""Small schemas from which far longer texts would be built are refused. Large ordinary ones are not."""
+"""Small schemas from which far longer texts would be built are refused if the memory is small. Ordinary ones are not."""
 
 from __future__ import annotations
 
@@ -10,8 +10,12 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from support.schemas.memory_registry import Registry
 
 from millstream.broker.extensions.schemas.errors import RegistryError
+from millstream.broker.extensions.schemas.expansion import limits
 from millstream.broker.extensions.schemas.model_cache import ModelCache
 from millstream.broker.extensions.schemas.protobuf_schema import parse_protobuf
+from millstream.broker.platform.memory import MemoryShares
+
+pytestmark = pytest.mark.usefixtures("little_memory")
 
 LONG = "a" * 100_000
 PROTO3 = 'syntax = "proto3";'
@@ -60,13 +64,26 @@ def test_schema_that_expands_is_refused_with_the_reason(name):
     assert refused.value.code == 42201
 
 
-def test_schema_with_very_many_references_to_a_large_one_is_refused():
+@pytest.mark.parametrize(("name", "limit_bytes"), [("namespace", None), ("aliases", 2**29), ("ids", 2**29)])
+def test_schema_that_expands_is_accepted_with_more_memory(name, limit_bytes):
+    limits.memory = MemoryShares(limit_bytes)
+    assert register(Registry(), *EXPANDING[name])["id"] == 1
+
+
+def test_long_canonical_text_is_accepted_with_more_memory():
+    limits.memory = MemoryShares(2**30)
+    assert len(parse_protobuf(EXPANDING["shared options"][1], {}, normalize=True).text) > 9_000_000
+
+
+def test_schema_with_very_many_references_to_a_large_one_needs_more_memory():
     registry = Registry()
     register(registry, "JSON", json.dumps({"title": LONG}), subject="large")
     references = [{"name": name, "subject": "large", "version": 1} for name in NAMES]
     with pytest.raises(RegistryError, match="references are too long"):
         register(registry, "JSON", "{}", references=references)
     assert register(registry, "JSON", "{}", references=references[:20])["id"] == 2
+    limits.memory = MemoryShares(2**30)
+    assert register(registry, "JSON", "{}", subject="other", references=references)["id"] == 3
 
 
 def test_subject_that_was_stored_with_longer_references_stays_usable():

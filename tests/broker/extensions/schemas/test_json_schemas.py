@@ -220,6 +220,7 @@ def test_pattern_that_would_need_all_memory_is_refused() -> None:
         json_problems(parse(old), parse(new))
 
 
+@pytest.mark.usefixtures("little_memory")
 def test_small_schemas_with_very_many_differences_are_refused() -> None:
     def nested(leaf: Any) -> Any:
         """Each level uses the next one twice, so the leaf is in 2 ** 40 places."""

@@ -113,6 +113,7 @@ def test_fields_are_found_in_schemas_with_very_long_names() -> None:
     assert parse_protobuf(text, {}).may_be_in(text)
 
 
+@pytest.mark.usefixtures("little_memory")
 def test_long_name_that_is_used_very_often_is_refused_before_it_fills_the_memory() -> None:
     fields = "".join([f"N n{number} = {number};" for number in range(1000)])
     schema = parse_protobuf(f'syntax = "proto3"; message {"a" * 500_000} {{ message N {{}} {fields} }}', {})
