@@ -105,6 +105,9 @@ for (const form of document.querySelectorAll("form[data-live]")) {
 // Numbers and charts stay up to date while the page is visible.
 const findLive = () => document.querySelector("[data-refresh]");
 if (findLive()) {
+  // A node that hangs refuses nothing. A slow answer is still shown when it arrives.
+  const STALE_AFTER_MS = 15_000;
+  const LOAD_MS_MAX = 60_000;
   // The focus and the scrolled tables stay where they are.
   const identity = (each) => each.form?.outerHTML ?? each.href;
   const replace = (live, found) => {
@@ -115,31 +118,42 @@ if (findLive()) {
     const same = active && [...found.querySelectorAll("a, button")].find((each) => identity(each) === active);
     if (same) same.focus({ preventScroll: true });
   };
-  const refresh = async () => {
-    // A part that is complete does not change any more.
-    if (!findLive()) return;
-    // Selected text would be lost.
-    if (document.hidden || getSelection().type === "Range") return;
-    // So would what one has opened.
-    if (findLive().querySelector("details[open], .refusal")) return;
-    const address = location.href;
-    try {
-      const page = await load(address);
-      // A new filter has its own results.
-      if (address !== location.href) return;
-      const found = page.getElementById(findLive().id);
-      if (found) {
-        updateCount(page);
-        return replace(findLive(), found);
-      }
-    } catch {
-      // The node restarts, or is gone.
-    }
+  const markStale = () => {
     const live = findLive();
     if (!live || live.querySelector(".stale")) return;
     // Nobody knows whether everything is still fine.
-    live.querySelector(".fine")?.remove();
+    for (const each of live.querySelectorAll(".fine")) each.remove();
     live.prepend(note("status", "problem stale", "The node does not answer. These numbers are old."));
+  };
+  const show = (page) => {
+    const live = findLive();
+    const found = page.getElementById(live.id);
+    if (!found) return markStale();
+    // Selected text would be lost, and so would what one has opened.
+    if (getSelection().type === "Range" || live.querySelector("details[open], .refusal")) {
+      if (!found.querySelector(".fine")) live.querySelector(".fine")?.remove();
+      return live.querySelector(".stale")?.remove();
+    }
+    updateCount(page);
+    replace(live, found);
+  };
+  let isLoading = false;
+  const refresh = async () => {
+    // A part that is complete does not change any more.
+    if (!findLive() || document.hidden || isLoading) return;
+    const address = location.href;
+    const overdue = setTimeout(markStale, STALE_AFTER_MS);
+    isLoading = true;
+    try {
+      const page = await load(address, AbortSignal.timeout(LOAD_MS_MAX));
+      // A new filter has its own results.
+      if (address === location.href) show(page);
+    } catch {
+      // The node restarts, or is gone.
+      markStale();
+    }
+    clearTimeout(overdue);
+    isLoading = false;
   };
   setInterval(refresh, findLive().dataset.refresh * 1000);
 }

@@ -77,6 +77,26 @@ assert.equal(await page.locator("#live .fine").count(), 0);
 await page.context().setOffline(false);
 await page.locator("#live .fine").waitFor();
 
+// The same holds for a node that hangs, also while text is selected. An answer that is only slow changes nothing.
+const watcher = await open();
+await watcher.clock.install();
+await watcher.goto(url);
+await watcher.clock.pauseAt(Date.now() + 3_600_000);
+await watcher.reload();
+await watcher.locator("h1").selectText();
+let hold;
+const held = new Promise((resolve) => (hold = resolve));
+await watcher.route("**/", hold);
+await watcher.clock.runFor(15_000);
+assert.equal(await watcher.locator("#live .fine").count(), 1);
+await watcher.clock.runFor(10_000);
+await watcher.getByText("These numbers are old").waitFor();
+assert.equal(await watcher.locator("#live .fine").count(), 0);
+await watcher.evaluate("getSelection().empty()");
+await (await held).continue();
+await watcher.locator("#live .fine").waitFor();
+await watcher.close();
+
 // Anything is found from everywhere, with the keyboard alone.
 await page.keyboard.press("Control+k");
 await page.keyboard.type("BRO");
