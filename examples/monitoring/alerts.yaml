@@ -67,7 +67,10 @@ groups:
         labels: {severity: warning}
         annotations: *finding
       - alert: KafkaConsumerLag
-        expr: max by (namespace, job, group) (kafka_consumergroup_group_max_lag_seconds) > 300
+        # Some groups never commit, such as those of the tasks of Iceberg's sink. Their lag says nothing.
+        expr: >-
+          max by (namespace, job, group)
+          (kafka_consumergroup_group_max_lag_seconds unless millstream_group_committed_partitions == 0) > 300
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -11,6 +11,8 @@ import pytest
 from support.toolchains.installs import debian_program
 from support.toolchains.prometheus import EXAMPLES
 
+from millstream.broker.extensions.admin.group_lag import GroupOffsets
+from millstream.broker.extensions.admin.group_metrics import GroupLag, group_families
 from millstream.broker.extensions.admin.node_metrics import health_families
 from millstream.broker.health.node import certificate_findings
 from millstream.broker.security.tls import UsedCertificate
@@ -37,6 +39,7 @@ HISTORIES = {
     "one crash and clean restarts": ({UNCLEAN + OLD: "0x20 stale 1300x9 stale 0x9 stale 0x20"}, []),
     "uploads fail": ({'millstream_problems{kind="remote_uploads_fail"}': "1x60"}, ["KafkaObjectStoreFails"]),
     "remote reads fail": ({'millstream_problems{kind="remote_reads_fail"}': "1x60"}, ["KafkaObjectStoreFails"]),
+    "group lags on an older node": ({"kafka_consumergroup_group_max_lag_seconds": "900x60"}, ["KafkaConsumerLag"]),
     "mirror stops": ({f"kafka_mirror_behind_seconds{OLD}": "0+60x60"}, ["KafkaMirrorBehind"]),
 }
 
@@ -68,6 +71,20 @@ def check_firing(directory: Path, series: dict[str, str], names: list[str], afte
 @pytest.mark.parametrize("history", HISTORIES)
 def test_exactly_the_right_alerts_fire(tmp_path: Path, history: str) -> None:
     check_firing(tmp_path, *HISTORIES[history])
+
+
+@pytest.mark.parametrize(
+    ("group", "alerts"),
+    [
+        (GroupOffsets("never commits", 1, {}), []),
+        (GroupOffsets("stuck in another partition", 1, {("orders", 1): 5}), ["KafkaConsumerLag"]),
+        (GroupOffsets("queue", 1, {}, is_shared=True), ["KafkaConsumerLag"]),
+    ],
+)
+def test_lag_alert_ignores_only_a_group_that_never_commits(tmp_path, group, alerts):
+    lines = group_families([GroupLag(group, seconds={("orders", 0): 900}, seconds_max=900)], has_partitions=False)
+    samples = [line.rsplit(maxsplit=1) for line in lines if not line.startswith("#")]
+    check_firing(tmp_path, {name: f"{value}x60" for name, value in samples}, alerts)
 
 
 def test_node_is_still_reported_after_a_day(tmp_path: Path) -> None:

@@ -84,6 +84,15 @@ def group_families(groups: Sequence[GroupLag], *, has_partitions: bool) -> Itera
         "Age of the oldest record that a group has not committed yet.",
         ((labels(group=group.offsets.group_id), group.seconds_max) for group in groups if group.seconds),
     )
+    yield from family(
+        "millstream_group_committed_partitions",
+        "Partitions in which a group has a committed offset. Share groups are left out.",
+        (
+            (labels(group=group.offsets.group_id), len(group.offsets.committed))
+            for group in groups
+            if not group.offsets.is_shared
+        ),
+    )
     if has_partitions:
         yield from _of_partitions(groups)
 
