@@ -31,7 +31,6 @@ from millstream.broker.network.pending_response import (
     Frame,
     PendingResponse,
     ResponseConnection,
-    admit_produce,
 )
 from millstream.broker.network.request_budget import RequestBudget
 from millstream.broker.network.served_apis import Api, BeginFast, error_response
@@ -65,7 +64,6 @@ __all__ = [
     "RequestBudget",
     "ResponseConnection",
     "TlsRules",
-    "admit_produce",
     "error_response",
     "identity_field",
     "incarnation_in",

@@ -14,12 +14,14 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from math import inf
 
 from millstream.broker.network.login_settings import NodeUsers
 from millstream.broker.platform.clock import Clock
 from millstream.broker.request import Session
 from millstream.broker.security import (
+    CLIENT_KEYS,
     CLUSTER_NAME,
     WINDOW_S,
     Authorizer,
@@ -84,17 +86,28 @@ class ClientQuotas:
         # A cache of each client's quota, by kind of quota, principal and client id. It is cleared when quotas change,
         # while the measured usage in `_meters` is kept.
         self._limits: dict[tuple[QuotaKey, str, str], _Limit | None] = {}
-        self._meters: dict[tuple[QuotaKey, Payer], RateMeter] = {}
+        self._meters: dict[tuple[QuotaKey, Payer], _Limit] = {}
         self._buckets: dict[Payer, TokenBucket] = {}
+        self._subscribers: list[Callable[[Callable[[Session], bool]], None]] = []
+
+    def subscribe(self, on_change: Callable[[Callable[[Session], bool]], None]) -> None:
+        """After each change, `on_change` gets a function that says whether a client has other quotas now."""
+        self._subscribers.append(on_change)
 
     def update(self, quotas: Quotas) -> None:
         """Apply the quotas of a metadata image, also to clients that are throttled already."""
         if quotas is self._quotas:
             return
-        self._quotas = quotas
+        former, self._quotas = self._quotas, quotas
         self._limits.clear()
         self.are_set = any(entity.ip is None for entity in quotas)
         self.limit_time = any(QuotaKey.REQUEST_PERCENTAGE in values for values in quotas.values())
+        for on_change in self._subscribers:
+            on_change(partial(self._differs, former))
+
+    def _differs(self, former: Quotas, session: Session) -> bool:
+        user = session.principal.partition(":")[2]
+        return any(find_quota(former, key, user, session.client_id) != self._find(session, key) for key in CLIENT_KEYS)
 
     def response_throttle_ms(self, session: Session, response: object) -> int:
         """For how long the client of a complete response is throttled.
@@ -197,7 +210,7 @@ class ClientQuotas:
         if rate is None:
             return 0
         now_ms = self._clock.monotonic_ms()
-        meter = self._meter(QuotaKey.CONNECTION_CREATION_RATE, (ip, None))
+        meter = self._shared_limit(QuotaKey.CONNECTION_CREATION_RATE, rate, (ip, None)).meter
         meter.record(1, now_ms)
         throttle_ms = meter.throttle_ms(rate, now_ms)
         if throttle_ms:
@@ -221,26 +234,27 @@ class ClientQuotas:
         if len(self._limits) >= METERS_MAX:
             self._limits.clear()
         found = self._find(session, key)
-        limit = self._limits[client] = None if found is None else _Limit(found[0], self._meter(key, found[1]))
+        limit = self._limits[client] = None if found is None else self._shared_limit(key, *found)
         return limit
 
     def _find(self, session: Session, key: QuotaKey) -> tuple[float, Payer] | None:
         user = session.principal.partition(":")[2]
         return find_quota(self._quotas, key, user, session.client_id)
 
-    def _meter(self, key: QuotaKey, payer: Payer) -> RateMeter:
-        meter = self._meters.get((key, payer))
-        if meter is None:
-            if len(self._meters) >= METERS_MAX:
-                self._drop_meters()
-            meter = self._meters[key, payer] = RateMeter()
-        return meter
+    def _shared_limit(self, key: QuotaKey, rate: float, payer: Payer) -> _Limit:
+        former = self._meters.get((key, payer))
+        if former is None and len(self._meters) >= METERS_MAX:
+            self._drop_meters()
+        # A lowered quota begins without usage. What the higher one allowed could otherwise cause a pause of an hour.
+        meter = RateMeter() if former is None or rate < former.rate else former.meter
+        limit = self._meters[key, payer] = _Limit(rate, meter)
+        return limit
 
     def _drop_meters(self) -> None:
         """Make space for new usage meters: drop the meters of idle clients, or all meters if no client is idle."""
         now_ms = self._clock.monotonic_ms()
         self._limits.clear()
-        self._meters = {payer: meter for payer, meter in self._meters.items() if not meter.is_idle(now_ms)}
+        self._meters = {payer: limit for payer, limit in self._meters.items() if not limit.meter.is_idle(now_ms)}
         if len(self._meters) >= METERS_MAX:
             self._meters.clear()
 

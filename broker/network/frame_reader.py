@@ -19,6 +19,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from millstream.broker.event_loop.callbacks import ignore
+from millstream.broker.network.backlog import FIXED_SOCKET_BYTES, Backlog
 from millstream.broker.network.produce_bursts import BURST_BYTES_MIN
 from millstream.broker.network.request_budget import FREE_BYTES_MAX, OVERHEAD_BYTES, Account, RequestBudget
 from millstream.broker.network.short_tls_reads import shorten_tls_reads
@@ -29,11 +30,6 @@ FRAME_BYTES_MIN = 8
 # A frame of at least this size is received directly into one buffer. For smaller frames, changing the transport's
 # protocol and back costs more than it saves.
 LARGE_FRAME_BYTES_MIN = 512 * 1024
-# The receive buffer of a socket that may not grow. Linux doubles it, to the size with which sockets begin.
-FIXED_SOCKET_BYTES = 64 * 1024
-# With a quota of at most this many bytes per second, the receive buffer does not grow. Requests would time out in it,
-# and be stored twice. A buffer that has grown is never shrunk: the kernel would drop packets, and the sender stall.
-LOW_PRODUCE_RATE_MAX = 1024 * 1024
 
 # These requests wait for those of other clients, so they must not hold the memory that the others need.
 _WAITING_KEYS = tuple(
@@ -104,6 +100,8 @@ class FrameReader:
         self._is_buffered = False
         # The transport, until its buffers are limited at the first large request or response.
         self._unlimited: asyncio.BaseTransport | None = None
+        # None until then, because the socket of such a client holds little.
+        self.backlog: Backlog | None = None
 
     def begin(self, transport: asyncio.BaseTransport) -> None:
         """Call it when the connection is the transport's protocol."""
@@ -116,7 +114,7 @@ class FrameReader:
     def end(self) -> None:
         self.discard_frame()
         self._budget.leave(self.account)
-        self._unlimited = None
+        self._unlimited = self.backlog = None
         # Without reference cycles, the connection is freed as soon as its last request is done.
         self._connection = self.account.reader = _ENDED
 
@@ -254,12 +252,10 @@ class FrameReader:
         if (limit_encrypted := getattr(transport, "set_read_buffer_limits", None)) is not None:
             limit_encrypted(high=1, low=0)
         may_grow = self._budget.lets_socket_grow(self.account)
-        if connected := transport.get_extra_info("socket"):
+        self.backlog = Backlog(transport, self._connection.produce_rate(), may_grow=may_grow)
+        if not may_grow and hasattr(socket, "TCP_NOTSENT_LOWAT") and (connected := transport.get_extra_info("socket")):
             with suppress(OSError):  # the client has reset the connection
-                if not may_grow or self._connection.produce_rate() <= LOW_PRODUCE_RATE_MAX:
-                    connected.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, FIXED_SOCKET_BYTES)
-                if not may_grow and hasattr(socket, "TCP_NOTSENT_LOWAT"):
-                    connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 2 * FIXED_SOCKET_BYTES)
+                connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 2 * FIXED_SOCKET_BYTES)
 
 
 class _BufferedReads(asyncio.BufferedProtocol):

@@ -7,7 +7,7 @@ import logging
 import socket
 import ssl
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from operator import itemgetter
 
@@ -17,6 +17,7 @@ from millstream.broker.network.dispatch import Dispatcher
 from millstream.broker.network.login import Login, Logins
 from millstream.broker.network.login_settings import LoginRules
 from millstream.broker.network.tls import TlsAcceptor, TlsRules
+from millstream.broker.request import Session
 from millstream.broker.security import RateMeter
 
 logger = logging.getLogger(__name__)
@@ -121,6 +122,7 @@ class Listener:
 
     async def start(self) -> None:
         assert self._server is not None, "bind comes first"
+        self._dispatcher.quotas.subscribe(self._quotas_changed)
         if self._acceptor is None:
             await self._server.start_serving()
         else:
@@ -185,6 +187,10 @@ class Listener:
             login = connection.session.revocable_login
             if login is not None and login.is_revoked():
                 connection.close_with_warning(f"the login of {connection.session.principal} was deleted")
+
+    def _quotas_changed(self, concerns: Callable[[Session], bool]) -> None:
+        for connection in self._connections:
+            connection.quotas_changed(concerns)
 
     def limit_connections(self, limits: ListenerLimits) -> None:
         """Apply new limits on the number of connections. Open connections are kept."""

@@ -12,6 +12,7 @@ from millstream.broker.request import APPENDED, CloseConnection, Deferred, Encod
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import DETACHED_BYTES_MIN, Detached, SlicedEncoder
 from millstream.protocol.encoding import Encoder as MessageEncoder
+from millstream.protocol.messages.produce import ProduceResponse
 
 # Size and correlation id; a flexible response header has one more byte, its empty tagged fields.
 _RESPONSE_PREFIX = struct.Struct(">ii")
@@ -30,6 +31,8 @@ class ResponseConnection(Protocol):
 
     session: Session
     quotas: ClientQuotas
+
+    def admit_produce(self, request_bytes: int, acks: int, /) -> int: ...
 
     def mute(self, duration_ms: int, /) -> None: ...
 
@@ -94,7 +97,7 @@ class PendingResponse:
         """Apply the client's quotas now if its next request may start before this one is answered."""
         connection = self.connection
         if api_key == ApiKey.PRODUCE:
-            self.throttle_ms = admit_produce(connection, self.request_bytes, request.acks)
+            self.throttle_ms = connection.admit_produce(self.request_bytes, request.acks)
         elif api_key == ApiKey.OFFSET_COMMIT:
             self.throttle_ms = connection.quotas.time_throttle_ms(connection.session)
             connection.mute(self.throttle_ms)
@@ -171,6 +174,9 @@ class PendingResponse:
     def _throttle(self, response: Any) -> None:
         if response is None:
             return
+        if isinstance(response, ProduceResponse):
+            response.throttle_time_ms = self.throttle_ms  # its admission has applied all quotas
+            return
         connection = self.connection
         throttle_ms = connection.quotas.response_throttle_ms(connection.session, response)
         connection.mute(throttle_ms)
@@ -189,16 +195,6 @@ class PendingResponse:
         else:
             _SIZE.pack_into(out, 0, len(out) - 4)
             self.frame = out
-
-
-def admit_produce(connection: ResponseConnection, request_bytes: int, acks: int) -> int:
-    """Count a produce request, and mute its connection if the client exceeds a quota. Returns the throttle time."""
-    quotas, session = connection.quotas, connection.session
-    throttle_ms = quotas.produce_throttle_ms(session, request_bytes)
-    if acks:  # as in Kafka, `request_percentage` does not throttle requests without a response
-        throttle_ms = max(throttle_ms, quotas.time_throttle_ms(session))
-    connection.mute(throttle_ms)
-    return throttle_ms
 
 
 def _in_pieces(out: bytearray, detached: list[Detached]) -> list[bytes | memoryview]:

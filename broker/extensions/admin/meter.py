@@ -247,6 +247,9 @@ class _TimedConnection:
         self.session = connection.session
         self.quotas = connection.quotas
 
+    def admit_produce(self, request_bytes: int, acks: int, /) -> int:
+        return self._connection.admit_produce(request_bytes, acks)
+
     def mute(self, duration_ms: int, /) -> None:
         self._connection.mute(duration_ms)
 

@@ -5,20 +5,21 @@ from __future__ import annotations
 import asyncio
 import socket
 from dataclasses import replace
+from math import inf
 
 import pytest
 from support.network.manual_responses import ManualResponses, serve_manual_responses
 from support.network.served import LIMITS, Client, serve, until
 
 from millstream.broker.network import Api, ClientQuotas
-from millstream.broker.network.frame_reader import FIXED_SOCKET_BYTES
+from millstream.broker.network.backlog import FIXED_SOCKET_BYTES, WAIT_MS_MAX, Backlog
 from millstream.broker.network.request_budget import READ_BYTES_MAX
 from millstream.broker.request import Session, internal_session
 from millstream.broker.security import DEFAULT, QuotaEntity, QuotaKey, Quotas
 from millstream.protocol import ApiKey, decode, encode
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, OffsetCommitResponse
 from millstream.protocol.messages.groups import HeartbeatResponse
-from millstream.protocol.messages.produce import ProduceResponse
+from millstream.protocol.messages.produce import ProduceRequest, ProduceResponse
 
 
 class ManualClock:
@@ -53,13 +54,21 @@ def test_clients_of_a_user_share_the_quota_of_the_user() -> None:
     assert produce(quotas, client("bob", "one"), 1000) == 0
 
 
-def test_changed_quota_applies_to_what_was_counted_before() -> None:
+def test_raised_quota_applies_to_what_was_counted_before() -> None:
     quotas = quotas_with({QuotaEntity("alice"): {QuotaKey.PRODUCER_BYTE_RATE: 100.0}})
     assert produce(quotas, client("alice"), 2000) == 10_000
     quotas.update({QuotaEntity("alice"): {QuotaKey.PRODUCER_BYTE_RATE: 200.0}})
     assert produce(quotas, client("alice"), 20) == 100
     quotas.update({})
     assert not quotas.are_set
+
+
+def test_lowered_quota_does_not_punish_what_the_former_one_allowed():
+    quotas, alice = quotas_with({}), client("alice")
+    for rate in (1_000_000, 100):
+        quotas.update({QuotaEntity("alice"): {QuotaKey.PRODUCER_BYTE_RATE: rate, QuotaKey.CONSUMER_BYTE_RATE: rate}})
+        assert produce(quotas, alice, 10 * rate) == quotas.fetch_throttle_ms(alice, 10 * rate) == 0
+    assert produce(quotas, alice, 100) == quotas.fetch_throttle_ms(alice, 100) == 1000
 
 
 def test_requests_of_nodes_are_exempt() -> None:
@@ -179,6 +188,73 @@ def test_muted_client_does_not_delay_others_or_a_shutdown() -> None:
     serve_manual_responses(scenario)
 
 
+@pytest.mark.parametrize("changed", [{}, limit_for(0)])
+def test_pause_ends_only_when_the_quota_of_its_client_changes(changed):
+    async def scenario(served):
+        muted = await throttled_client(served, LONG_MS)
+        served.dispatcher.quotas.update({**limit_for(LONG_MS), QuotaEntity("bob"): {QuotaKey.PRODUCER_BYTE_RATE: 1}})
+        other = await served.connect()
+        for number in range(50):
+            other.send(ApiKey.API_VERSIONS, 0, number, b"")
+            await other.receive()
+        assert not served.heartbeat
+        served.dispatcher.quotas.update(changed)
+        await receive_heartbeats(served, muted)
+
+    serve_manual_responses(scenario)
+
+
+@pytest.mark.parametrize("key", [QuotaKey.PRODUCER_BYTE_RATE, QuotaKey.REQUEST_PERCENTAGE])
+def test_new_quota_throttles_only_requests_that_arrive_after_it(key):
+    body = encode(ProduceRequest(acks=1), 3) + bytes(2000)
+
+    async def scenario(served):
+        sender = await served.connect()
+        sender.send(ApiKey.API_VERSIONS, 0, 0, bytes(READ_BYTES_MAX))
+        await sender.receive()
+        (connection,) = served.listener.connections
+        connection.mute(LONG_MS)
+        for number in range(5):
+            sender.send(ApiKey.PRODUCE, 3, number, body)
+        await until(lambda: connection._reader.backlog._unread_bytes() > 5 * len(body))
+
+        served.dispatcher.quotas.update({QuotaEntity(DEFAULT): {key: 1e-6}})
+        sender.send(ApiKey.PRODUCE, 3, 5, body)
+
+        await until(lambda: len(served.produce) == 6)
+        for each in served.produce:
+            each.resolve(ProduceResponse())
+        times = [decode(ProduceResponse, 3, (await sender.receive())[1]).throttle_time_ms for _ in range(6)]
+        assert list(map(bool, times)) == [False] * 5 + [True]
+
+    serve_manual_responses(scenario)
+
+
+@pytest.mark.parametrize(
+    ("pause_ms", "may_grow", "are_released"),
+    [(WAIT_MS_MAX // 2, True, True), (WAIT_MS_MAX // 200, True, False), (WAIT_MS_MAX // 2, False, False)],
+)
+def test_backlog_is_released_once_and_only_if_it_would_time_out(pause_ms, may_grow, are_released):
+    async def scenario(served):
+        sender = await served.connect()
+        await until(lambda: served.listener.connections)
+        (connection,) = served.listener.connections
+        connection.mute(LONG_MS)
+        transport = connection._transport
+        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1024 * 1024)
+        sender.writer.write(bytes(140_000))
+        await until(lambda: Backlog(transport, inf, may_grow=True)._unread_bytes() == 140_000)
+        backlog = Backlog(transport, inf, may_grow=may_grow)
+
+        are_paused = [
+            not backlog.take(1000) and backlog.allows_pause(pause_ms, number * pause_ms, 0) for number in range(500)
+        ]
+
+        assert are_paused.count(False) == (141 if are_released else 0)
+
+    serve_manual_responses(scenario)
+
+
 class SlowCommits(ManualResponses):
     """Each offset commit works for a second, and then waits."""
 
@@ -245,6 +321,10 @@ def test_socket_queues_little_only_for_a_low_quota(rate, is_small):
         sender.send(ApiKey.API_VERSIONS, 0, 1, bytes(READ_BYTES_MAX))
         await sender.receive()
         assert (connected.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF) <= 2 * FIXED_SOCKET_BYTES) is is_small
+        for changed, becomes_small in ((200_001, True), (20_000_001, False)):
+            served.dispatcher.quotas.update({QuotaEntity(DEFAULT): {QuotaKey.PRODUCER_BYTE_RATE: changed}})
+            size_bytes = connected.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
+            assert (size_bytes <= 2 * FIXED_SOCKET_BYTES) is becomes_small
 
     serve_manual_responses(scenario)
 

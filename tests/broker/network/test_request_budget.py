@@ -16,7 +16,7 @@ from support.network.manual_responses import ManualResponses
 from support.network.served import LIMITS, Client, serve, until
 
 from millstream.broker.network import LoginRules, RequestBudget, TlsRules
-from millstream.broker.network.frame_reader import FIXED_SOCKET_BYTES
+from millstream.broker.network.backlog import FIXED_SOCKET_BYTES
 from millstream.broker.network.produce_bursts import BURST_MS_MAX, ProduceBursts
 from millstream.broker.network.request_budget import (
     FREE_BYTES_MAX,
