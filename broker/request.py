@@ -69,6 +69,8 @@ class Session:
     search_ms: tuple[int, int] | None = None
     # Whether the client is a follower. Several of its fetches may then wait at the same time.
     is_follower: bool = False
+    # How many partitions the last fetch has read, for the metrics.
+    fetched_partitions: int = 0
 
     @property
     def may_use_tokens(self) -> bool:
@@ -115,11 +117,13 @@ class CloseConnection(Exception):
 class EncodedResponse:
     """A response that its handler has encoded, for example because many clients get the same one.
 
-    `body` has no header. It begins with a throttle time of 0 if `has_throttle_time`."""
+    `body` has no header. It begins with a throttle time of 0 if `has_throttle_time`. `errors` has each error code
+    in it, for the metrics."""
 
     body: bytes | bytearray
     has_throttle_time: bool
     throttle_time_ms: int = 0
+    errors: Sequence[int] = ()
 
 
 class PartlyEncoded:

@@ -10,8 +10,9 @@ that is not nullable or a number out of range raises TypeError, AttributeError o
 from __future__ import annotations
 
 import struct
+from collections import Counter
 from collections.abc import Callable, Generator, Mapping
-from functools import cache
+from functools import cache, partial
 from typing import Any, Protocol, TypeVar, cast
 
 from millstream.protocol import primitives
@@ -26,6 +27,8 @@ Contra = TypeVar("Contra", contravariant=True)
 Detached = tuple[int, bytes | memoryview]
 # Shorter records are copied into the output, because an additional buffer makes the system call slower.
 DETACHED_BYTES_MIN = 16 * 1024
+# As in Kafka's metrics, a second error code of the same struct does not count.
+_COUNTED_FIELDS = ("error_code", "partition_error_code")
 
 
 class Encoder(Protocol[Contra]):
@@ -79,6 +82,16 @@ def sliced_response_encoder(cls: type[Message], version: int) -> SlicedEncoder[A
     return cast("SlicedEncoder[Any]", _compile_encoder(cls, version, in_slices=True, codes=codes))
 
 
+def counting_encoder(cls: type[Message], version: int, errors: Counter[int]) -> Encoder[Any]:
+    """Compile a `response_encoder` that adds the errors that it writes to `errors`, on all levels of the response."""
+    return cast("Encoder[Any]", _compile_encoder(cls, version, codes=_substitutes_in(cls, version), errors=errors))
+
+
+def sliced_counting_encoder(cls: type[Message], version: int, errors: Counter[int]) -> SlicedEncoder[Any]:
+    codes = _substitutes_in(cls, version)
+    return cast("SlicedEncoder[Any]", _compile_encoder(cls, version, in_slices=True, codes=codes, errors=errors))
+
+
 def element_encoder(response: type[Message], element: type[Struct], version: int) -> Encoder[Any]:
     """Compile the part of `response_encoder` that writes one of the structs in the response."""
     codes = _substitutes_in(response, version)
@@ -108,6 +121,11 @@ def _pack_uuids(values: list[bytes]) -> bytes:
     return b"".join(values)
 
 
+def _count_error(errors: Counter[int], code: int) -> int:
+    errors[code] += 1
+    return code
+
+
 _NAMESPACE = {
     "DETACHED_BYTES_MIN": DETACHED_BYTES_MIN,
     "pack_array": struct.pack,
@@ -125,28 +143,37 @@ def _compile_encoder(
     in_slices: bool = False,
     codes: Mapping[int, int] | None = None,
     element: type[Struct] | None = None,
+    errors: Counter[int] | None = None,
 ) -> object:
     """Generate the encoder of a message class. `codes` are error codes, each with the one to write in its place."""
     schema = cls.__schema__
     schema.require_version(version)
     src = FunctionSource(_NAMESPACE)
     with src.block("def encode(message, out, detached=None):"):
-        writer = _EncoderWriter(src, version, version >= schema.flexible_since, in_slices, codes)
+        writer = _EncoderWriter(src, version, version >= schema.flexible_since, in_slices, codes, errors)
         # A function needs a body even if the message has no fields. The `yield` makes it a generator.
         src.line("yield" if in_slices else "pass")
         writer.struct((element or cls).__schema__, "message")
-    return src.compile("encode", f"<{'response ' if codes else ''}encoder of {(element or cls).__name__} v{version}>")
+    kind = "counting " if errors is not None else "response " if codes else ""
+    return src.compile("encode", f"<{kind}encoder of {(element or cls).__name__} v{version}>")
 
 
 class _EncoderWriter:
     def __init__(
-        self, src: FunctionSource, version: int, flexible: bool, in_slices: bool, codes: Mapping[int, int] | None
+        self,
+        src: FunctionSource,
+        version: int,
+        flexible: bool,
+        in_slices: bool,
+        codes: Mapping[int, int] | None,
+        errors: Counter[int] | None,
     ) -> None:
         self.src = src
         self.version = version
         self.flexible = flexible
         self.in_slices = in_slices
         self.codes = codes
+        self.count_error = None if errors is None else partial(_count_error, errors)
         self._out = "out"
         self._pending: list[
             tuple[str, str]
@@ -175,10 +202,12 @@ class _EncoderWriter:
 
     def _read(self, owner: str, field: Field) -> str:
         """The Python expression that reads a field of `owner`, and substitutes error codes that the version lacks."""
-        value = f"{owner}.{field.name}"
+        sent = value = f"{owner}.{field.name}"
         if self.codes and field.name.endswith("error_code"):
-            return f"{self.src.bind('codes', self.codes)}.get({value}, {value})"
-        return value
+            sent = f"{self.src.bind('codes', self.codes)}.get({value}, {value})"
+        if self.count_error is not None and field.name in _COUNTED_FIELDS:
+            return f"({value} and {self.src.bind('count_error', self.count_error)}({sent}))"
+        return sent
 
     def _flush(self) -> None:
         """Generate one `pack` for the pending fixed-size values."""

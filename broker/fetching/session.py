@@ -133,7 +133,7 @@ class EncodedFetch(EncodedResponse):
 
     def __init__(self, body: bytes, newest: Newest) -> None:
         self.body, self.has_throttle_time, self.throttle_time_ms = body, True, 0
-        self.newest = newest
+        self.newest, self.errors = newest, ()
 
 
 class FetchSession:

@@ -25,6 +25,7 @@ class EncodedTopics:
 
     body: bytearray
     leaders: frozenset[int]
+    errors: tuple[int, ...] = ()
 
 
 class AllTopics:

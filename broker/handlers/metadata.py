@@ -128,7 +128,9 @@ async def _answer_all(services: Services, context: RequestContext, request: Meta
         leaders = frozenset([partition.leader_id for topic in response.topics for partition in topic.partitions])
         body = bytearray()
         yield from sliced_response_encoder(MetadataResponse, version)(response, body)
-        return EncodedTopics(body, leaders)
+        errors = [topic.error_code for topic in response.topics if topic.error_code]
+        errors += [each.error_code for topic in response.topics for each in topic.partitions if each.error_code]
+        return EncodedTopics(body, leaders, tuple(errors))
 
     image = services.metadata.image
     answer = await services.all_topics.answer(services.slices, key, make)
@@ -136,7 +138,7 @@ async def _answer_all(services: Services, context: RequestContext, request: Meta
         await services.departures.confirm(answer.leaders)
         # Ask the cache again: if a leader was fenced during the wait above, it builds a new answer.
         answer = await services.all_topics.answer(services.slices, key, make)
-    return EncodedResponse(answer.body, has_throttle_time=version >= THROTTLE_TIME_MIN_VERSION)
+    return EncodedResponse(answer.body, has_throttle_time=version >= THROTTLE_TIME_MIN_VERSION, errors=answer.errors)
 
 
 def _is_malformed(version: int, topics: Sequence[MetadataRequestTopic]) -> bool:

@@ -233,7 +233,7 @@ class Dispatcher:
                 f"{api.key.name} v{version} is not served, only v{api.min_version} to v{api.max_version}",
             )
             return
-        pending = PendingResponse(
+        pending = api.pending_response(served)(
             connection,
             correlation_id,
             encode=response_encoder(api.response, served),

@@ -177,6 +177,11 @@ class LeaderRole:
         if self.under_min_isr:
             self.committed.fail(ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND)
 
+    @property
+    def is_under_replicated(self) -> bool:
+        """As in Kafka, the replicas that a reassignment adds are not missed."""
+        return len(self.isr) < len(self.replicas) - len(self._adding_replicas)
+
     def is_below_minimum(self, isr: Collection[int]) -> bool:
         """Whether this in-sync set is too small for `min.insync.replicas`."""
         # Replicas that are being added do not count yet. Otherwise a single replica would refuse writes until the new

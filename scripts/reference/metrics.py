@@ -30,7 +30,8 @@ SECTIONS = (
     (
         "Requests, traffic and controller",
         metrics,
-        "Request metrics have the label `request`. Client traffic appears for each `topic`, and as a sum without it.",
+        "Request metrics have the label `request`. As in Kafka, `Fetch` is the sum of `FetchConsumer` and "
+        "`FetchFollower`. Client traffic appears for each `topic`, and as a sum without it.",
     ),
     (
         "Partitions and tiered storage",

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 
 from millstream.protocol import ApiKey, ErrorCode, decode, response_encoder, sliced_response_encoder
+from millstream.protocol.encoding import counting_encoder, sliced_counting_encoder
 from millstream.protocol.fields import ArrayOf, StructOf
 from millstream.protocol.messages import RESPONSES
 
@@ -129,3 +132,23 @@ def test_each_code_is_sent_unchanged_or_becomes_an_error_that_the_version_has(ap
 )
 def test_older_version_gets_the_same_code_as_from_kafka(api, version, code, substitute) -> None:
     assert received(filled(RESPONSES[ApiKey[api]], ErrorCode[code]), version) == {ErrorCode[substitute]}
+
+
+@pytest.mark.parametrize(
+    ("api", "version", "code", "counted"),
+    [
+        ("METADATA", 12, "NONE", {}),
+        ("METADATA", 12, "LISTENER_NOT_FOUND", {"LISTENER_NOT_FOUND": 2}),
+        ("METADATA", 13, "LISTENER_NOT_FOUND", {"LISTENER_NOT_FOUND": 3}),
+        ("METADATA", 5, "LISTENER_NOT_FOUND", {"LEADER_NOT_AVAILABLE": 2}),
+        ("ADD_PARTITIONS_TO_TXN", 3, "PRODUCER_FENCED", {"PRODUCER_FENCED": 1}),
+        ("CREATE_TOPICS", 7, "INVALID_CONFIG", {"INVALID_CONFIG": 1}),
+    ],
+)
+def test_counting_encoders_write_the_usual_bytes_and_count_what_is_sent(api, version, code, counted):
+    response = filled(RESPONSES[ApiKey[api]], ErrorCode[code])
+    response_encoder(type(response), version)(response, usual := bytearray())
+    for new_encoder in (counting_encoder, sliced_counting_encoder):
+        errors, out = Counter(), bytearray()
+        list(new_encoder(type(response), version, errors)(response, out) or ())
+        assert (out, {each.name: count for each, count in errors.items()}) == (usual, counted)

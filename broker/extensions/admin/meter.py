@@ -2,6 +2,9 @@
 
 At the first request for metrics, `NodeMeter.apis` wraps the handlers of all APIs. Until then, nothing is measured.
 The fast path of produce requests is counted completely, and measured for one request in `FAST_REQUESTS_PER_SAMPLE`.
+
+The encoder of a response counts its errors, so no further pass over its topics and partitions is needed. Produce and
+Fetch also have other ways to encode: `PendingProduce.refuse` and `MeasuredFetch` count theirs.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import cache
 from time import perf_counter
 from typing import Any, ClassVar
 
@@ -17,32 +21,45 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.admin.appended import merge_deleted
 from millstream.broker.extensions.admin.timings import Timings
 from millstream.broker.fetching import EncodedFetch
+from millstream.broker.handlers.produce.fast_path import FastProduce
 from millstream.broker.metadata import MetadataDelta, MetadataImage
 from millstream.broker.network import Api, BeginFast, Connection, Encoder, PendingResponse
+from millstream.broker.network.client_quotas import NODE_SOFTWARE
 from millstream.broker.network.pending_response import ResponseConnection, StartedRequest
-from millstream.broker.request import CloseConnection, EncodedResponse
+from millstream.broker.request import CloseConnection, EncodedResponse, RequestContext
 from millstream.protocol.api_keys import ApiKey
-from millstream.protocol.encoding import SlicedEncoder
+from millstream.protocol.encoding import SlicedEncoder, counting_encoder, sliced_counting_encoder
+from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchResponse
+from millstream.protocol.messages.produce import ProduceRequest
 
 FAST_REQUESTS_PER_SAMPLE = 32
-# Identifies a follower by its client id, which has the same form as in Kafka: broker-2-fetcher-0.
-FETCHER = "-fetcher-"
+_NODE_VERSION = NODE_SOFTWARE[1]
+# Kafka refuses a partition with these errors before it counts it.
+_UNCOUNTED = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
 
 
 class ApiCounts:
     """The requests of one kind. `name` is Kafka's, such as Produce or FetchFollower."""
 
-    __slots__ = ("errors", "name", "of_version", "settle", "times")
+    __slots__ = ("errors", "name", "of_version", "partitions", "times")
 
     def __init__(self, name: str, version_max: int) -> None:
         self.name = name
         self.of_version = [0] * (version_max + 1)
-        # How often each error code was returned. For Fetch, the error code of each partition is counted.
+        # How often each error code was returned, for a request or for a part of it.
         self.errors: Counter[int] = Counter()
         self.times = Timings()
-        # Adds the requests that the fast path has not counted yet to `of_version`. Call it before reading that list.
-        self.settle: Callable[[], None] = lambda: None
+        # Only for Produce and Fetch: the sum of the partitions in all requests.
+        self.partitions = 0
+
+    def joined(self, other: ApiCounts, name: str) -> ApiCounts:
+        both = ApiCounts(name, 0)
+        both.of_version = [one + two for one, two in zip(self.of_version, other.of_version, strict=True)]
+        both.errors = self.errors + other.errors
+        both.times = self.times.joined(other.times)
+        both.partitions = self.partitions + other.partitions
+        return both
 
 
 class NodeMeter:
@@ -65,7 +82,8 @@ class NodeMeter:
 
     def apis(self, apis: Mapping[int, Api]) -> dict[int, Api]:
         """The same APIs, with handlers that count their requests."""
-        return {key: self._fetch(api) if key == ApiKey.FETCH else self._measured(api) for key, api in apis.items()}
+        special: dict[int, Callable[[Api], Api]] = {ApiKey.PRODUCE: self._produce, ApiKey.FETCH: self._fetch}
+        return {key: special.get(key, self._measured)(api) for key, api in apis.items()}
 
     def _new_counts(self, name: str, api: Api) -> ApiCounts:
         counts = ApiCounts(name, api.max_version)
@@ -75,8 +93,36 @@ class NodeMeter:
     def _measured(self, api: Api) -> Api:
         requests = self._new_counts(kafka_name(api), api)
 
+        @cache
         def pending_response(version: int) -> type[PendingResponse]:
-            class Measured(MeasuredResponse):
+            class Measured(CountingResponse):
+                __slots__ = ()
+                counts = requests
+                api_version = version
+                encoders = (
+                    counting_encoder(api.response, version, requests.errors),
+                    sliced_counting_encoder(api.response, version, requests.errors),
+                )
+
+            class MeasuredShares(MeasuredShareFetch, Measured):
+                __slots__ = ()
+                meter = self
+
+            return MeasuredShares if api.key is ApiKey.SHARE_FETCH else Measured
+
+        return replace(api, pending_response=pending_response)
+
+    def _produce(self, api: Api) -> Api:
+        requests = self._new_counts("Produce", api)
+
+        def handle(services: Any, context: RequestContext, request: ProduceRequest) -> object:
+            if not request.acks:  # there will be no response to count
+                for topic in request.topic_data:
+                    requests.partitions += len(topic.partition_data)
+            return api.handle(services, context, request)
+
+        def pending_response(version: int) -> type[PendingResponse]:
+            class Measured(MeasuredProduce):
                 __slots__ = ()
                 counts = requests
                 api_version = version
@@ -84,11 +130,12 @@ class NodeMeter:
             return Measured
 
         begin_fast = None if api.begin_fast is None else _sampled(api.begin_fast, requests)
-        return replace(api, begin_fast=begin_fast, pending_response=pending_response)
+        return replace(api, handle=handle, begin_fast=begin_fast, pending_response=pending_response)
 
     def _fetch(self, api: Api) -> Api:
         consumers, followers = self._new_counts("FetchConsumer", api), self._new_counts("FetchFollower", api)
 
+        @cache
         def pending_response(version: int) -> type[PendingResponse]:
             class Measured(MeasuredFetch):
                 __slots__ = ()
@@ -150,9 +197,51 @@ class MeasuredResponse(PendingResponse):
         counts = self.counts
         counts.of_version[self.api_version] += 1
         counts.times.add(perf_counter() - self._began)
-        code = getattr(response, "error_code", 0)
-        if code:
-            counts.errors[code] += 1
+
+
+class CountingResponse(MeasuredResponse):
+    """Also counts errors, with its own `encoders`."""
+
+    __slots__ = ()
+
+    encoders: ClassVar[tuple[Encoder, SlicedEncoder[Any]]]
+
+    def respond(self, response: object) -> None:
+        self.count(response)
+        self.encode = self.encoders[0]
+        if isinstance(response, EncodedResponse):
+            self.counts.errors.update(response.errors)
+        PendingResponse.respond(self, response)
+
+    def respond_in_slices(self, response: object, encode: SlicedEncoder[Any]) -> Steps[None]:
+        return MeasuredResponse.respond_in_slices(self, response, self.encoders[1])
+
+
+class MeasuredShareFetch(CountingResponse):
+    """Also counts the bytes of topics."""
+
+    __slots__ = ()
+
+    meter: ClassVar[NodeMeter]
+
+    def count(self, response: Any) -> None:
+        super().count(response)
+        for topic in getattr(response, "responses", ()):
+            if size := sum([len(data.records) for data in topic.partitions if data.records]):
+                self.meter.fetched_bytes[topic.topic_id] += size
+
+
+class MeasuredProduce(MeasuredResponse):
+    """Also counts the partitions of a request that the fast path has declined."""
+
+    __slots__ = ()
+
+    def count(self, response: Any) -> None:
+        MeasuredResponse.count(self, response)
+        for topic in getattr(response, "responses", ()):
+            for each in topic.partition_responses:
+                if not each.error_code or each.error_code not in _UNCOUNTED:
+                    self.counts.partitions += 1
 
 
 class MeasuredFetch(MeasuredResponse):
@@ -164,17 +253,25 @@ class MeasuredFetch(MeasuredResponse):
     meter: ClassVar[NodeMeter]
 
     def count(self, response: Any) -> None:
-        is_follower = FETCHER in self.connection.session.client_id
+        session = self.connection.session
+        is_follower = is_node = session.is_follower
+        if not is_follower and session.client_software_version == _NODE_VERSION:
+            # Either a follower whose first fetch is refused, or a read for metrics or the console, which is no traffic.
+            is_node = self.connection.quotas.is_node(session)
+            is_follower = is_node and bool(getattr(response, "error_code", 0))
         counts = self.of_followers if is_follower else self.counts
+        counted_before = counts.partitions
+        counts.partitions = counted_before + session.fetched_partitions
         counts.of_version[self.api_version] += 1
         counts.times.add(perf_counter() - self._began)
-        if isinstance(response, EncodedFetch):
+        if isinstance(response, EncodedFetch) and not is_node:
             for target, (_, records) in response.newest.items():
                 self.meter.fetched_bytes[target.topic] += len(records)
         if not isinstance(response, FetchResponse):
             return
         if response.error_code:
             counts.errors[response.error_code] += 1
+            counts.partitions = counted_before
         for topic in response.responses:
             size = 0
             for data in topic.partitions:
@@ -182,20 +279,17 @@ class MeasuredFetch(MeasuredResponse):
                     size += len(data.records)
                 elif data.error_code:
                     counts.errors[data.error_code] += 1
+                    if data.error_code in _UNCOUNTED:
+                        counts.partitions = max(counted_before, counts.partitions - 1)
             if size and is_follower:
                 self.meter.bytes_to_followers += size
-            elif size:
+            elif size and not is_node:
                 self.meter.fetched_bytes[topic.topic or topic.topic_id] += size
 
 
-def _sampled(begin: BeginFast, counts: ApiCounts) -> BeginFast:
-    """Wrap `begin`, the fast path of an API, so that it counts all requests and measures the time of some.
-
-    Hot path: the wrapper is called for almost every produce request. Usually it only decrements `until_sample`, the
-    number of requests until the next timed one. The requests are added to `counts` at that timed request."""
-    # `until_sample` counts down from `period`. Their difference is the number of requests not yet added to `counts`.
-    period = until_sample = 1
-    last_version = 0
+def _sampled(begin: Callable[..., Any], counts: ApiCounts) -> BeginFast:
+    """Wrap the fast path of Produce, so that it counts all requests and measures the time of some. Hot path."""
+    of_version, until_sample = counts.of_version, 0
 
     def begin_measured(
         services: Any,
@@ -207,31 +301,19 @@ def _sampled(begin: BeginFast, counts: ApiCounts) -> BeginFast:
         position: int,
         end: int,
     ) -> StartedRequest | None:
-        nonlocal period, until_sample, last_version
-        until_sample -= 1
-        if until_sample:
-            pending = begin(services, connection, encode, correlation_id, version, data, position, end)
-            if pending is None:
-                # The fast path has declined the request, so `MeasuredResponse` will count it.
-                until_sample += 1
-            return pending
-        began = perf_counter()
-        pending = begin(services, connection, encode, correlation_id, version, data, position, end)
+        nonlocal until_sample
+        began = 0.0 if until_sample else perf_counter()
+        pending: FastProduce | None = begin(services, connection, encode, correlation_id, version, data, position, end)
         if pending is None:
-            until_sample = 1
-            return None
-        counts.of_version[version] += period
-        period = until_sample = FAST_REQUESTS_PER_SAMPLE
-        last_version = version
-        pending.connection = _TimedConnection(pending.connection, counts.times, began)
+            return None  # the general path will count it
+        of_version[version] += 1
+        counts.partitions += pending.partition_count
+        if not until_sample:
+            until_sample = FAST_REQUESTS_PER_SAMPLE
+            pending.connection = _TimedConnection(pending.connection, counts.times, began)
+        until_sample -= 1
         return pending
 
-    def settle() -> None:
-        nonlocal period
-        counts.of_version[last_version] += period - until_sample
-        period = until_sample
-
-    counts.settle = settle
     return begin_measured
 
 

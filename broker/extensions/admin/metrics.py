@@ -41,6 +41,20 @@ T = TypeVar("T")
 PART_CHARACTERS = 64 * 1024
 LINES_PER_STEP = 20
 
+# The errors that Kafka counts as failed requests. It leaves out the expected ones, such as that of a moved leader.
+_FAILURES = {
+    "Produce": (
+        ErrorCode.UNKNOWN_SERVER_ERROR,
+        ErrorCode.NOT_ENOUGH_REPLICAS,
+        ErrorCode.INVALID_RECORD,
+        ErrorCode.INVALID_TIMESTAMP,
+        ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+        ErrorCode.UNKNOWN_PRODUCER_ID,
+        ErrorCode.INVALID_PRODUCER_EPOCH,
+    ),
+    "Fetch": (ErrorCode.UNKNOWN_SERVER_ERROR, ErrorCode.CORRUPT_MESSAGE),
+}
+
 
 @dataclass(frozen=True, slots=True)
 class _Topics:
@@ -69,8 +83,6 @@ class MetricsPage:
         """The page. `has_partitions`: with the metrics of each partition."""
         services, tiering, run = self._services, self._sources.tiering, self._slices.run
         image = services.metadata.image
-        for counts in self._sources.meter.counts:
-            counts.settle()
         appended = await run(self._sources.appended.total())
         timeout_max_ms = services.config.transaction_max_timeout_ms
         replicas = await run(survey_replicas(tuple(services.partitions), services.clock.now_ms(), timeout_max_ms))
@@ -100,8 +112,12 @@ class MetricsPage:
         # In a thread, because it takes milliseconds to count thousands of open files.
         yield await asyncio.to_thread(lambda: "".join(process_families(self._services.config.data_directory)).encode())
 
+    def _by_request(self) -> dict[str, ApiCounts]:
+        found = {counts.name: counts for counts in self._sources.meter.counts}
+        return {**found, "Fetch": found["FetchConsumer"].joined(found["FetchFollower"], "Fetch")}
+
     def _requests(self) -> Iterator[str]:
-        called = [counts for counts in self._sources.meter.counts if any(counts.of_version)]
+        called = [counts for counts in self._by_request().values() if any(counts.of_version)]
         metrics = "kafka_network_requestmetrics_"
         yield from family(
             f"{metrics}requests_total",
@@ -115,11 +131,11 @@ class MetricsPage:
         )
         yield from family(
             f"{metrics}errors_total",
-            "Errors by API and error code. Produce and Fetch have one for each partition.",
+            "Errors by API and error code, also those of topics and partitions. Unlike in Kafka, NONE is left out.",
             (
                 (labels(request=counts.name, error=ErrorCode(code).name), count)
                 for counts in called
-                for code, count in self._errors(counts).items()
+                for code, count in self._errors(counts).copy().items()
             ),
         )
         yield from summary(
@@ -134,7 +150,7 @@ class MetricsPage:
     def _traffic(self, appended: Appended, image: MetadataImage) -> Iterator[str]:
         meter = self._sources.meter
         fetched = _by_name(meter.fetched_bytes, image)
-        by_request = {counts.name: counts for counts in meter.counts}
+        by_request = self._by_request()
         topics = "kafka_server_brokertopicmetrics_"
         yield from family(f"{topics}messagesin_total", "Records written by producers.", _by_topic(appended.records))
         yield from family(f"{topics}bytesin_total", "Bytes written by producers.", _by_topic(appended.bytes))
@@ -143,15 +159,15 @@ class MetricsPage:
             f"{topics}replicationbytesin_total", "Bytes copied from other nodes.", appended.bytes_as_follower
         )
         yield from single(f"{topics}replicationbytesout_total", "Bytes copied by followers.", meter.bytes_to_followers)
-        for name, request in (("produce", "Produce"), ("fetch", "FetchConsumer")):
+        for name, request in (("produce", "Produce"), ("fetch", "Fetch")):
             counts = by_request[request]
             yield from single(
-                f"{topics}total{name}requests_total", f"{request} requests of clients.", sum(counts.of_version)
+                f"{topics}total{name}requests_total", f"{request} requests, once for each partition.", counts.partitions
             )
             yield from single(
                 f"{topics}failed{name}requests_total",
-                f"Partitions for which a {request} request got an error.",
-                sum(self._errors(counts).values()),
+                f"Partitions for which a {request} request failed unexpectedly. A moved leader does not count.",
+                sum([self._errors(counts)[code] for code in _FAILURES[request]]),
             )
 
     def _controller(self, image: MetadataImage, topics: _Topics) -> Iterator[str]:

@@ -26,7 +26,7 @@ _OF_LEADER: tuple[tuple[str, str, Callable[[Partition, LeaderRole], int]], ...] 
     (
         "kafka_cluster_partition_underreplicated",
         "1 if a replica is out of sync.",
-        lambda partition, role: int(len(role.isr) < len(role.replicas)),
+        lambda partition, role: int(role.is_under_replicated),
     ),
     (
         "kafka_cluster_partition_underminisr",
@@ -77,7 +77,7 @@ def survey_replicas(partitions: Sequence[Partition], now_ms: int, transaction_ti
         role = partition.leading
         if role is not None:
             found.led += 1
-            found.under_replicated += len(role.isr) < len(role.replicas)
+            found.under_replicated += role.is_under_replicated
             found.under_min_isr += role.under_min_isr
             late = partition.log.producer_states.late_transaction(now_ms, transaction_timeout_max_ms)
             found.with_late_transactions += late is not None

@@ -47,7 +47,7 @@ class UnreadTimes:
         times, elsewhere = await self._slices.run(self._here(groups, ends))
         batches_left, bytes_left = BATCHES_MAX, BYTES_MAX
         for leader, positions in elsewhere.items():
-            # Use a client id like that of a follower, so that the leader does not count these bytes as consumed.
+            # A leader of 0.7.0 counts these bytes as consumed unless the client id is like that of a follower.
             peer = self._connect(leader, f"broker-{self._services.node_id}-fetcher-metrics")
             try:
                 for position in positions:

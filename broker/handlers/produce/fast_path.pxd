@@ -13,6 +13,7 @@ cdef class FastProduce(PendingProduce):
     # `connection` has no C type, because the meter replaces it with a wrapper.
     cdef public object connection, deferred, frame
     cdef object correlation_id, encode, encoded
+    cdef readonly Py_ssize_t partition_count
     cdef dict corrections
     cdef int64_t request_bytes, throttle_ms
 

@@ -113,9 +113,9 @@ def test_single_replica_accepts_writes_while_another_one_is_added() -> None:
             0, (NODE_ID, FOLLOWER), (NODE_ID,), NODE_ID, 1, partition_epoch=1, adding_replicas=(FOLLOWER,)
         )
         role.adopt(moving, 0)
-        assert not role.under_min_isr
+        assert not role.under_min_isr and not role.is_under_replicated
         role.adopt(PartitionImage(0, (NODE_ID, FOLLOWER), (NODE_ID,), NODE_ID, 1, partition_epoch=2), 0)
-        assert role.under_min_isr
+        assert role.under_min_isr and role.is_under_replicated
 
 
 def test_single_replica_accepts_writes_when_one_of_two_added_replicas_falls_behind() -> None:

@@ -76,6 +76,21 @@ def test_records_bytes_and_requests_are_counted_once_in_the_cluster(cluster: mil
     assert total(cluster, "kafka_controller_kafkacontroller_activecontrollercount") == 1
 
 
+def test_bytes_out_are_those_of_consumers_whatever_their_name(cluster):
+    cluster.create_topic("pages", partitions=3, replication_factor=1)
+    cluster.produce("pages", [(b"key %d" % number, b"value") for number in range(30)])
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "p", "client.id": "broker-2-fetcher-0"})
+    starts = [TopicPartition("pages", index, 0) for index in range(3)]
+    consumer.commit(offsets=starts, asynchronous=False)
+    written = total(cluster, 'kafka_server_brokertopicmetrics_bytesin_total{topic="pages"}')  # also fetches for the lag
+
+    consumer.assign(starts)
+    assert len(consumer.consume(30, DEADLINE_S)) == 30
+    consumer.close()
+
+    assert total(cluster, 'kafka_server_brokertopicmetrics_bytesout_total{topic="pages"}') == written
+
+
 def test_lag_includes_partitions_that_other_nodes_lead(cluster: millstream.Cluster) -> None:
     cluster.create_topic("visits", partitions=3)
     cluster.produce("visits", [(b"key %d" % number, b"value") for number in range(30)])  # some in each partition

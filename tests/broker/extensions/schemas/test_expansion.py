@@ -1,4 +1,4 @@
-"""Small schemas from which far longer texts would be built are refused if the memory is small. Ordinary ones are not."""
+"""Small schemas from which far longer texts would be built are refused on a small node. Ordinary ones are not."""
 
 from __future__ import annotations
 
@@ -64,12 +64,14 @@ def test_schema_that_expands_is_refused_with_the_reason(name):
     assert refused.value.code == 42201
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "limit_bytes"), [("namespace", None), ("aliases", 2**29), ("ids", 2**29)])
 def test_schema_that_expands_is_accepted_with_more_memory(name, limit_bytes):
     limits.memory = MemoryShares(limit_bytes)
     assert register(Registry(), *EXPANDING[name])["id"] == 1
 
 
+@pytest.mark.slow
 def test_long_canonical_text_is_accepted_with_more_memory():
     limits.memory = MemoryShares(2**30)
     assert len(parse_protobuf(EXPANDING["shared options"][1], {}, normalize=True).text) > 9_000_000
