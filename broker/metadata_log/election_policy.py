@@ -68,6 +68,7 @@ class ElectionPolicy:
         self._attempts = 0
         self._timer: asyncio.TimerHandle | None = None
         self._waits_until_s = self._loop.time() + WAIT_S
+        self._paused_until_s = 0.0
         self._found_cluster = ""
         self._has_warned = False
 
@@ -85,8 +86,15 @@ class ElectionPolicy:
             logger.warning("taking over the metadata log: node %d reaches this node, but not node %d", voter, leader)
             self._node.take_over()
 
+    def pause(self, duration_s: float) -> None:
+        """Start no election for this long, or until a leader is known. This node still votes."""
+        if self._node.leader == NO_NODE:
+            self._paused_until_s = self._loop.time() + duration_s
+
     def are_allowed(self) -> bool:
         """Whether this node may start elections."""
+        if self._loop.time() < self._paused_until_s:
+            return False
         return self._storage.last_index() > 0 or (self._may_begin_cluster and self._may_begin_now())
 
     def schedule(self) -> None:
@@ -96,7 +104,7 @@ class ElectionPolicy:
             self._timer = self._loop.call_later(self._random.uniform(DELAY_S_MIN, within_s), self._attempt)
 
     def leader_elected(self) -> None:
-        self._attempts = 0
+        self._attempts, self._paused_until_s = 0, 0.0
         self.stop()
 
     def stop(self) -> None:

@@ -165,6 +165,9 @@ class RaftQuorum:
     def status(self) -> Status:
         return self._node.status()
 
+    def pause_elections(self, duration_s: float) -> None:
+        self._elections.pause(duration_s)
+
     async def leader_changed(self) -> None:
         await self.watch.changed()
 
