@@ -142,7 +142,14 @@ def alter_configs(
         resources=[AlterConfigsResource(resource_type=kind, resource_name=name, configs=alterations.entries())],
         validate_only=validate_only,
     )
-    response = client.retry(lambda: _broker_for(client, kind, name).send(request, IncrementalAlterConfigsResponse))
+
+    def send() -> IncrementalAlterConfigsResponse:
+        # Any broker forwards the change for one that is down, or refuses it.
+        is_absent = kind == ResourceType.BROKER and name.isdecimal() and int(name) not in client.brokers()
+        connection = client.any() if is_absent else _broker_for(client, kind, name)
+        return connection.send(request, IncrementalAlterConfigsResponse)
+
+    response = client.retry(send)
     result = response.responses[0]
     check(result.error_code, result.error_message, about=about(kind, name))
 

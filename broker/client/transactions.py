@@ -138,10 +138,10 @@ def hanging_transactions(
     """Those of the open transactions that no coordinator will end.
 
     A transaction hangs if its producer has written nothing for `max_timeout_ms`, and its coordinator does not list this
-    partition in a transaction of the producer.
+    partition in a transaction of the producer. With 0, timestamps do not count: they may lie in the future.
     """
     oldest_ms = time.time() * 1000 - max_timeout_ms
-    late = [one for one in still_open if one.producer.last_timestamp <= oldest_ms]
+    late = [one for one in still_open if not max_timeout_ms or one.producer.last_timestamp <= oldest_ms]
     if not late:
         return []
     coordinated: set[tuple[int, str, int]] = set()

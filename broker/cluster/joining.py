@@ -68,6 +68,8 @@ class QuorumMembership(Protocol):
         """Whether the node started without a metadata log."""
         ...
 
+    def pause_elections(self, duration_s: float) -> None: ...
+
     async def leader_changed(self) -> None: ...
 
     async def members_changed(self) -> None:
@@ -258,6 +260,9 @@ class QuorumJoiner:
             if request.fetches and answer.leader_id >= 0:
                 self._fetch_from(answer.leader_id, address)
             return ""
+        if answer.error_code == ErrorCode.DUPLICATE_BROKER_REGISTRATION:
+            # Followers would take its pre-votes for those of a voter that is cut off, and keep replacing the leader.
+            self._quorum.pause_elections(2 * LEADER_WAIT_S)
         problem = "{}:{}: {}".format(*address, answer.error_message or ErrorCode(answer.error_code).name)
         if answer.error_code not in _RETRIABLE and problem != self._refusal:
             self._refusal = problem

@@ -4,7 +4,8 @@ Those nodes obey a dynamic default. So this node asks them for their static valu
 differ, it sets the highest as the default, marked as automatic. It removes that default when it is no longer needed.
 
 Several nodes may do this at once. They raise the default only if they know all unfenced brokers, so that none gets less
-than it asks for. They lower or remove it only if they know all nodes. They leave a default of an operator alone.
+than it asks for. They lower or remove it if they know all nodes, or all running ones after an operator has changed the
+value on a node. They leave a default of an operator alone.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from millstream.broker.metadata import (
     asked_min_isr,
     automatic_min_isr,
     operators_defaults,
+    settings_by_node,
     settings_of,
 )
 from millstream.broker.metadata_log import RaftQuorum
@@ -84,6 +86,22 @@ class OlderNodes:
         self._answers: dict[_Run, int] = {}
         # For nodes that have not answered: when to ask again, and the last pause.
         self._retries: dict[_Run, tuple[float, float]] = {}
+        # The last answer of each older node, in any of its runs, and the last value to which one of them has changed.
+        self._last_values: dict[int, int] = {}
+        self._changed_to = 0
+
+    def take_change(self) -> int:
+        """The new value of an older node that has come back with another one since the last call, or 0."""
+        if not self._answers and not self._last_values:
+            return 0
+        image, former = self._publisher.image, self._last_values
+        older = {run.node_id for run in self._older(image)}
+        values = former | {run.node_id: value for run, value in self._answers.items()}
+        values |= {node_id: each.min_isr for node_id, each in settings_by_node(image).items() if node_id not in older}
+        self._last_values = {node_id: value for node_id, value in values.items() if node_id in older}
+        changed_to = max((values[node_id] for node_id in former if values[node_id] != former[node_id]), default=0)
+        self._changed_to = changed_to or self._changed_to
+        return changed_to
 
     def minimums(self) -> dict[tuple[int, int], int]:
         """The static values of the nodes that have answered, by node id and broker epoch."""
@@ -128,20 +146,35 @@ class OlderNodes:
             return not image.brokers[node_id].fenced
         return not self._controller_publishes() or (self._quorum.is_leader and self._is_connected(node_id))
 
+    def _is_absent(self, image: MetadataImage, run: _Run) -> bool:
+        """False if this node cannot know it."""
+        if run.node_id in image.brokers:
+            return image.brokers[run.node_id].fenced
+        if self._controller_publishes():
+            return self._quorum.is_leader and not self._is_connected(run.node_id)
+        return run in self._retries and run not in self._answers and run.node_id != self._quorum.leader_id
+
+    def _was_changed_below(self, image: MetadataImage, minimum: int) -> bool:
+        changes = [each.changes[MIN_ISR] for each in settings_by_node(image).values() if MIN_ISR in each.changes]
+        return 0 < self._changed_to < minimum or any(int(value or 1) < minimum for value in changes)
+
     def _wanted(self) -> int:
         """The automatic default that the cluster should have. 0 for none."""
         image = self._publisher.image
         present, older = automatic_min_isr(image), self._older(image)
-        unknown = {run.node_id for run in older if run not in self._answers}
+        absent = {run.node_id for run in older if self._is_absent(image, run)}
+        unknown = absent | {run.node_id for run in older if run not in self._answers}
         unfenced = {node_id for node_id, each in image.brokers.items() if not each.fenced}
         if MIN_ISR in operators_defaults(image) or not unfenced or unknown & unfenced:
             return present
         static = {node_id: each.min_isr for node_id in self._nodes(image) if (each := settings_of(image, node_id))}
-        static |= {run.node_id: self._answers[run] for run in older if run in self._answers}
+        static |= {run.node_id: self._answers[run] for run in older if run.node_id not in unknown}
         static[self._static.node_id] = self._static.min_insync_replicas
         asked = {asked_min_isr(image, node_id, value) for node_id, value in static.items()}
         has_answers = len(unknown) < len(older)
         wanted = max(asked) if has_answers and len(asked) > 1 else 0
+        if unknown == absent and max(asked) < present and self._was_changed_below(image, present):
+            return wanted
         return max(present, *asked) if unknown and present else wanted
 
     async def _ask(self, run: _Run) -> None:

@@ -154,8 +154,7 @@ class BrokerManager:
             awaits_leaders=self._failures.restarts(node_id),
             offset=self._proposals.next_offset,
         )
-        absent = [other for other, each in image.brokers.items() if each.fenced or not self.health.is_alive(other)]
-        records[1:1] = decide_settings(image, node_id, registration.settings, absent=absent)
+        records[1:1] = decide_settings(image, node_id, registration.settings)
         committed = self._changes.propose(records)
         self.health.fenced(node_id)
         await shared(committed)

@@ -1,39 +1,71 @@
-"""Rules for publishing the static settings of nodes (`metadata/node_settings.py`). Pure: they return records."""
+"""Rules for publishing the static settings of nodes (`metadata/node_settings.py`). Pure: they return records.
+
+An operator cannot change the file of a node that is gone. So an absent node counts as if it had received the changes
+that were made on other nodes, before or after it left. Without such a change, its values stay. When it returns, it
+publishes its own values again.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
-from millstream.broker.config import MIN_ISR
+from millstream.broker.config import MIN_ISR, SCOPES, Scope
 from millstream.broker.metadata import (
     ConfigRecord,
     MetadataImage,
     PublishedSettings,
+    SettingsHistory,
     settings_by_node,
     settings_of,
     settings_record,
 )
 
 
-def decide_settings(
-    image: MetadataImage, node_id: int, settings: PublishedSettings | None, *, absent: Collection[int] = ()
-) -> list[ConfigRecord]:
-    """Publish the settings of a node, if they have changed. None stands for a release that does not send them.
-
-    An operator may lower min.insync.replicas on the remaining brokers because others are gone. So the `absent` brokers
-    that had the same value follow. They publish their own again with their next heartbeat."""
-    former = settings_of(image, node_id)
-    if settings == former:
+def decide_settings(image: MetadataImage, node_id: int, settings: PublishedSettings | None) -> list[ConfigRecord]:
+    """Publish the settings of a node, if they have changed. None stands for a release that does not send them."""
+    if settings == settings_of(image, node_id):
         return []
-    records = [settings_record(node_id, settings)]
-    if settings is not None and former is not None and settings.min_isr < former.min_isr:
-        records += [
-            settings_record(other, replace(each, values={**each.values, MIN_ISR: str(settings.min_isr)}))
-            for other, each in settings_by_node(image).items()
-            if other != node_id and other in absent and each.min_isr == former.min_isr
-        ]
+    nodes = settings_by_node(image)
+    former = nodes.pop(node_id, None)
+    if settings is None or former is None:
+        return [settings_record(node_id, settings)]
+    changes = {
+        name: settings.values.get(name)
+        for name in sorted({*settings.values, *former.configured})
+        if settings.values.get(name) != former.configured.get(name)
+        if SCOPES.get(name, Scope.BROKER) is not Scope.BROKER and settings.uses(name)
+    }
+    own = SettingsHistory(settings.is_broker, settings.is_controller, settings.values, former.changes | changes)
+    return [settings_record(node_id, own), *decide_changes(nodes, changes)]
+
+
+def decide_changes(nodes: Mapping[int, SettingsHistory], changes: Mapping[str, str | None]) -> list[ConfigRecord]:
+    """Note for each of `nodes` what an operator has changed on another one."""
+    return [
+        settings_record(node_id, replace(each, changes={**each.changes, **changes}))
+        for node_id, each in nodes.items()
+        if not changes.items() <= each.changes.items()
+    ]
+
+
+def decide_absent_nodes(image: MetadataImage, absent: Collection[int]) -> list[ConfigRecord]:
+    """Apply the changes of other nodes to the absent ones. Controllers alone do not speak for the brokers."""
+    running = [each for each in image.brokers if each not in absent]
+    if not absent or not running:
+        return []
+    # A dynamic value on every running broker is such a change, too.
+    dynamic = [int(image.broker_configs(each).get(MIN_ISR, 0)) for each in running]
+    records = []
+    for node_id, each in settings_by_node(image).items():
+        if node_id not in absent:
+            continue
+        values = {name: value for name, value in (each.configured | each.changes).items() if value is not None}
+        if all(dynamic) and max(dynamic) < int(values.get(MIN_ISR, 1)):
+            values[MIN_ISR] = str(max(dynamic))
+        if values != each.values:
+            records.append(settings_record(node_id, replace(each, values=values, own_values=each.configured)))
     return records
 
 

@@ -13,17 +13,21 @@ from typing import NamedTuple
 
 import msgspec
 
+from millstream.broker.config import MIN_ISR
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.health.findings import NAMED_MAX, NO_NODE, Finding, Kind, Severity
 from millstream.broker.health.quorum import QuorumState
 from millstream.broker.health.settings import settings_findings
 from millstream.broker.metadata import (
     NO_LEADER,
+    OF_TOPIC,
     RESOURCE_GROUP,
     AwaitedReplica,
     MetadataImage,
+    MinIsrSource,
     PartitionImage,
     awaited_replicas,
+    min_isr_source,
     name_some,
     some_partitions,
 )
@@ -54,12 +58,14 @@ class _Group:
     names: list[str] = field(default_factory=list)
     count: int = 0
     lacking: set[int] = field(default_factory=set)
+    # Below min.insync.replicas: on how many machines their in-sync replicas are.
+    in_sync: set[int] = field(default_factory=set)
 
 
 class _Problem(NamedTuple):
     """What is wrong with a partition. Partitions with the same problem are one finding.
 
-    All fields but `kind` are for partitions without a leader:
+    `min_isr` and its `source` are for partitions below it. The other fields are for partitions without a leader:
     - `awaited`: the replicas that the partition waits for, because one of them can become its leader.
     - `has_others`: another replica is running, but may lack records. An unclean election could choose it.
     - `stopped_others`: the nodes of the replicas that may lack records, if none of them is running.
@@ -70,21 +76,8 @@ class _Problem(NamedTuple):
     has_others: bool = False
     stopped_others: tuple[int, ...] = ()
     damaged: tuple[int, ...] = ()
-
-
-# By kind of finding: (severity, problem, advice), for partitions that have a leader.
-_OF_PARTITIONS_WITH_LEADER = {
-    Kind.PARTITIONS_UNDER_MIN_ISR: (
-        Severity.CRITICAL,
-        "Below min.insync.replicas, so that writes with acks=all fail",
-        "Bring the missing nodes back.",
-    ),
-    Kind.PARTITIONS_UNDER_REPLICATED: (
-        Severity.WARNING,
-        "Not fully replicated",
-        "Wait if a node has just started. Otherwise bring the missing nodes back.",
-    ),
-}
+    min_isr: int = 0
+    source: MinIsrSource | None = None
 
 
 def cluster_findings(image: MetadataImage, quorum: QuorumState | None, rules: PartitionRules) -> Steps[list[Finding]]:
@@ -93,17 +86,22 @@ def cluster_findings(image: MetadataImage, quorum: QuorumState | None, rules: Pa
     assigned: set[int] = set()
     unreadable = frozenset() if quorum is None else quorum.unreadable
     may_run = frozenset(image.brokers) if quorum is None else quorum.may_run
+    # The image of another kind of cluster has no settings.
+    of_cluster = min_isr_source(image) if image.configs else None
     for topic in image.topics_by_name.values():
+        source = OF_TOPIC if MIN_ISR in image.topic_configs(topic.name) else of_cluster
         minimum = rules.min_isr_of(topic.name)
         is_named = rules.may_name(topic.name)
         for partition in topic.partitions:
             assigned.update(partition.replicas)
             is_unreadable = (topic.topic_id, partition.partition) in unreadable
-            problem = _problem_of(image, partition, minimum, is_unreadable)
+            problem = _problem_of(image, partition, minimum, source, is_unreadable)
             if problem is not None:
                 group = found.setdefault(problem, _Group())
                 group.count += 1
                 group.lacking.update(_lacking(partition, problem))
+                if problem.min_isr:
+                    group.in_sync.add(len(image.machines_of(partition.isr)))
                 if is_named:
                     group.names.append(f"{topic.name}-{partition.partition}")
             yield
@@ -167,7 +165,9 @@ def _resume(group: str) -> str:
     return shlex.join(["millstream", "groups", "resume", *(["--"] if group.startswith("-") else []), group])
 
 
-def _problem_of(image: MetadataImage, partition: PartitionImage, min_isr: int, is_unreadable: bool) -> _Problem | None:
+def _problem_of(
+    image: MetadataImage, partition: PartitionImage, min_isr: int, source: MinIsrSource | None, is_unreadable: bool
+) -> _Problem | None:
     """The worst problem of the partition. Replicas that a move adds do not have to be in sync yet."""
     if partition.leader == NO_LEADER:
         awaited = awaited_replicas(image, partition)
@@ -182,14 +182,17 @@ def _problem_of(image: MetadataImage, partition: PartitionImage, min_isr: int, i
     replicas = set(partition.replicas).difference(partition.adding_replicas)
     # As in brokers: replicas on one machine count as one, and the minimum is never above the number of machines.
     if len(image.machines_of(partition.isr)) < min(min_isr, len(image.machines_of(replicas))):
-        return _Problem(Kind.PARTITIONS_UNDER_MIN_ISR)
+        return _Problem(Kind.PARTITIONS_UNDER_MIN_ISR, min_isr=min_isr, source=source)
     return None if replicas <= set(partition.isr) else _Problem(Kind.PARTITIONS_UNDER_REPLICATED)
 
 
 def _of_partitions(problem: _Problem, group: _Group, may_run: frozenset[int]) -> Finding:
     names, count = tuple(group.names), group.count
-    if problem.kind is not Kind.PARTITIONS_OFFLINE:
-        return Finding(problem.kind, *_OF_PARTITIONS_WITH_LEADER[problem.kind], partitions=names, count=count)
+    if problem.kind is Kind.PARTITIONS_UNDER_MIN_ISR:
+        return _under_min_isr(problem, group)
+    if problem.kind is Kind.PARTITIONS_UNDER_REPLICATED:
+        advice = "Wait if a node has just started. Otherwise bring the missing nodes back."
+        return Finding(problem.kind, Severity.WARNING, "Not fully replicated", advice, partitions=names, count=count)
     if problem.damaged:
         return _unreadable(problem, names, count)
     complete = [replica for replica in problem.awaited if not replica.lost_files]
@@ -218,6 +221,25 @@ def _of_partitions(problem: _Problem, group: _Group, may_run: frozenset[int]) ->
         names,
         count,
         command,
+    )
+
+
+def _under_min_isr(problem: _Problem, group: _Group) -> Finding:
+    source, command = problem.source, ""
+    origin = f", from {source.text}" if source else ""
+    advice = f"{MIN_ISR} is {problem.min_isr}{origin}. Bring the missing nodes back."
+    if source and group.names:
+        topic = f" {group.names[0].rpartition('-')[0]}" if source is OF_TOPIC else ""
+        advice += " If that is impossible, this accepts writes with fewer copies:"
+        command = f"millstream configs alter {source.resource}{topic} --set {MIN_ISR}={min(group.in_sync)}"
+    return Finding(
+        problem.kind,
+        Severity.CRITICAL,
+        "Below min.insync.replicas, so that writes with acks=all fail",
+        advice,
+        partitions=tuple(group.names),
+        count=group.count,
+        command=command,
     )
 
 
@@ -256,7 +278,8 @@ def _unavailable(node_id: int, may_run: frozenset[int]) -> Finding:
         Kind.NODE_UNAVAILABLE,
         Severity.WARNING,
         problem,
-        "Start it. If it is gone for ever, move its partitions to other nodes, and remove it from the cluster:",
+        "Start it. If it is gone for ever, add a node if too few are left for its replicas, move these with "
+        f"`millstream partitions drain {node_id} --execute`, and remove it from the cluster:",
         node_id,
         command=f"millstream cluster unregister {node_id}",
     )
@@ -301,7 +324,8 @@ def controller_findings(quorum: QuorumState | None, *, machine_count: int) -> It
         reason = f"only {available} of {voters} are available" if available < voters else f"there are only {voters}"
         if voters == 1:
             reason = "there is only one"
-        advice = "Bring the missing ones back." if available < voters else "Add controllers until there are three:"
+        adding = "Add controllers until there are three. Start each with the controller role, then give it a vote:"
+        advice = "Bring the missing ones back." if available < voters else adding
         yield Finding(
             Kind.NO_SPARE_CONTROLLER,
             Severity.WARNING,

@@ -3,7 +3,7 @@
 Nodes send findings to each other and to the command line as JSON, in a tagged field of DescribeCluster. Kafka numbers
 its tags from 0, so Millstream uses 10000 to avoid a clash. Other brokers and clients ignore the unknown tag.
 
-    request  10000: which findings are wanted: `node` or `cluster`
+    request  10000: which findings are wanted: `node`, `cluster` or `all`
     response 10000: a list of findings
 """
 
@@ -17,8 +17,9 @@ import msgspec
 from millstream.broker.metadata import some_partitions
 
 HEALTH_TAG = 10_000
-# The scopes of a request: the findings of one node, or those of the whole cluster.
-NODE, CLUSTER = b"node", b"cluster"
+# The scopes of a request: the findings of one node, or those of the whole cluster. Only ALL includes the ADVISORY ones,
+# because the command of 0.6.0 asks for CLUSTER and fails with any finding. Earlier nodes read ALL as CLUSTER.
+NODE, CLUSTER, ALL = b"node", b"cluster", b"all"
 NO_NODE = -1
 # The most partitions that the text or the command of a finding lists by name.
 NAMED_MAX = 5
@@ -66,6 +67,7 @@ class Kind(StrEnum):
     CLOCK_WRONG = "clock_wrong"
     SETTINGS_DIFFER = "settings_differ"
     SETTING_WITHOUT_EFFECT = "setting_without_effect"
+    TRANSACTION_HANGS = "transaction_hangs"
     MIRROR_FAILED = "mirror_failed"
     REMOTE_UPLOADS_FAIL = "remote_uploads_fail"
     REMOTE_READS_FAIL = "remote_reads_fail"

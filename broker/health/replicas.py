@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from msgspec.structs import replace
+
 from millstream.broker.cluster import Cause, StorageFailures
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.metadata import some_partitions
@@ -93,6 +95,20 @@ def missing_segment_findings(node_id: int, base_offsets: Mapping[Partition, int]
             node_id,
             {each: f"from offset {offset}" for each, offset in base_offsets.items()},
         )
+
+
+def hanging_transaction_findings(node_id: int, first_offsets: Mapping[Partition, int]) -> Iterator[Finding]:
+    """The command asks the coordinators, because one that was only unavailable may still commit the transaction."""
+    if first_offsets:
+        finding = _finding(
+            Kind.TRANSACTION_HANGS,
+            Severity.CRITICAL,
+            f"Transactions hang on node {node_id}, so that consumers with read_committed, compaction and uploads wait",
+            "Bring missing nodes back first. Then use `millstream transactions abort` for those that this lists:",
+            node_id,
+            {each: f"from offset {offset}" for each, offset in first_offsets.items()},
+        )
+        yield replace(finding, command="millstream transactions find-hanging --max-transaction-timeout 0")
 
 
 def _finding(

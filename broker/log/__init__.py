@@ -60,7 +60,7 @@ from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_manager import LogManager
 from millstream.broker.log.producers.producer_entry import ActiveProducer
 from millstream.broker.log.producers.producer_snapshots import replay_batches
-from millstream.broker.log.producers.producer_state import LateTransaction, ProducerStates, earlier_batch_missing
+from millstream.broker.log.producers.producer_state import ProducerStates, earlier_batch_missing
 from millstream.broker.log.replica.appending import AppendResult
 from millstream.broker.log.replica.partition_log import LogState, PartitionLog
 from millstream.broker.log.replica.pending_batches import NOT_PLAIN
@@ -126,7 +126,6 @@ __all__ = [
     "EarlierRecords",
     "FullTruncation",
     "InvalidRecords",
-    "LateTransaction",
     "LeaderEpochs",
     "LogCleaner",
     "LogConfig",

@@ -5,12 +5,14 @@ metadata.version. `config/scopes.py` says which settings are published.
 
 min.insync.replicas is the highest value that any node asks for. Every node derives it from the same records, so it does
 not depend on which controller is active. For nodes that publish nothing, see `cluster/older_nodes.py`.
+For absent nodes, see `controller/node_settings.py`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
+from typing import NamedTuple
 
 import msgspec
 
@@ -18,6 +20,7 @@ from millstream.broker.config import BROKER_DEFINITIONS, MIN_ISR, SCOPES, Broker
 from millstream.broker.config.definition import render
 from millstream.broker.metadata.image import NO_CONFIGS, MetadataImage
 from millstream.broker.metadata.records import RESOURCE_BROKER, ConfigRecord
+from millstream.broker.metadata.topic_names import name_some
 from millstream.protocol.config_numbers import ConfigSource
 
 # Its keys are node ids.
@@ -60,6 +63,33 @@ class PublishedSettings(msgspec.Struct, frozen=True):
         return self.is_controller or SCOPES[name] is not Scope.CONTROLLERS
 
 
+class SettingsHistory(PublishedSettings, frozen=True, omit_defaults=True):
+    """The whole record of a node. Earlier releases ignore these fields, and use the same `values`.
+
+    `changes`: the last value that an operator gave each setting on any node, since this one joined. None removed it.
+    `own_values`: what the node has published, if the controller has put other `values` in their place."""
+
+    changes: dict[str, str | None] = {}
+    own_values: dict[str, str] | None = None
+
+    @property
+    def configured(self) -> dict[str, str]:
+        return self.values if self.own_values is None else self.own_values
+
+    def is_overruled(self, name: str) -> bool:
+        return self.values.get(name) != self.configured.get(name)
+
+
+class MinIsrSource(NamedTuple):
+    """Where a min.insync.replicas comes from. `resource` is what `millstream configs alter` takes to replace it."""
+
+    text: str
+    resource: str = "broker"
+
+
+OF_TOPIC = MinIsrSource("the topic's own setting", "topic")
+
+
 def settings_record(node_id: int, settings: PublishedSettings | None) -> ConfigRecord:
     """The record that publishes the settings of a node. None removes them."""
     text = None if settings is None else msgspec.json.encode(settings).decode()
@@ -68,18 +98,21 @@ def settings_record(node_id: int, settings: PublishedSettings | None) -> ConfigR
 
 def settings_of(image: MetadataImage, node_id: int) -> PublishedSettings | None:
     text = image.configs.get(NODE_SETTINGS, NO_CONFIGS).get(str(node_id))
-    return None if text is None else _decoded(text)
+    if text is None:
+        return None
+    stored = _decoded(text)
+    return PublishedSettings(stored.is_broker, stored.is_controller, stored.values)
 
 
-def settings_by_node(image: MetadataImage) -> dict[int, PublishedSettings]:
+def settings_by_node(image: MetadataImage) -> dict[int, SettingsHistory]:
     """Sorted by node id."""
     texts = image.configs.get(NODE_SETTINGS, NO_CONFIGS)
     return {int(key): _decoded(texts[key]) for key in sorted(texts, key=int)}
 
 
 @lru_cache(DECODED_MAX)
-def _decoded(text: str) -> PublishedSettings:
-    return msgspec.json.decode(text, type=PublishedSettings)
+def _decoded(text: str) -> SettingsHistory:
+    return msgspec.json.decode(text, type=SettingsHistory)
 
 
 def operators_defaults(image: MetadataImage) -> dict[str, str]:
@@ -111,6 +144,34 @@ def cluster_min_isr(image: MetadataImage) -> int:
     return max(1, automatic_min_isr(image), *asked)
 
 
+def min_isr_source(image: MetadataImage) -> MinIsrSource:
+    """Where `cluster_min_isr` comes from."""
+    minimum, published = cluster_min_isr(image), settings_by_node(image)
+    dynamic = {each: image.broker_configs(each).get(MIN_ISR) for each in sorted({*image.brokers, *published})}
+    for node_id, value in dynamic.items():
+        if value and int(value) == minimum:
+            return MinIsrSource(f"the dynamic setting of node {node_id}", f"broker {node_id}")
+    if MIN_ISR in operators_defaults(image):
+        return MinIsrSource("the dynamic default of all brokers")
+    asking = [node_id for node_id, each in published.items() if each.min_isr == minimum and not dynamic[node_id]]
+    if asking := [node_id for node_id in asking if not published[node_id].is_overruled(MIN_ISR)]:
+        return MinIsrSource(f"the configuration of {name_nodes(asking)}")
+    if automatic_min_isr(image):
+        older = sorted(image.brokers.keys() - published.keys())
+        nodes = name_nodes(older) if older else "a controller"
+        return MinIsrSource(f"the dynamic default {AUTOMATIC}{minimum}, which stands for {nodes} of an earlier release")
+    return MinIsrSource("the configuration of the brokers")
+
+
+def name_nodes(node_ids: Sequence[int]) -> str:
+    return f"node{'s' if len(node_ids) > 1 else ''} {name_some([str(each) for each in node_ids])}"
+
+
+def providing_node(nodes: Mapping[int, PublishedSettings], name: str) -> int:
+    """Whose value of a setting of the cluster counts on nodes that do not set it. One of `nodes` must set it."""
+    return max((each for each in nodes if name in nodes[each].values), key=lambda each: nodes[each].is_controller)
+
+
 def update_config(config: DynamicConfig, image: MetadataImage) -> BrokerConfig:
     """Apply the dynamic settings of a node, and what it takes from other nodes. Returns its new settings."""
     static, node_id = config.static, config.static.node_id
@@ -134,8 +195,7 @@ def _inherited(static: BrokerConfig, others: Mapping[int, PublishedSettings]) ->
     names = {name for each in others.values() for name in each.values if name in SCOPES}
     for name in sorted(names - own.values.keys() - {MIN_ISR}):
         if SCOPES[name] is Scope.CLUSTER:
-            setting = [each for each in others.values() if name in each.values]
-            inherited[name] = max(setting, key=lambda each: each.is_controller).values[name]
+            inherited[name] = others[providing_node(others, name)].values[name]
         elif SCOPES[name] in (Scope.BROKERS, Scope.CONTROLLERS) and not own.uses(name):
             values = {each.values.get(name) for each in others.values() if each.uses(name)}
             if len(values) == 1 and (value := values.pop()) is not None:

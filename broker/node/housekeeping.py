@@ -56,7 +56,6 @@ DESCRIPTORS_CHECK_S = 1.0
 # How often the node checks for deleted files that are due for removal. It does not follow the broker's delay for
 # deleting files, because a topic can set a shorter `file.delete.delay.ms`.
 REMOVAL_CHECK_S = 1.0
-LATE_TRANSACTIONS_CHECK_S = 300.0
 # The shortest pause between compaction runs, so that log.cleaner.backoff.ms=0 does not keep the event loop busy.
 COMPACTION_PERIOD_S_MIN = 0.1
 # How long a test that applies retention waits for followers. It may have paused one.
@@ -101,7 +100,7 @@ class Housekeeping:
         self._remote_end_offset = remote_end_offset
         self._cleaner = LogCleaner(logs, memory_bytes=lambda: memory_share(config().log_cleaner_dedupe_buffer_size))
         self._descriptors = DescriptorWatch()
-        self._late_transactions = LateTransactionWatch(config=config, clock=clock, partitions=partitions)
+        self.late_transactions = LateTransactionWatch(config=config, clock=clock, partitions=partitions)
         self._checkpoint_due_ms = 0
         self._journal_bytes_kept = 0
         self._failures = failures
@@ -126,7 +125,7 @@ class Housekeeping:
         background.every(config.log_retention_check_interval_ms / 1000, "retention", self.apply_retention)
         if config.log_cleaner_enable:
             background.every(self._compaction_period_s, "compaction", self._compact)
-        background.every(LATE_TRANSACTIONS_CHECK_S, "late transactions", self._late_transactions.check)
+        background.every(self.late_transactions.period_s, "late transactions", self.late_transactions.check)
         background.every(OFFLINE_RETRY_S, "offline partitions", self._open_offline)
         background.every(DESCRIPTORS_CHECK_S, "descriptors", self._check_descriptors)
         background.every(REMOVAL_CHECK_S, "removal", self._reclaim_space)

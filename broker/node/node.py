@@ -396,6 +396,7 @@ class Node:
                 *self._internal_replicas.findings(),
                 *failure_findings(self._partitions, self._state.failures),
                 *self._file_watch.findings(),
+                *self._housekeeping.late_transactions.findings(),
                 *self._housekeeping.journal_findings(),
             ],
         )

@@ -11,12 +11,18 @@ import logging
 from contextlib import suppress
 
 from millstream.broker.cluster import ControllerChannel, OlderNodes, write_settings
+from millstream.broker.config import MIN_ISR
 from millstream.broker.controller import Controller
-from millstream.broker.controller.node_settings import decide_departed_nodes, decide_settings
+from millstream.broker.controller.node_settings import (
+    decide_absent_nodes,
+    decide_changes,
+    decide_departed_nodes,
+    decide_settings,
+)
 from millstream.broker.event_loop.background import Drainer
 from millstream.broker.health.findings import Finding
 from millstream.broker.health.settings import settings_findings
-from millstream.broker.metadata import NODE_SETTINGS, PublishedSettings, settings_of
+from millstream.broker.metadata import NODE_SETTINGS, ConfigRecord, PublishedSettings, settings_by_node, settings_of
 from millstream.broker.metadata_log import RaftQuorum
 from millstream.broker.node.core import NodeCore
 from millstream.protocol.errors import KafkaError
@@ -43,6 +49,8 @@ class SharedSettings:
         self._older = older
         self._sending = Drainer("publish-settings", self._send, loop=core.loop)
         self._aligning = Drainer("older-nodes", self._align, loop=core.loop)
+        # On the active controller: for how long each silent node has not answered.
+        self._silent_ms: dict[int, int] = {}
         self._checked: object = None
         self._logged: list[Finding] = []
         quorum.watch.on_active(lambda is_active: self._publish())
@@ -59,6 +67,7 @@ class SharedSettings:
 
     def _tick(self) -> None:
         self._publish()
+        self._follow_changes()
         self._log_conflicts()
         if self._quorum.leader_id is None:
             return
@@ -83,6 +92,31 @@ class SharedSettings:
         records = decide_departed_nodes(image, self._quorum.configuration.voters)
         if self._is_separate_voter:
             records += decide_settings(image, self._node_id, self._own)
+        self._submit(records)
+
+    def _follow_changes(self) -> None:
+        """Let the values of absent nodes follow the changes on other nodes."""
+        controller, changed_to = self._controller, self._older.take_change()
+        if not controller.is_active:
+            self._silent_ms.clear()
+            return
+        if changed_to:
+            self._submit(decide_changes(settings_by_node(controller.image), {MIN_ISR: str(changed_to)}))
+        image, peers = controller.image, self._quorum.status().peers
+        self._silent_ms = {
+            node_id: self._silent_ms.get(node_id, 0) + self._core.ticker.period_ms
+            for node_id in {*image.brokers, *self._quorum.configuration.voters}
+            if node_id not in peers or not peers[node_id].is_active
+        }
+        session_ms = self._core.dynamic_config.static.broker_session_timeout_ms
+        absent = [
+            node_id
+            for node_id, silent_ms in self._silent_ms.items()
+            if (image.brokers[node_id].fenced if node_id in image.brokers else silent_ms >= session_ms)
+        ]
+        self._submit(decide_absent_nodes(image, absent))
+
+    def _submit(self, records: list[ConfigRecord]) -> None:
         if records:
             with suppress(KafkaError):  # the next tick tries again
                 self._controller.proposals.submit(records)

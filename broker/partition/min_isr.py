@@ -9,7 +9,6 @@ fail together.
 from __future__ import annotations
 
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.produce import ACKS_ALL
 
 
 def is_under_min_isr(min_insync_replicas: int, *, in_sync_machines: int, assigned_machines: int) -> bool:
@@ -19,13 +18,14 @@ def is_under_min_isr(min_insync_replicas: int, *, in_sync_machines: int, assigne
     return in_sync_machines < min(min_insync_replicas, assigned_machines)
 
 
-def check_acks_under_min_isr(acks: int, partition_name: str, *, in_sync_replicas: int, in_sync_machines: int) -> None:
-    """Raises NOT_ENOUGH_REPLICAS for acks=all. A partition that `is_under_min_isr` still accepts acks=0 and acks=1."""
-    if acks != ACKS_ALL:
-        return
+def not_enough_replicas(
+    partition_name: str, minimum: int, source: str, *, in_sync_replicas: int, in_sync_machines: int
+) -> KafkaError:
+    """The refusal of acks=all. A partition that `is_under_min_isr` still accepts acks=0 and acks=1."""
     is_shared = in_sync_machines != in_sync_replicas
     shared = f" (counted as {in_sync_machines}, because some share a machine)" if is_shared else ""
-    raise KafkaError(
+    return KafkaError(
         ErrorCode.NOT_ENOUGH_REPLICAS,
-        f"{partition_name} has {in_sync_replicas} in-sync replicas{shared}, fewer than min.insync.replicas",
+        f"{partition_name} has {in_sync_replicas} in-sync replicas{shared}, fewer than min.insync.replicas, "
+        f"which is {minimum}, from {source}",
     )

@@ -10,6 +10,7 @@ import logging
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager
 
+from millstream.broker.config import MIN_ISR
 from millstream.broker.durability import Committer, Durability
 from millstream.broker.event_loop.background import WorkerQueue
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
@@ -20,6 +21,7 @@ from millstream.broker.metadata import (
     EMPTY_IMAGE,
     METADATA_VERSION,
     NO_LEADER,
+    OF_TOPIC,
     RESOURCE_TOPIC,
     SEGMENT_ONLY_MIN_LEVEL,
     MetadataDelta,
@@ -27,6 +29,7 @@ from millstream.broker.metadata import (
     PartitionImage,
     TopicImage,
     finalized,
+    min_isr_source,
     topic_name_problem,
 )
 from millstream.broker.partition.first_batches import FirstBatches
@@ -526,6 +529,9 @@ class PartitionTable:
 
     def machine_count(self, node_ids: Collection[int]) -> int:
         return len(self._image.machines_of(node_ids))
+
+    def min_isr_source(self, topic: str) -> str:
+        return (OF_TOPIC if MIN_ISR in self._image.topic_configs(topic) else min_isr_source(self._image)).text
 
     def follower_is_ahead(self, partition: Partition) -> None:
         key = (partition.topic_id, partition.index)

@@ -41,7 +41,10 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "Start the named node with its data, or "
         "[accept the loss](../operations/disaster-recovery.md#accept-the-loss-of-records).",
     ),
-    Kind.PARTITIONS_UNDER_MIN_ISR: ("Writes with `acks=all` fail.", "Bring the missing nodes back."),
+    Kind.PARTITIONS_UNDER_MIN_ISR: (
+        "Writes with `acks=all` fail.",
+        "Bring the missing nodes back, or lower the named value.",
+    ),
     Kind.PARTITIONS_UNDER_REPLICATED: (
         "Replicas are outside the ISR. Clients are not affected yet.",
         "Wait if a node has just started. Otherwise bring the missing nodes back.",
@@ -126,6 +129,11 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     Kind.SETTING_WITHOUT_EFFECT: (
         "A node sets what the other role decides. The exit code stays 0.",
         "Move the setting.",
+    ),
+    Kind.TRANSACTION_HANGS: (
+        "A node has seen a transaction open for longer than `transaction.max.timeout.ms`. Consumers with "
+        "`read_committed` wait.",
+        "[Find](commands.md#millstream-transactions-find-hanging) and abort it.",
     ),
     Kind.MIRROR_FAILED: (
         "A mirror has stopped copying some partitions.",

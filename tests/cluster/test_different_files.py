@@ -4,7 +4,7 @@ from contextlib import ExitStack
 
 import pytest
 from support.processes.cluster_process import ClusterProcess
-from support.processes.former_version import WITHOUT_PUBLISHED_SETTINGS, former_version
+from support.processes.former_version import WITHOUT_PUBLISHED_SETTINGS, former_version, run_former
 from support.processes.raw_client import RawClient
 from support.waiting import wait_until
 
@@ -43,9 +43,11 @@ def start_in_any_role(node):
     assert node.begin().stdout.readline(), node.log_text()
 
 
-def minimums_in_use(cluster):
+def minimums_in_use(cluster, absent=None):
     found = set()
     for node_id, port in (cluster.client_ports | {3: cluster.controller_ports[3]}).items():
+        if node_id == absent:
+            continue
         resource = DescribeConfigsResource(
             resource_type=RESOURCE_BROKER, resource_name=str(node_id), configuration_keys=[MIN_ISR]
         )
@@ -68,6 +70,25 @@ def test_highest_minimum_counts_beside_older_nodes_and_can_be_lowered_after_the_
     wait_until(lambda: minimums_in_use(cluster) == {1})
 
 
+@pytest.mark.parametrize("older", [(2,), (1, 2), (1,)])
+def test_absent_broker_of_any_release_counts_until_the_others_change(start, older, capfd):
+    cluster = start((2, 3, 1), older)
+    wait_until(lambda: minimums_in_use(cluster) == {3})
+    remaining = cluster.nodes[1]
+    assert cluster.nodes[2].stop() == 0
+    run(["cluster", "health", "-b", remaining.bootstrap])
+    assert 1 in older or "+3, which stands for node 2 of an earlier release" in capfd.readouterr().out
+    assert minimums_in_use(cluster, absent=2) == {3}
+
+    remaining.kill()
+    remaining.settings[MIN_ISR] = "1"
+    start_in_any_role(remaining)
+    wait_until(lambda: minimums_in_use(cluster, absent=2) == {1})
+
+    start_in_any_role(cluster.nodes[2])
+    wait_until(lambda: minimums_in_use(cluster) == {3})
+
+
 def test_log_and_health_name_the_difference_but_a_rolling_restart_can_go_on(tmp_path, capfd):
     cluster = ClusterProcess(tmp_path, settings={MIN_ISR: "2"})
     del cluster.nodes[2].settings[MIN_ISR]
@@ -75,4 +96,6 @@ def test_log_and_health_name_the_difference_but_a_rolling_restart_can_go_on(tmp_
     with cluster:
         wait_until(lambda: text in cluster.nodes[2].log_text())
         wait_until(lambda: run(["cluster", "health", "-b", cluster.bootstrap]) == 0)
+        former = former_version(WITHOUT_PUBLISHED_SETTINGS, tmp_path / "former")
+        wait_until(lambda: run_former(former, "cluster", "health", "-b", cluster.bootstrap).returncode == 0)
     assert text in capfd.readouterr().out.partition("is healthy")[2]

@@ -79,8 +79,8 @@ def survey_replicas(partitions: Sequence[Partition], now_ms: int, transaction_ti
             found.led += 1
             found.under_replicated += role.is_under_replicated
             found.under_min_isr += role.under_min_isr
-            late = partition.log.producer_states.late_transaction(now_ms, transaction_timeout_max_ms)
-            found.with_late_transactions += late is not None
+            late = partition.log.producer_states.has_late_transaction(now_ms, transaction_timeout_max_ms)
+            found.with_late_transactions += late
         yield
     return found
 

@@ -18,7 +18,7 @@ Also finds gaps, fenced epochs and open transactions. In Kafka, `ProducerStateMa
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from itertools import chain, islice
 from operator import itemgetter
 from typing import NamedTuple
@@ -62,13 +62,6 @@ class CompletedTransaction(NamedTuple):
     first_offset: int
     last_offset: int
     aborted: bool
-
-
-class LateTransaction(NamedTuple):
-    producer_id: int
-    producer_epoch: int
-    first_offset: int
-    silent_ms: int
 
 
 class Verification:
@@ -414,18 +407,19 @@ class ProducerStates:
         """First offset of the oldest open transaction, or None. For read_committed, use `first_unstable_offset`."""
         return next(iter(self._ongoing.values()), None)
 
-    def late_transaction(self, now_ms: int, timeout_max_ms: int) -> LateTransaction | None:
-        """The oldest open transaction, if its coordinator should have ended it long ago. It may stay open forever.
+    @property
+    def ongoing(self) -> Mapping[int, int]:
+        """The first offsets of open transactions by producer id, oldest first."""
+        return self._ongoing
 
-        `timeout_max_ms` is the longest timeout of a transaction. Kafka has the same rule."""
+    def has_late_transaction(self, now_ms: int, timeout_max_ms: int) -> bool:
+        """Whether the oldest open transaction should have ended long ago, by the rule of Kafka's metric.
+
+        `timeout_max_ms` is the longest timeout of a transaction."""
         if not self._ongoing:
-            return None
-        producer_id, first_offset = next(iter(self._ongoing.items()))
-        entry = self.entries[producer_id]
-        silent_ms = now_ms - entry.last_timestamp
-        if silent_ms <= timeout_max_ms + LATE_AFTER_TIMEOUT_MS:
-            return None
-        return LateTransaction(producer_id, entry.producer_epoch, first_offset, silent_ms)
+            return False
+        silent_ms = now_ms - self.entries[next(iter(self._ongoing))].last_timestamp
+        return silent_ms > timeout_max_ms + LATE_AFTER_TIMEOUT_MS
 
     def first_unstable_offset(self, high_watermark: int) -> int | None:
         """Returns the offset where read_committed must stop, or None.

@@ -27,7 +27,7 @@ from __future__ import annotations
 
 import logging
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from enum import Enum, auto
 from functools import partial
 from typing import TypeVar
@@ -579,6 +579,12 @@ class PartitionLog:
         """Load `producer_states` without blocking, unless the log is closed meanwhile. Raises StorageError."""
         if self.producer_snapshots.states is None:
             yield from self.without_blocking(lambda: None if self.is_closed else self.producer_states)
+
+    @property
+    def known_transactions(self) -> Mapping[int, int]:
+        """The first offsets of open transactions by producer id, oldest first. Empty until the producers are loaded."""
+        states = self.producer_snapshots.states
+        return {} if states is None else states.ongoing
 
     def producers(self) -> Iterator[ActiveProducer]:
         return self.producer_states.active()

@@ -17,7 +17,7 @@ from millstream.broker.client.reassignments import running_moves
 from millstream.broker.client.releases import features_of_reachable, known_releases
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
-from millstream.broker.health.findings import ADVISORY, CLUSTER, HEALTH_TAG, Finding, Kind, findings_in, worst_first
+from millstream.broker.health.findings import ADVISORY, ALL, HEALTH_TAG, Finding, Kind, findings_in, worst_first
 from millstream.broker.health.quorum import QuorumState, quorum_state
 from millstream.broker.health.upgrade import upgrade_note
 from millstream.broker.metadata import METADATA_VERSION, BrokerRegistration, MetadataImage, PartitionImage, TopicImage
@@ -136,7 +136,7 @@ def _describe_cluster(client: Client, *, health: bool = True) -> DescribeCluster
         return None
     request = DescribeClusterRequest(include_fenced_brokers=True)
     if health:
-        request.unknown_tagged_fields = [(HEALTH_TAG, CLUSTER)]
+        request.unknown_tagged_fields = [(HEALTH_TAG, ALL)]
     return client.send_to_any(request, DescribeClusterResponse)
 
 

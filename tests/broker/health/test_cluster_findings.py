@@ -50,7 +50,8 @@ def test_nothing_is_found_while_all_replicas_are_in_sync():
 
 def test_partition_without_leader_names_the_awaited_node_and_the_command_that_accepts_the_loss():
     assert texts(image(((1, 2, 3), (2,), NO_LEADER), fenced=[2])) == [
-        "Node 2 is not available. Start it. If it is gone for ever, move its partitions to other nodes, and remove it "
+        "Node 2 is not available. Start it. If it is gone for ever, add a node if too few are left for its replicas, "
+        "move these with `millstream partitions drain 2 --execute`, and remove it "
         "from the cluster: millstream cluster unregister 2",
         "Without a leader until node 2 is back, so that clients cannot use them (1 partition): orders-0. Start node 2. "
         "If that is impossible, this elects a replica that may lack records: "

@@ -176,9 +176,12 @@ def test_transaction_is_logged_once_with_the_command_that_ends_it(caplog: pytest
                 asyncio.run(watch.check())
             return [record.getMessage() for record in caplog.records]
 
-        assert [messages_after(minutes) for minutes in (15, 1)] == [[], []]
-        [message] = messages_after(5)
-        assert "producer id 7 (epoch 3) in partition orders-0" in message
+        assert [messages_after(minutes) for minutes in (60, 10)] == [[], []]
+        assert states.has_late_transaction(clock.time_ms, 10 * MINUTE_MS)
+        assert not list(watch.findings()), "old timestamps alone are no reason"
+        [message] = messages_after(1)
+        assert [each.partitions for each in watch.findings()] == [("orders-0",)]
+        assert "producer id 7 in partition orders-0" in message
         assert "millstream transactions abort orders --partition 0 --start-offset 1" in message
         assert messages_after(5) == []
 
@@ -186,7 +189,8 @@ def test_transaction_is_logged_once_with_the_command_that_ends_it(caplog: pytest
             ControlType.ABORT, producer_id=PRODUCER_ID, producer_epoch=3, coordinator_epoch=0, timestamp_ms=NOW_MS
         )
         partition.append(marker, now_ms=NOW_MS, origin=AppendOrigin.COORDINATOR)
-        assert states.late_transaction(clock.time_ms, 0) is None
+        assert not states.has_late_transaction(clock.time_ms, 0)
+        assert not list(watch.findings())
 
 
 @pytest.mark.parametrize(("capacity_bytes", "overlaps"), [(300_000, False), (1_000_000, True)])

@@ -11,6 +11,7 @@ import io
 import os
 import shutil
 import subprocess
+import sys
 import tarfile
 from functools import cache
 from pathlib import Path
@@ -46,6 +47,12 @@ def former_version(ref: str, directory: Path) -> Path:
         directory.rmdir()
     directory.symlink_to(_extracted(ref).name)
     return directory
+
+
+def run_former(source: Path, *words: str, text: str = "") -> subprocess.CompletedProcess[str]:
+    """Run a command of the version in `source`, with `text` as its input."""
+    command = [sys.executable, "-m", "millstream", *words]
+    return subprocess.run(command, cwd=source, input=text, capture_output=True, text=True, check=False)
 
 
 @cache

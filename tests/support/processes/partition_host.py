@@ -38,6 +38,9 @@ class StandaloneHost:
     def references(self) -> Committer | None:
         return self.durability.references
 
+    def min_isr_source(self, topic: str) -> str:
+        return "the test"
+
     def machine_count(self, node_ids: Collection[int]) -> int:
         return len({self.machines.get(node_id, node_id) for node_id in node_ids})
 
