@@ -14,6 +14,7 @@ from support.mirrors import Mirrored, connected, stored_batches
 from support.mirrors.disks import exchange_disk, save_disk
 from support.processes.cluster_waits import wait_for_markers
 from support.processes.confluent import consumer, create_topic, deliver, delivery_error, producer, take
+from support.processes.health import warning_kinds
 from support.waiting import wait_until
 
 import millstream
@@ -313,9 +314,12 @@ def test_copy_fails_when_the_source_has_lost_records_until_it_is_recovered(
         [status] = mirrored.wait_for_partitions("orders", "FAILED")
         assert "has lost the 10 records from offset 10 on" in status.reason
         assert len(values(target.bootstrap)) == 20
+        wait_until(lambda: warning_kinds(target.bootstrap) == {"mirror_failed"})
+        assert "mirrors recover" in status.reason
 
         mirrored.change("recover")
         mirrored.wait_for_partitions("orders")
+        wait_until(lambda: not warning_kinds(target.bootstrap))
         [status] = mirrored.wait_until_copied("orders")
         assert [(event.kind, event.offset, event.end_offset) for event in status.events] == [("cut", 10, 20)]
         assert stored_batches(target.bootstrap, "orders") == stored_batches(source.bootstrap, "orders")

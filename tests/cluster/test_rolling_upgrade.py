@@ -15,10 +15,12 @@ from support.faults.cluster_scenario import ClusterLoad, loaded
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
-from support.processes.former_version import WITH_METADATA_PORT, former_refs, former_version, last_release
+from support.processes.former_version import WITH_METADATA_PORT, former_refs, former_version, last_release, run_former
+from support.processes.health import warning_kinds
 from support.processes.raw_client import RawClient
 from support.waiting import wait_until
 
+from millstream import __version__
 from millstream.broker.metadata import METADATA_VERSION, NEWEST_LEVEL
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import ErrorCode
@@ -125,6 +127,38 @@ def test_forgotten_node_of_the_last_release_is_named(tmp_path, capsys):
 
         wait_until(lambda: is_named_by("cluster", "health", status=0))
         assert is_named_by("features", "upgrade", status=1)
+
+
+# In this order, each with a part of its output.
+COMMANDS = {
+    "topics create orders --partitions 1 --replication-factor 2": "orders",
+    "produce orders": "",
+    "consume orders --from-beginning --max-messages 1 --group billing": "first record",
+    "topics describe orders": "orders",
+    "groups describe billing": "orders",
+    "configs alter topic orders --set retention.ms=7654321": "Changed",
+    "configs describe topic orders": "7654321",
+    "partitions move orders --replicas 3 --execute": "Moved",
+    "partitions check orders:0": "",
+    "transactions find-hanging": "no hanging",
+    "mirrors list": "",
+    "quorum describe": "",
+    "features list": METADATA_VERSION,
+    "cluster describe": __version__,
+    "cluster health": "is healthy",
+    "cluster health --json": '"healthy": true',
+}
+
+
+def test_commands_of_the_last_release_work_with_new_nodes_that_differ_in_a_setting(tmp_path):
+    cluster, former = ClusterProcess(tmp_path), former_version(last_release(), tmp_path / "former")
+    cluster.nodes[1].settings["log.retention.hours"] = "72"
+    assert __version__ not in run_former(former, "--version").stdout
+    with cluster:
+        for command, expected in COMMANDS.items():
+            wait_until(lambda: warning_kinds(cluster.bootstrap) == {"settings_differ"})
+            done = run_former(former, *command.split(), "-b", cluster.bootstrap, text="first record\n")
+            assert done.returncode == 0 and expected in done.stdout + done.stderr, done
 
 
 def controller_of(cluster: ClusterProcess) -> int:

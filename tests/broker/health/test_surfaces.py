@@ -4,13 +4,14 @@ import json
 import re
 import urllib.error
 import urllib.request
-from datetime import UTC, datetime, timedelta
 
 import pytest
-import trustme
 from confluent_kafka import Producer
 from support.faults.small_disk import mounted
+from support.network.certificates import Identity, write_key_store
 from support.processes.broker_process import BrokerProcess
+from support.processes.confluent import deliver
+from support.processes.health import warning_kinds
 from support.processes.ports import free_ports
 from support.waiting import wait_until
 
@@ -42,12 +43,10 @@ def said_by(node, capfd):
 
 
 @pytest.mark.exhaustive
-def test_expired_certificate_is_reported_from_the_start(tmp_path, capfd):
+def test_warnings_about_a_certificate_end_when_it_is_replaced(tmp_path, capfd):
     certificate = tmp_path / "node.pem"
-    now = datetime.now(UTC)
-    trustme.CA().issue_cert(
-        "127.0.0.1", common_name="kafka", not_before=now - timedelta(days=9), not_after=now - timedelta(days=1)
-    ).private_key_and_cert_chain_pem.write_to_path(str(certificate))
+    root = Identity("root", is_authority=True)
+    write_key_store(certificate, Identity("kafka", root, days=(-9, -1)))
     plain, encrypted = free_ports(2)
     settings = {
         "admin.port": "0",
@@ -61,6 +60,17 @@ def test_expired_certificate_is_reported_from_the_start(tmp_path, capfd):
         del surfaces["console"]  # with TLS, it needs a login
         assert {name: bool(expected.search(text)) for name, text in surfaces.items()} == dict.fromkeys(surfaces, True)
         assert get(node, "/health/ready")[0] == 200, "clients without TLS can use the node"
+        assert warning_kinds(node.bootstrap) == {"certificate_invalid"}
+
+        for days, kinds in (
+            ((-1, 9), {"certificate_expires"}),
+            ((-9, -1), {"certificate_expires", "certificate_refused"}),
+            ((-1, 365), set()),
+        ):
+            write_key_store(certificate, Identity("kafka", root, days=days))
+            wait_until(lambda kinds=kinds: warning_kinds(node.bootstrap) == kinds)
+        client = {"bootstrap.servers": f"127.0.0.1:{encrypted}", "security.protocol": "SSL", "ssl.ca.pem": root.pem}
+        deliver(Producer(client), "orders", [{"value": b"x"}])
 
 
 def test_full_disk_is_reported_until_there_is_space_again(tmp_path, capfd):

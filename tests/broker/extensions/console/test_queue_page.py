@@ -9,6 +9,7 @@ from confluent_kafka import Producer, ShareConsumer
 from support import waiting
 from support.processes.confluent import deliver, producer
 from support.processes.console_client import ConsoleClient
+from support.processes.health import warning_kinds
 from support.processes.share_consumers import configure_group
 
 import millstream
@@ -91,6 +92,7 @@ def test_delayed_jobs_are_shown_without_workers(
 def test_expired_locks_are_shown_until_the_group_gets_a_limit(
     cluster: millstream.Cluster, console: ConsoleClient, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    before = warning_kinds(cluster.bootstrap) - {"share_locks_expired"}  # other tests share the cluster
     cluster.create_topic("expiring", partitions=1)
     with connected(cluster.bootstrap) as client:
         set_start_offsets(client, "expiring", {("expiring", 0): 0})
@@ -113,6 +115,7 @@ def test_expired_locks_are_shown_until_the_group_gets_a_limit(
         assert "share.member.max.record.locks" in view["notes"][0]
         assert "expiring-0: 3 locks have expired" in output("groups", "describe", "expiring")
         assert "expiring-0. Set share.member.max.record.locks" in " ".join(output("cluster", "health").split())
+        assert warning_kinds(cluster.bootstrap) - before == {"share_locks_expired"}
     finally:
         configure_group(cluster.bootstrap, "expiring", share_member_max_record_locks="1")
     while "Locks of share groups" in output("cluster", "health"):

@@ -1,0 +1,114 @@
+"""The table of all health warnings. A text names a test that takes the same steps by itself."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from millstream.broker.health.findings import Kind
+from simulation.remedies import data, disks, nodes
+from simulation.world import SimulationStuck
+
+TESTS = Path(__file__).parents[2]
+# A warning must stay for this long without its remedy.
+LASTS_S = 2
+CERTIFICATES = "broker/health/test_surfaces.py::test_warnings_about_a_certificate_end_when_it_is_replaced"
+
+REMEDIES = {
+    Kind.NO_CONTROLLER: [nodes.majority_is_started],
+    Kind.CONTROLLER_BEHIND: [
+        nodes.node_is_started,
+        nodes.node_with_both_roles_is_replaced,
+        nodes.separate_controller_is_replaced,
+    ],
+    Kind.NO_SPARE_CONTROLLER: [nodes.node_is_started, nodes.controllers_are_added],
+    Kind.NODE_UNAVAILABLE: [
+        nodes.host_gets_its_power_back,
+        nodes.broker_is_retired,
+    ],
+    Kind.NODE_SILENT: [nodes.port_of_a_broker_is_opened],
+    Kind.NODE_STARTED_TWICE: [nodes.copy_of_a_node_is_stopped, nodes.original_of_a_copied_node_is_stopped],
+    Kind.PARTITIONS_OFFLINE: [nodes.only_replica_is_started, nodes.outdated_replica_is_elected],
+    Kind.PARTITIONS_UNDER_MIN_ISR: [nodes.missing_replica_is_started, nodes.minimum_is_lowered],
+    Kind.PARTITIONS_UNDER_REPLICATED: [nodes.node_is_started],
+    Kind.INTERNAL_TOPICS_LACK_REPLICAS: [data.replicas_are_added],
+    Kind.STORAGE_FAILED: [disks.node_is_restarted_after_a_failed_sync],
+    Kind.DISK_FULL: [disks.full_disk_is_enlarged],
+    Kind.DISK_NEARLY_FULL: [disks.retention_is_shortened],
+    Kind.DISK_HANGS: [disks.hanging_disk_answers_again],
+    Kind.FILES_REMOVED: [disks.segment_is_put_back, disks.directory_is_put_back],
+    Kind.JOURNAL_NOT_TRIMMED: [
+        disks.checkpoints_can_be_written_again,
+        disks.node_is_restarted_after_a_failed_checkpoint,
+    ],
+    Kind.DISK_SLOW: [disks.slow_disk_is_relieved],
+    Kind.NODE_DEMOTED: [disks.hanging_disk_answers_again],
+    Kind.REPLICAS_OFFLINE: [disks.directory_is_restored],
+    Kind.REPLICAS_FAILED: [disks.replica_can_be_written_again],
+    Kind.REPLICAS_DAMAGED: [disks.damaged_records_are_given_up, disks.damaged_file_is_restored],
+    Kind.REPLICAS_STALLED: [nodes.follower_reaches_its_leader_again],
+    Kind.ISOLATED: [nodes.ports_of_controllers_are_opened],
+    Kind.CERTIFICATE_INVALID: [CERTIFICATES],
+    Kind.CERTIFICATE_EXPIRES: [CERTIFICATES],
+    Kind.CERTIFICATE_REFUSED: [CERTIFICATES],
+    Kind.CLOCK_JUMPED: [nodes.jump_is_corrected],
+    Kind.CLOCK_WRONG: [nodes.wrong_clock_is_corrected],
+    Kind.SETTINGS_DIFFER: [nodes.files_get_one_value],
+    Kind.SETTING_WITHOUT_EFFECT: [nodes.setting_is_given_to_the_controllers],
+    Kind.TRANSACTION_HANGS: [data.transaction_without_a_marker_is_aborted, data.coordinator_is_started],
+    Kind.MIRROR_FAILED: [
+        "cluster/test_mirror_cases.py::test_copy_fails_when_the_source_has_lost_records_until_it_is_recovered"
+    ],
+    Kind.REMOTE_UPLOADS_FAIL: [data.store_accepts_uploads_again],
+    Kind.REMOTE_READS_FAIL: [data.store_answers_reads_again],
+    Kind.SHARE_GROUPS_PAUSED: [data.share_group_is_resumed],
+    Kind.SHARE_LOCKS_EXPIRED: [
+        "broker/extensions/console/test_queue_page.py::test_expired_locks_are_shown_until_the_group_gets_a_limit"
+    ],
+}
+ROWS = [(kind, row) for kind, rows in REMEDIES.items() for row in rows]
+
+
+def test_every_warning_has_a_row():
+    assert {kind for kind, _ in ROWS} == set(Kind)
+
+
+def test_named_tests_exist_and_name_their_warning():
+    for kind, row in ROWS:
+        if isinstance(row, str):
+            path, name = row.split("::")
+            source = (TESTS / path).read_text()
+            assert f"def {name}(" in source and kind in source.lower(), row
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("kind", "row"), [(kind.value, row) for kind, row in ROWS if callable(row)])
+def test_warning_ends_and_writes_resume_after_its_remedy(site, kind, row):
+    steps = row(site)
+    also_true = next(steps)
+    with suppress(SimulationStuck):
+        site.until(lambda: any(each.kind == kind for each in site.findings()))
+    site.world.run_for(LASTS_S)
+    found = site.findings()
+    assert {each.kind for each in found} - (also_true - {kind}) == {kind}, [each.text for each in found]
+
+    with pytest.raises(StopIteration):
+        steps.send(next(each for each in found if each.kind == kind))
+
+    with suppress(SimulationStuck):
+        site.until(lambda: not site.findings())
+    assert [each.text for each in site.findings()] == []
+    site.until(site.accepts_writes)
+
+
+@pytest.mark.exhaustive
+def test_transaction_that_uses_up_the_longest_timeout_does_not_hang(site):
+    data.open_transaction(site)
+
+    for _ in range(data.TIMEOUT_S + 10):
+        assert not site.findings()
+        site.world.run_for(1)
+
+    assert data.is_stable(site)
