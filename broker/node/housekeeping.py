@@ -225,6 +225,8 @@ class Housekeeping:
         self._has_kept_journal = not checkpoint.sequence
 
     def journal_findings(self) -> Iterator[Finding]:
+        if self._failures.final_reason:
+            return  # the node writes nothing, so the journal does not grow
         if self._logs.space.is_full and not (self._logs.need_journal or self._logs.disk.volume.sync_failure):
             return  # the full disk is the cause, and has its own finding
         if self._checkpoint_failure or (self._has_kept_journal and self._logs.need_journal):
@@ -232,6 +234,8 @@ class Housekeeping:
             cause = "checkpoints fail" if self._checkpoint_failure else "a partition is offline or has failed"
             problem = f"The journal of node {node_id} cannot be trimmed, because {cause}"
             advice = "It grows until the disk is full. The node's log says what to do."
+            if self._logs.disk.volume.sync_failure:
+                advice = "It grows until the disk is full. A sync has failed: restart the node when the disk works."
             yield Finding(Kind.JOURNAL_NOT_TRIMMED, Severity.WARNING, problem, advice, node_id)
 
     async def checkpoint_deletions(self, logs: Container[Hashable]) -> None:

@@ -96,9 +96,12 @@ def store_accepts_uploads_again(site):
 
 def store_answers_reads_again(site):
     write_tiered_segments(site)
-    site.until(lambda: log_of(site.broker).log_start_offset)
+    site.until(lambda: log_of(site.broker).log_start_offset >= 4)
+    site.world.run_for(5)
     site.world.object_store.refused.add("get_range")
-    site.until(lambda: not fetch(site.cluster, site.broker, 0).records and site.findings())
+    for _ in range(40):
+        assert not fetch(site.cluster, site.broker, 0).records
+        site.world.run_for(1)
     yield set()
     site.world.object_store.refused.clear()
     site.until(lambda: fetch(site.cluster, site.broker, 0).records)

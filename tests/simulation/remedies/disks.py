@@ -29,22 +29,9 @@ def full_disk_is_enlarged(site):
     machine = single_node(site)
     machine.capacity_bytes = machine.disk.names.used_bytes()
     assert not site.accepts_writes()
-    finding = yield {Kind.JOURNAL_NOT_TRIMMED}
+    finding = yield set()
     assert "enlarge the disk" in finding.advice
     machine.capacity_bytes += 1024 * MIB
-
-
-def retention_is_shortened(site):
-    site.start(nodes=1, replicas="1", topic={"segment.bytes": MIB})
-    for _ in range(30):
-        assert not site.write(1_000_000).error_code
-    site.world.run_for(CHECKPOINTED_S)
-    machine = site.broker.machine
-    machine.capacity_bytes = int(1.08 * machine.disk.names.used_bytes())
-    finding = yield set()
-    assert "Shorten the retention" in finding.advice
-    site.run(f"millstream configs alter topic {TOPIC} --set retention.bytes={MIB}")
-    site.world.run_for(site.broker.config.log_retention_check_interval_ms / 1000)
 
 
 def hanging_disk_answers_again(site):
@@ -69,7 +56,7 @@ def slow_disk_is_relieved(site):
 def node_is_restarted_after_a_failed_sync(site):
     single_node(site).disk.fail("datasync", errno.EIO, path_part="journal")
     assert not site.accepts_writes()
-    finding = yield {Kind.JOURNAL_NOT_TRIMMED}
+    finding = yield set()
     assert "Restart the node" in finding.advice
     site.restart(1)
 
@@ -77,7 +64,8 @@ def node_is_restarted_after_a_failed_sync(site):
 def node_is_restarted_after_a_failed_checkpoint(site):
     single_node(site).disk.fail("datasync", errno.EIO, path_part=DIRECTORY)
     site.write()
-    yield set()
+    finding = yield set()
+    assert "A sync has failed: restart the node" in finding.advice
     site.restart(1)
 
 

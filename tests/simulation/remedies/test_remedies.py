@@ -14,6 +14,8 @@ from simulation.world import SimulationStuck
 TESTS = Path(__file__).parents[2]
 # A warning must stay for this long without its remedy.
 LASTS_S = 2
+DISKS = "simulation/test_disk_remedies.py"
+STORES = "simulation/test_tiered_recovery.py"
 CERTIFICATES = "broker/health/test_surfaces.py::test_warnings_about_a_certificate_end_when_it_is_replaced"
 
 REMEDIES = {
@@ -34,19 +36,20 @@ REMEDIES = {
     Kind.PARTITIONS_UNDER_MIN_ISR: [nodes.missing_replica_is_started, nodes.minimum_is_lowered],
     Kind.PARTITIONS_UNDER_REPLICATED: [nodes.node_is_started],
     Kind.INTERNAL_TOPICS_LACK_REPLICAS: [data.replicas_are_added],
-    Kind.STORAGE_FAILED: [disks.node_is_restarted_after_a_failed_sync],
-    Kind.DISK_FULL: [disks.full_disk_is_enlarged],
-    Kind.DISK_NEARLY_FULL: [disks.retention_is_shortened],
-    Kind.DISK_HANGS: [disks.hanging_disk_answers_again],
+    Kind.STORAGE_FAILED: [f"{DISKS}::test_storage_failed", disks.node_is_restarted_after_a_failed_sync],
+    Kind.DISK_FULL: [f"{DISKS}::test_disk_full", disks.full_disk_is_enlarged],
+    Kind.DISK_NEARLY_FULL: [f"{DISKS}::test_disk_nearly_full"],
+    Kind.DISK_HANGS: [f"{DISKS}::test_disk_hangs"],
     Kind.FILES_REMOVED: [disks.segment_is_put_back, disks.directory_is_put_back],
     Kind.JOURNAL_NOT_TRIMMED: [
+        f"{DISKS}::test_journal_not_trimmed",
         disks.checkpoints_can_be_written_again,
         disks.node_is_restarted_after_a_failed_checkpoint,
     ],
     Kind.DISK_SLOW: [disks.slow_disk_is_relieved],
     Kind.NODE_DEMOTED: [disks.hanging_disk_answers_again],
     Kind.REPLICAS_OFFLINE: [disks.directory_is_restored],
-    Kind.REPLICAS_FAILED: [disks.replica_can_be_written_again],
+    Kind.REPLICAS_FAILED: [f"{DISKS}::test_replicas_failed", disks.replica_can_be_written_again],
     Kind.REPLICAS_DAMAGED: [disks.damaged_records_are_given_up, disks.damaged_file_is_restored],
     Kind.REPLICAS_STALLED: [nodes.follower_reaches_its_leader_again],
     Kind.ISOLATED: [nodes.ports_of_controllers_are_opened],
@@ -63,6 +66,11 @@ REMEDIES = {
     ],
     Kind.REMOTE_UPLOADS_FAIL: [data.store_accepts_uploads_again],
     Kind.REMOTE_READS_FAIL: [data.store_answers_reads_again],
+    Kind.REMOTE_OBJECTS_MISSING: [f"{STORES}::test_health_reports_a_lost_object_until_its_records_are_deleted"],
+    Kind.REMOTE_OBJECTS_UNKNOWN: [
+        "simulation/test_tiered_storage.py::test_unknown_objects_are_reported_and_stay_and_hold_up_no_deletion"
+    ],
+    Kind.REMOTE_OBJECTS_INHERITED: [f"{STORES}::test_copy_deletes_inherited_objects_only_after_the_hand_over"],
     Kind.SHARE_GROUPS_PAUSED: [data.share_group_is_resumed],
     Kind.SHARE_LOCKS_EXPIRED: [
         "broker/extensions/console/test_queue_page.py::test_expired_locks_are_shown_until_the_group_gets_a_limit"
