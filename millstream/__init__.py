@@ -9,6 +9,8 @@ Importing this package is cheap: it does not import its subpackages. Those are i
     millstream.broker      the broker and its command line, built on protocol, wal and raft
 """
 
+import os
+
 # Type checkers treat this like typing.TYPE_CHECKING. Defining it here saves the import of typing.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -17,6 +19,10 @@ if TYPE_CHECKING:
 __all__ = ["AsyncCluster", "Cluster", "ClusterError"]
 # scripts/write_docs.py copies it into the chart and the Dockerfile.
 __version__ = "0.8.0-dev"
+
+# A checkout has the subpackages beside this folder. Git for Windows and ZIP files turn the links to them into files.
+if os.path.isdir(__path__[0]) and not os.path.isdir(os.path.join(__path__[0], "protocol")):
+    __path__.append(os.path.dirname(__path__[0]))
 
 
 def __getattr__(name: str) -> object:

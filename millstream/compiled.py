@@ -58,7 +58,14 @@ def is_compiled() -> bool:
 
 def stem_of(module: str) -> str:
     """The path of one of `MODULES`, without a suffix."""
-    return os.path.join(os.path.dirname(__file__), *module.split(".")[1:])
+    return os.path.join(folder_of_subpackages(), *module.split(".")[1:])
+
+
+@cache
+def folder_of_subpackages() -> str:
+    """The folder of this file, or the top level of a checkout that has lost its links."""
+    here = os.path.dirname(__file__)
+    return here if os.path.isdir(os.path.join(here, "protocol")) else os.path.dirname(here)
 
 
 def suffix_of(module: str) -> str:

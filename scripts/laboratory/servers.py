@@ -19,13 +19,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Protocol
 
-import millstream
 from millstream.broker.client.errors import ClientError
 from millstream.broker.tools.bench.cluster import BenchError, new_client
+from millstream.compiled import folder_of_subpackages
 from millstream.protocol import KafkaError
 
 # The installed package.
-CODE = Path(millstream.__file__).parent
 
 READY_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 120.0
@@ -250,10 +249,8 @@ class Millstream(Server):
     def prepare(self) -> None:
         """Compile the bytecode, as pip does. Otherwise the start would include the compilation."""
         super().prepare()
-        for folder in filter(
-            Path.is_dir, CODE.iterdir()
-        ):  # compileall does not follow links inside the given directory
-            compileall.compile_dir(folder, quiet=2)
+        for name in ("broker", "protocol", "raft", "wal"):  # compileall follows no links inside a directory
+            compileall.compile_dir(Path(folder_of_subpackages(), name), quiet=2)
 
     def command(self) -> list[str]:
         settings = {

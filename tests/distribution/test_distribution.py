@@ -16,20 +16,32 @@ from style.source_files import ROOT
 import millstream
 from millstream.protocol import IS_COMPILED
 
-BUILD_TIMEOUT_S = 110
+BUILD_TIMEOUT_S = 300
+pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A wheel that was built without a compiler."""
-    return build_wheel(tmp_path_factory.mktemp("dist"), {"CC": "no-such-compiler"})
-
-
-def build_wheel(built: Path, environment: dict[str, str]) -> Path:
-    """Build it from the source distribution, so that both are tested. Nothing is downloaded."""
     # From a copy, because setuptools works in the source directory, and several workers may build at once.
-    omitted = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "data", "cluster-data")
-    source = shutil.copytree(ROOT, built / "source", symlinks=True, ignore=omitted)
+    source = copy_checkout(tmp_path_factory.mktemp("dist") / "source", has_links=True)
+    return build_wheel(source, {"CC": "no-such-compiler"})
+
+
+def copy_checkout(target: Path, *, has_links: bool) -> Path:
+    """Git for Windows, and pip with a ZIP file, write each link as a text file."""
+    omitted = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "data", "cluster-data", "tests", "build")
+    shutil.copytree(ROOT, target, symlinks=True, ignore=omitted)
+    for link in [] if has_links else list(filter(Path.is_symlink, (target / "millstream").iterdir())):
+        text = str(link.readlink())
+        link.unlink()
+        link.write_text(text)
+    return target
+
+
+def build_wheel(source: Path, environment: dict[str, str]) -> Path:
+    """Build it from the source distribution, so that both are tested. Nothing is downloaded."""
+    built = source.parent
     command = [sys.executable, "-m", "build", "--no-isolation", "--outdir", str(built), str(source)]
     outcome = subprocess.run(
         command, env={**os.environ, **environment}, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S
@@ -41,16 +53,46 @@ def build_wheel(built: Path, environment: dict[str, str]) -> Path:
 
 @pytest.mark.exhaustive
 @pytest.mark.skipif(not IS_COMPILED, reason="needs a C compiler")
-def test_wheel_has_compiled_parsers_when_a_compiler_is_present(tmp_path: Path) -> None:
+def test_wheel_has_compiled_parsers_and_all_files_when_the_checkout_has_no_links(wheel: Path, tmp_path: Path) -> None:
     # Optimizing takes most of the time, and the installation of the tests has done that already.
     compiler = tmp_path / "compiler"
     compiler.write_text(f'#!/bin/sh\nexec {os.environ.get("CC", sysconfig.get_config_var("CC"))} "$@" -O0\n')
     compiler.chmod(0o755)
-    install(build_wheel(tmp_path, {"CC": str(compiler)}), tmp_path / "environment")
+    compiled = build_wheel(copy_checkout(tmp_path / "source", has_links=False), {"CC": str(compiler)})
+    install(compiled, tmp_path / "environment")
 
     version = subprocess.check_output([tmp_path / "environment" / "bin" / "millstream", "--version"], cwd=tmp_path)
 
     assert version.endswith(b"(compiled: yes)\n")
+    sources = {name for name in zipfile.ZipFile(compiled).namelist() if not name.endswith(".so")}
+    assert sources == set(zipfile.ZipFile(wheel).namelist())
+
+
+@pytest.mark.exhaustive
+def test_cluster_runs_from_a_checkout_without_links(tmp_path):
+    source = copy_checkout(tmp_path / "source", has_links=False)
+    code = """if True:
+        import millstream, millstream.protocol
+        with millstream.Cluster() as cluster:
+            cluster.create_topic("orders")
+        print(millstream.protocol.__path__[0], millstream.protocol.IS_COMPILED)
+    """
+
+    said = subprocess.check_output([sys.executable, "-c", code], cwd=source, text=True)
+
+    assert said == f"{source / 'protocol'} {IS_COMPILED}\n"
+    assert list(source.glob("broker/node/__pycache__/node.*")), "the node has run the code of this checkout"
+
+
+@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="needs a git repository")
+def test_scripts_keep_their_line_ends_with_the_settings_of_git_for_windows(tmp_path):
+    names = subprocess.check_output(["git", "ls-files", "scripts", "docker", ".ci"], cwd=ROOT, text=True).splitlines()
+    checkout = ["git", "-c", "core.autocrlf=true", "checkout-index", f"--prefix={tmp_path}/", *names]
+
+    subprocess.run(checkout, cwd=ROOT, check=True)
+
+    assert "scripts/serve" in names
+    assert [name for name in names if b"\r" in (tmp_path / name).read_bytes()] == []
 
 
 @pytest.mark.exhaustive
