@@ -6,6 +6,7 @@ from copy import deepcopy
 from random import Random
 
 import pytest
+from support.exhaustive import mostly_soak
 
 from millstream.broker.health.findings import Kind
 from millstream.broker.metadata import RESOURCE_BROKER, RESOURCE_TOPIC, owner_of, place_of
@@ -89,17 +90,21 @@ def replace_leader(cluster, leader, follower):
     until(cluster, "the replicas agree", cluster.is_quiet)
 
 
-def lose_replicas(cluster):
-    lost = replicas(cluster)
+def lose_directories(lost):
     for broker in lost:
         broker.kill()
         broker.machine.disk.remove_directory(f"{DATA_DIRECTORY}/{TOPIC}-0")
     for broker in lost:
         broker.start()
+
+
+def lose_replicas(cluster):
+    lose_directories(lost := replicas(cluster))
     until(cluster, "a replica leads", lambda: cluster.is_quiet() and any(each.leads(TOPIC, 0) for each in lost))
 
 
-def run_mishaps(seed):
+@pytest.mark.parametrize("seed", mostly_soak(range(1, 21)))
+def test_uploaded_and_new_records_survive_lost_disks_unclean_elections_and_restores(seed):
     cluster, rng = start(replicas=2, settings=UNCLEAN, seed=seed), Random(seed)
     store, uploaded = cluster.world.object_store, set()
     write_and_upload(cluster, 0, 3)
@@ -129,8 +134,17 @@ def run_mishaps(seed):
     cluster.world.close()
 
 
-def test_uploaded_and_new_records_survive_lost_disks_unclean_elections_and_restores():
-    run_mishaps(seed=1)
+def test_empty_replica_continues_after_the_uploads_although_the_store_hangs():
+    cluster = start(replicas=2, settings=UNCLEAN)
+    write_and_upload(cluster, 0, 3)
+    cluster.world.object_store.unanswered = {"head", "get_range"}
+    lost = replicas(cluster)
+
+    lose_directories(lost)
+
+    until(cluster, "a replica leads", lambda: any(each.leads(TOPIC, 0) for each in lost))
+    assert keys(leader_of(cluster)) == numbers(0, 2)
+    cluster.world.close()
 
 
 def test_new_records_get_no_offsets_of_deleted_ones_after_an_unclean_election():
@@ -159,6 +173,7 @@ def test_unclean_leader_keeps_its_records_while_the_store_cannot_supply_them(is_
     if not is_lost:
         cluster.world.run_for(15)
         assert (follower.leads(TOPIC, 0), local_start(follower)) == (False, 0)
+        assert Kind.REMOTE_READS_FAIL in findings(cluster)
         store.refused = set()
 
     until(cluster, "the follower leads", lambda: follower.leads(TOPIC, 0))

@@ -32,6 +32,8 @@ logger = logging.getLogger(__name__)
 # How often the store is asked before the table above applies, and the pause in between.
 READ_ATTEMPTS = 8
 RETRY_S = 0.5
+# How long one attempt of a replica without records may take.
+EMPTY_READ_S_MAX = 5.0
 
 
 class OutdatedLeaders:
@@ -51,6 +53,8 @@ class OutdatedLeaders:
         # The partition that is being made a leader with its own records.
         self._excused: Partition | None = None
         self._is_stopped = False
+        # The partitions that have no leader because the store does not respond.
+        self.blocked: set[Partition] = set()
 
     async def stop(self) -> None:
         self._is_stopped = True
@@ -91,13 +95,15 @@ class OutdatedLeaders:
             partition.truncation_failed(error)
         finally:
             del self._tasks[partition]
+            self.blocked.discard(partition)
 
     async def _attempt(self, partition: Partition, attempt: int) -> bool:
         """Returns whether the partition needs no further attempt."""
         whole = self._whole_log_of(partition)
         try:
-            earlier, failure = await self._read_end(partition, whole), None
-        except KafkaError as error:
+            async with asyncio.timeout(None if whole.has_local_records else EMPTY_READ_S_MAX):
+                earlier, failure = await self._read_end(partition, whole), None
+        except (KafkaError, TimeoutError) as error:
             earlier, failure = None, error
         is_unchanged = self._is_waiting(partition) and self._whole_log_of(partition).remote is whole.remote
         if not is_unchanged or not partition.is_stored or (failure and attempt < READ_ATTEMPTS):
@@ -110,7 +116,8 @@ class OutdatedLeaders:
             self._partitions.truncation_finished(partition)
             self._excused = None
             return True
-        if attempt == READ_ATTEMPTS:
+        if partition not in self.blocked:
+            self.blocked.add(partition)
             logger.error("%s lacks uploaded records, and leads only when the object store responds", partition)
         return False
 

@@ -155,7 +155,7 @@ class Tiering:
 
     def failed_reads(self) -> list[Partition]:
         found = [self._partitions.find_by_id(*key) for key in self.reader.unreadable()]
-        return [partition for partition in found if partition is not None]
+        return [partition for partition in {*found, *self._outdated.blocked} if partition is not None]
 
     def unreadable_uploads(self) -> list[Partition]:
         return list(filter(_uploads, self._read_failures.lasting()))
