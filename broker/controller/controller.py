@@ -38,7 +38,7 @@ from millstream.broker.controller.delete_topics import TopicDeletions, count_ite
 from millstream.broker.controller.eligible_replicas import OlderMinimums, complete_records
 from millstream.broker.controller.internal_topics import internal_topic
 from millstream.broker.controller.placement import default_replication_factor
-from millstream.broker.controller.producer_ids import ProducerIdDispenser, decide_producer_ids
+from millstream.broker.controller.producer_ids import PRODUCER_IDS_SKIPPED, ProducerIdDispenser, decide_producer_ids
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.controller.scram_credentials import UserResult, changes_by_user, decide_scram_changes
 from millstream.broker.controller.topic_results import TopicResult, check_topic_count, unique_topics
@@ -81,6 +81,7 @@ class Controller:
         cluster_id_if_new: Callable[[], str] | None = None,
         first_records: Callable[[], Sequence[MetadataRecord]] = tuple,
         older_minimums: Callable[[], OlderMinimums] = dict,
+        has_old_metadata: bool = False,
     ) -> None:
         self._node_id = node_id
         self._config = config
@@ -91,6 +92,8 @@ class Controller:
         self._remote = remote
         self._cluster_id_if_new = cluster_id_if_new
         self._first_records = first_records
+        # Whether the metadata was older than the partitions at the start, as after its restore from a backup.
+        self._has_old_metadata = has_old_metadata
         self.proposals = Proposals(
             quorum,
             publisher,
@@ -116,7 +119,14 @@ class Controller:
         return self.proposals.image
 
     def active_changed(self, is_active: bool) -> None:
-        """Give a new cluster its id, if this node has become the active controller."""
+        """Give a new cluster its id, if this node has become the active controller.
+
+        Old metadata skips the producer ids that it has forgotten. New producers' batches would pass for duplicates."""
+        if is_active and self._has_old_metadata and self.image.cluster_id:
+            self._has_old_metadata = False
+            self.proposals.submit(
+                [decide_producer_ids(self.image, broker_id=self._node_id, count=PRODUCER_IDS_SKIPPED)]
+            )
         if is_active and not self.image.cluster_id and self._cluster_id_if_new is not None:
             self.proposals.submit([ClusterIdRecord(self._cluster_id_if_new()), *self._first_records()])
 

@@ -12,15 +12,19 @@ from millstream.broker.event_loop.background import shared
 from millstream.broker.metadata import MetadataImage, ProducerIdsRecord
 
 PRODUCER_ID_BLOCK_SIZE = 1000
+# More than a cluster hands out between a backup and its restore.
+PRODUCER_IDS_SKIPPED = 1_000_000_000
 
 
-def decide_producer_ids(image: MetadataImage, *, broker_id: int) -> ProducerIdsRecord:
+def decide_producer_ids(
+    image: MetadataImage, *, broker_id: int, count: int = PRODUCER_ID_BLOCK_SIZE
+) -> ProducerIdsRecord:
     """The next block: from the image's `next_producer_id` to the record's, exclusive."""
     broker = image.brokers.get(broker_id)
     return ProducerIdsRecord(
         broker_id=broker_id,
         broker_epoch=-1 if broker is None else broker.broker_epoch,
-        next_producer_id=image.next_producer_id + PRODUCER_ID_BLOCK_SIZE,
+        next_producer_id=image.next_producer_id + count,
     )
 
 

@@ -75,6 +75,7 @@ class MetadataServices:
         on_unusable_settings: Callable[[str], None],
         may_begin_cluster: bool,
         is_restored: bool = False,
+        has_old_metadata: bool = False,
         space: FreeSpace | None = None,
     ) -> None:
         self._core = core
@@ -82,6 +83,7 @@ class MetadataServices:
         self._config = config = core.dynamic_config.static
         self._publisher = publisher = core.publisher
         self._identity = identity
+        self._has_old_metadata = has_old_metadata
         self._on_failure = on_failure
         self._on_unusable_settings = on_unusable_settings
         self._may_begin_cluster = may_begin_cluster
@@ -262,6 +264,7 @@ class MetadataServices:
             cluster_id_if_new=lambda: (
                 self._identity.cluster_id or self._identity.first_cluster_id or uuid_text(self._core.new_uuid())
             ),
+            has_old_metadata=self._has_old_metadata,
             older_minimums=lambda: self._older_nodes.minimums(),
             first_records=lambda: [
                 *self.features.first_records(),

@@ -253,10 +253,11 @@ class MetadataOffsetCheckpoint:
         self.write_if_due()
 
     def on_metadata_update(self, delta: MetadataDelta, image: MetadataImage) -> None:
-        """Store the offset of new metadata that changes partitions.
+        """Store the offset of new metadata that changes partitions or hands out producer ids.
 
         Called before the partitions of new topics are created."""
-        if image.metadata_offset > self._offset and (delta.created_topics or delta.partition_changes):
+        has_new_ids = image.next_producer_id != delta.base.next_producer_id
+        if image.metadata_offset > self._offset and (delta.created_topics or delta.partition_changes or has_new_ids):
             self.set_certain(image)
 
     def write_if_due(self) -> None:

@@ -43,3 +43,18 @@ def test_cluster_begins_again_with_the_partitions_of_one_node_and_the_others_joi
     nodes[0].kill()
     assert [record.value() for record in read_partition(nodes[2].bootstrap, "orders")] == VALUES
     assert kept.stat().st_ino == file, "the partition was copied again"
+
+
+def test_metadata_from_a_backup_hands_out_no_producer_id_again(start_broker, tmp_path):
+    broker = start_broker({})
+    assert run(["topics", "create", "orders", "-b", broker.bootstrap]) == 0
+    assert run(["backup", str(tmp_path / "backup"), "--data", str(broker.data_directory)]) == 0
+    deliver(producer(broker.bootstrap, enable_idempotence=True), "orders", [{"value": b"before"}])
+    broker.stop()
+    shutil.rmtree(broker.data_directory / "metadata")
+    shutil.copytree(tmp_path / "backup" / "metadata", broker.data_directory / "metadata")
+    broker.start()
+
+    deliver(producer(broker.bootstrap, enable_idempotence=True), "orders", [{"value": b"after"}])
+
+    assert [record.value() for record in read_partition(broker.bootstrap, "orders")] == [b"before", b"after"]
