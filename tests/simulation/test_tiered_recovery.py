@@ -213,7 +213,7 @@ def test_copy_deletes_inherited_objects_only_after_the_hand_over(deleted):
     cluster.world.close()
 
 
-def test_cloned_machine_counts_as_a_copy_when_the_store_is_newer():
+def test_cloned_machine_counts_as_a_copy_when_the_store_is_newer(caplog):
     cluster = start(nodes=1, replicas=1)
     write_and_upload(cluster, 0, 3)
     disks = snapshot(cluster)
@@ -225,7 +225,13 @@ def test_cloned_machine_counts_as_a_copy_when_the_store_is_newer():
 
     wait_for_finding(cluster, Kind.REMOTE_OBJECTS_UNKNOWN)
     assert Kind.REMOTE_OBJECTS_INHERITED in findings(cluster)
-    assert uploaded <= cluster.world.object_store.objects.keys()
+    store = cluster.world.object_store
+    assert uploaded <= store.objects.keys()
+
+    named = " ".join(each for each in caplog.messages if "unknown objects" in each)
+    store.delete([key for key in store.objects if key in named])
+    until(cluster, "the warning ends", lambda: Kind.REMOTE_OBJECTS_UNKNOWN not in findings(cluster))
+    assert keys(leader_of(cluster)) == numbers(1, 3)
     cluster.world.close()
 
 

@@ -27,6 +27,7 @@ logger = logging.getLogger(__name__)
 # checks, or after INVENTORY_AGAIN_CHECKS the first time and while they differ: by default, one day and ten minutes.
 INVENTORY_AGAIN_CHECKS = 20
 INVENTORY_INTERVAL_CHECKS = 2880
+UNKNOWN_NAMED_MAX = 50
 # An abandoned upload is deleted after this many periodic checks, because its last request may still be on its way.
 ABANDONED_WAIT_CHECKS = 5
 # How many remote segments are deleted before the controller is notified. An error repeats at most this many deletions.
@@ -227,8 +228,9 @@ class RemoteLogMaintenance:
             return
         inventory = Inventory.of(keys, self._remote_log())
         unknown = inventory.unknown_keys
-        if len(unknown) > self.unknown_count:
-            logger.warning("%s leaves %d unknown objects in the store, such as %s", partition, len(unknown), unknown[0])
+        if unknown and len(unknown) != self.unknown_count:
+            names = ", ".join(unknown[:UNKNOWN_NAMED_MAX])
+            logger.warning("%s leaves %d unknown objects in the store, such as %s", partition, len(unknown), names)
         self.unknown_count = len(unknown)
         self._missing = await self._confirm_missing(inventory.unlisted)
         if probes := probes_of(self._ownership.owner, keys):
