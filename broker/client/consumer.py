@@ -206,7 +206,8 @@ def _records(
         wanted = [record for record in records if start <= record.offset < end]
         if wanted:
             yield partition, wanted
-        progress.positions[partition] = max(start, next_offset)
+        # An end can be inside a batch, and a group must not commit the records after it.
+        progress.positions[partition] = max(start, min(end, next_offset))
 
 
 def _batches(

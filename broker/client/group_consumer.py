@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Batches, Progress, fetch_once
 from millstream.broker.client.errors import check
-from millstream.broker.client.offsets import commit_offsets, committed_offsets, end_offsets, first_offsets
+from millstream.broker.client.offsets import commit_offsets, committed_offsets, end_offsets, ends_before, first_offsets
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.consumer_protocol import (
     ConsumerProtocolAssignment,
@@ -76,11 +76,13 @@ class GroupConsumer:
         start_of: Callable[[list[TopicPartition]], dict[TopicPartition, int]],
         follow: bool,
         read_committed: bool,
+        until_ms: int | None = None,
     ) -> None:
         self._client = client
         self._group = group
         self._start_of = start_of
         self._follow = follow
+        self._until_ms = until_ms
         self._membership = Membership(client, group, topic) if partitions is None else None
         self._committed: dict[TopicPartition, int] = {}
         self._next_commit_s = 0.0
@@ -148,7 +150,8 @@ class GroupConsumer:
         resumed = {one: max(offset, first[one]) for one, offset in self._committed.items()}
         self._progress.positions = self._start_of(partitions) | resumed
         if not self._follow:
-            self._progress.ends = end_offsets(self._client, partitions, read_committed=self._progress.read_committed)
+            ends = end_offsets(self._client, partitions, read_committed=self._progress.read_committed)
+            self._progress.ends = ends_before(self._client, ends, self._until_ms)
 
     def _commit(self) -> None:
         moved = {one: at for one, at in self._progress.positions.items() if at != self._committed.get(one)}

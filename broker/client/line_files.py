@@ -1,4 +1,4 @@
-"""Reads the lines of a file with records, for `millstream produce`, `millstream bench` and set-up files.
+"""Reads the lines of a file with records, for `millstream produce`, `millstream bench`, set-up files and the console.
 
 Values are bytes, so their encoding does not matter. Only files that begin with a byte order mark are changed: the mark
 is removed, and UTF-16 becomes UTF-8.
@@ -6,7 +6,7 @@ is removed, and UTF-16 becomes UTF-8.
 | in a named file | what happens |
 |---|---|
 | blank lines at the end, or between lines of JSON | they are skipped, with a warning |
-| a value of JSON that takes several lines | it is refused |
+| a value of JSON that takes several lines | it is refused. The console then tries `json_values` |
 | a row of a .csv or .tsv file with a line break in a quoted cell | it is one record, with a warning |
 
 Each line of standard input is a record, as with Kafka's console producer. So is each line of a file that is read
@@ -39,6 +39,9 @@ JSON_LINES_MIN = 4
 ONE_LINE_EACH = (
     "each record needs a line of its own, as `jq -c` writes it; for the records of a list, use `jq -c '.[]'`"
 )
+_LIST_OF_OBJECTS = re.compile(rb"\s*\[\s*\{.*\}\s*,\s*\{")
+_JSON_START = re.compile(r"[^\s,]")
+_INDENTATION = re.compile(r"[\r\n][ \t\r\n]*")
 # Logs begin their lines with a time or a process id in brackets, which is a list of JSON, too.
 _LOG_LINE = re.compile(rb"\[[ 0-9.]+\].")
 # A row of CSV (RFC 4180) with any usual delimiter, and one that ends inside a quoted cell. Blanks may surround a quoted
@@ -76,6 +79,8 @@ class LineChecks:
     escape: str
     warn: Callable[[str], None]
     keeps_blank: bool = False
+    # A schema decides whether a list is one value.
+    has_schema: bool = False
 
     def with_escape(self, sentence: str) -> str:
         return f"{sentence}. If each line is meant as a record, {self.escape}"
@@ -88,10 +93,18 @@ def read_lines(
 
     The last line does not need a newline. `bytes_max` is called for the limit when a line is unusually long.
     Raises InvalidRecord, which is about the next line, or ClientError if the file cannot be read."""
-    chunks = _split(file, bytes_max, checks)
+    return _lines_of(_blocks(file), file, checks, bytes_max)
+
+
+def _lines_of(
+    blocks: Iterator[bytes], file: str | None, checks: LineChecks | None, bytes_max: Callable[[], int]
+) -> Iterator[Chunk]:
+    chunks = _split(blocks, file, bytes_max, checks)
     if checks is None:
         return chunks
     records = chunks if file is None else _records_of_file(_with_next_line(chunks), file, checks)
+    if file is not None and file.lower().endswith(".json") and not checks.has_schema:
+        records = _warning_of_list(records, file, checks)
     if file is not None and file.lower().endswith((".csv", ".tsv")):
         return _CsvRows(file, checks).joined(records)
     return _warning_of_rows(records, file or "standard input", checks)
@@ -99,9 +112,44 @@ def read_lines(
 
 def read_numbered_lines(file: str, checks: LineChecks | None, bytes_max: int) -> Iterator[tuple[int, bytes]]:
     """The lines of a file that are records, with their numbers. Raises InvalidLine or another ClientError."""
+    return _numbered(read_lines(file, checks, lambda: bytes_max))
+
+
+def numbered_lines_of(content: bytes, file: str, checks: LineChecks | None) -> Iterator[tuple[int, bytes]]:
+    """`read_numbered_lines` for a file whose content is in memory."""
+    return _numbered(_lines_of(iter([content]), file, checks, lambda: LINE_BYTES_MAX))
+
+
+def json_values(content: bytes) -> list[tuple[int, bytes]]:
+    """The values of indented JSON, each in one line, with the number of its first line. Empty if it is not JSON.
+
+    A list that takes several lines stands for its items. Only the indentation is removed, so numbers keep their digits.
+    """
+    encoding, mark = marked_encoding(content)
+    values, number, counted = [], 1, 0
+    try:
+        text = content[len(mark) :].decode(encoding)
+        for start, end in _json_spans(text, 0, len(text)):
+            is_list = text[start] == "[" and _INDENTATION.search(text, start, end)
+            for first, last in _json_spans(text, start + 1, end - 1) if is_list else [(start, end)]:
+                number, counted = number + text.count("\n", counted, first), first
+                values.append((number, _INDENTATION.sub("", text[first:last]).encode()))
+    except (ValueError, RecursionError):
+        return []
+    return values
+
+
+def _json_spans(text: str, position: int, end: int) -> Iterator[tuple[int, int]]:
+    decoder = json.JSONDecoder(parse_int=str)
+    while found := _JSON_START.search(text, position, end):
+        position = decoder.raw_decode(text, found.start())[1]
+        yield found.start(), position
+
+
+def _numbered(chunks: Iterator[Chunk]) -> Iterator[tuple[int, bytes]]:
     number = 1
     try:
-        for lines, _ in read_lines(file, checks, lambda: bytes_max):
+        for lines, _ in chunks:
             for line in lines:
                 if line is not None:
                     yield number, line
@@ -162,6 +210,21 @@ class _CsvRows:
                 self._checks.with_escape(f"{self._file}, line {self._number - len(lines) + 1}: {finding}")
             )
         return lines
+
+
+def _warning_of_list(chunks: Iterator[Chunk], file: str, checks: LineChecks) -> Iterator[Chunk]:
+    """Pass the chunks on, and warn if their only record is a list of objects."""
+    first_two: list[tuple[int, bytes]] = []
+    count = 0
+    for lines, size in chunks:
+        yield lines, size
+        if len(first_two) < 2:
+            first_two += [(number, line) for number, line in enumerate(lines, count + 1) if line][:2]
+        count += len(lines)
+    if len(first_two) == 1 and _LIST_OF_OBJECTS.match(first_two[0][1]):
+        checks.warn(
+            checks.with_escape(f"{file}, line {first_two[0][0]}: the whole list is one record: {ONE_LINE_EACH}")
+        )
 
 
 def _warning_of_rows(chunks: Iterator[Chunk], source: str, checks: LineChecks) -> Iterator[Chunk]:
@@ -254,9 +317,7 @@ def _json_lines(lines: list[bytes]) -> int:
         return 0
 
 
-def _split(
-    file: str | None, bytes_max: Callable[[], int], checks: LineChecks | None
-) -> Iterator[tuple[list[bytes], int]]:
+def _blocks(file: str | None) -> Iterator[bytes]:
     try:
         if file is not None and os.path.isdir(file):
             raise InvalidArgument(f"cannot read {file}: it is a directory")
@@ -264,27 +325,8 @@ def _split(
     except OSError as error:
         raise InvalidArgument(f"cannot read {file}: {error.strerror}") from None
     try:
-        # The parts of a line that is not complete.
-        parts: list[bytes] = []
-        size = 0
-        has_one_line = True
-        for data, read_bytes in _without_mark(descriptor, checks):
-            end, *others = data.split(b"\n")
-            parts.append(end)
-            size += len(end)
-            if size > USUAL_LINE_BYTES_MAX and size > (limit := bytes_max()):
-                raise InvalidRecord(f"it is longer than {limit} bytes")
-            if others:
-                lines = [b"".join(parts), *others[:-1]]
-                parts, size = others[-1:], len(others[-1])
-                has_one_line = False
-                yield [line.removesuffix(b"\r") for line in lines], read_bytes
-        if size:
-            last = b"".join(parts)
-            if checks and file is not None and has_one_line and b"\r" in last.rstrip(b"\r"):
-                reason = "all lines end with a carriage return: convert the file with tr '\\r' '\\n'"
-                raise InvalidRecord(checks.with_escape(reason))
-            yield [last.removesuffix(b"\r")], 0
+        while data := os.read(descriptor, CHUNK_BYTES):
+            yield data
     except OSError as error:  # for example a directory, which can be opened but not read
         raise ClientError(f"cannot read {file or 'standard input'}: {error.strerror}") from None
     finally:
@@ -292,16 +334,42 @@ def _split(
             os.close(descriptor)
 
 
-def _without_mark(descriptor: int, checks: LineChecks | None) -> Iterator[tuple[bytes, int]]:
+def _split(
+    blocks: Iterator[bytes], file: str | None, bytes_max: Callable[[], int], checks: LineChecks | None
+) -> Iterator[tuple[list[bytes], int]]:
+    # The parts of a line that is not complete.
+    parts: list[bytes] = []
+    size = 0
+    has_one_line = True
+    for data, read_bytes in _without_mark(blocks, checks):
+        end, *others = data.split(b"\n")
+        parts.append(end)
+        size += len(end)
+        if size > USUAL_LINE_BYTES_MAX and size > (limit := bytes_max()):
+            raise InvalidRecord(f"it is longer than {limit} bytes")
+        if others:
+            lines = [b"".join(parts), *others[:-1]]
+            parts, size = others[-1:], len(others[-1])
+            has_one_line = False
+            yield [line.removesuffix(b"\r") for line in lines], read_bytes
+    if size:
+        last = b"".join(parts)
+        if checks and file is not None and has_one_line and b"\r" in last.rstrip(b"\r"):
+            reason = "all lines end with a carriage return: convert the file with tr '\\r' '\\n'"
+            raise InvalidRecord(checks.with_escape(reason))
+        yield [last.removesuffix(b"\r")], 0
+
+
+def _without_mark(blocks: Iterator[bytes], checks: LineChecks | None) -> Iterator[tuple[bytes, int]]:
     """Yield (chunk, bytes read) for a file, without its byte order mark. UTF-16 is converted to UTF-8."""
-    data = os.read(descriptor, CHUNK_BYTES)
+    data = next(blocks, b"")
     for beginning, kind in _NO_TEXT.items():
         if checks and re.match(beginning, data):
             raise InvalidRecord(checks.with_escape(f"the input is {kind}"))
     encoding, mark = marked_encoding(data)
     decoder = None if encoding == "utf-8" else codecs.getincrementaldecoder(encoding)("replace")
     yield _as_utf8(data[len(mark) :], decoder), len(data)
-    while data := os.read(descriptor, CHUNK_BYTES):
+    for data in blocks:
         yield _as_utf8(data, decoder), len(data)
 
 

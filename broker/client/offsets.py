@@ -110,6 +110,13 @@ def offsets_at(client: Client, partitions: Sequence[TopicPartition], time_ms: in
     return {one: found_or_end(offset, end[one]) for one, offset in found.items()}
 
 
+def ends_before(client: Client, ends: dict[TopicPartition, int], time_ms: int | None) -> dict[TopicPartition, int]:
+    """`ends`, lowered to the first record at or after a time, if one is given."""
+    if time_ms is None:
+        return ends
+    return {one: min(offset, ends[one]) for one, offset in offsets_at(client, list(ends), time_ms).items()}
+
+
 def found_or_end(found: int, end: int) -> int:
     """The offset that ListOffsets has `found` for a timestamp, or `end` if it found none (-1)."""
     return end if found < 0 else found

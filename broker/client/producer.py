@@ -218,8 +218,8 @@ class Producer:
                 topic_ids={self._topic: self._topic_id},
             )
             if self._acks == 0:
-                self._unconfirmed.add(connection)
                 connection.send_without_response(request, max_version=self._max_version)
+                self._unconfirmed.add(connection)
                 for _, partition in led:
                     self._remove(partition, len(self._next_batch(partition)))
                 continue

@@ -42,9 +42,9 @@ def record_object(record: Record, decode: Decode = no_schema) -> dict[str, Any]:
     data decodes to null, `key_is_encoded_null` or `value_is_encoded_null` is set. This distinguishes it from a record
     that has no key or no value."""
     fields: dict[str, Any] = {"offset": record.offset, "timestamp": record.timestamp}
-    fields |= _decoded_fields("key", decode(record, "key")) or _plain_field("key", record.key)
-    fields |= _decoded_fields("value", decode(record, "value")) or _plain_field("value", record.value)
-    fields["headers"] = [{"key": name, **_plain_field("value", value)} for name, value in record.headers]
+    fields |= _decoded_fields("key", decode(record, "key")) or plain_field("key", record.key)
+    fields |= _decoded_fields("value", decode(record, "value")) or plain_field("value", record.value)
+    fields["headers"] = [{"key": name, **plain_field("value", value)} for name, value in record.headers]
     return fields
 
 
@@ -60,7 +60,7 @@ def _decoded_fields(name: str, decoded: Decoded | None) -> dict[str, Any] | None
     return {**fields, f"{name}_is_encoded_null": True} if value is None else fields
 
 
-def _plain_field(name: str, data: bytes | None) -> dict[str, str | None]:
+def plain_field(name: str, data: bytes | None) -> dict[str, str | None]:
     if data is None:
         return {name: None}
     try:

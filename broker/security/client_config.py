@@ -10,6 +10,7 @@ import logging
 import ssl
 from collections.abc import Callable, Mapping
 from functools import partial
+from pathlib import Path
 
 from millstream.broker.config import ConfigError, SecuritySettings
 from millstream.broker.config.jaas import KERBEROS, OAUTHBEARER, LoginModule, parse_jaas
@@ -33,16 +34,42 @@ __all__ = [
     "librdkafka_settings",
     "portable_settings",
     "read_client_config",
+    "with_librdkafka_settings",
 ]
 
 logger = logging.getLogger(__name__)
 
 _LIBRDKAFKA_KEYS = {"sasl.mechanisms": "sasl.mechanism", "ssl.ca.location": "ssl.truststore.location"}
+# librdkafka takes these as NAME.pem with the text, or as NAME.location with a file.
+_LIBRDKAFKA_PEM = {
+    "ssl.ca": "ssl.truststore.certificates",
+    "ssl.key": "ssl.keystore.key",
+    "ssl.certificate": "ssl.keystore.certificate.chain",
+}
+_SAME_IN_LIBRDKAFKA = (
+    "security.protocol", "sasl.mechanism", "sasl.mechanisms", "sasl.username", "sasl.password",
+    "sasl.kerberos.service.name", "ssl.key.password", "ssl.keystore.location", "ssl.keystore.password",
+    "ssl.endpoint.identification.algorithm",
+)  # fmt: skip
 
 
 def read_client_config(path: str) -> ClientSecurity:
     """The TLS and login settings in a `client.properties` file. Raises ConfigError."""
     return client_security(client_settings(path), path)
+
+
+def with_librdkafka_settings(path: str | None, given: Mapping[str, str]) -> ClientSecurity:
+    """Like `read_client_config`, with the settings of kcat's -X on top. Raises ConfigError or OSError."""
+    settings = {} if path is None else client_settings(path)
+    for key, value in given.items():
+        name, _, form = key.rpartition(".")
+        if name in _LIBRDKAFKA_PEM and form in ("pem", "location"):
+            settings[_LIBRDKAFKA_PEM[name]] = value if form == "pem" else Path(value).read_text("latin-1")
+        elif key in _SAME_IN_LIBRDKAFKA:
+            settings[key] = value
+        else:
+            raise ConfigError(f"-X {key} is not supported: use --command-config with Kafka's settings", key=None)
+    return client_security(_with_kafka_keys(settings, "-X"), "-X")
 
 
 def client_security(given: Mapping[str, str], origin: str) -> ClientSecurity:
@@ -150,6 +177,10 @@ def client_settings(path: str) -> dict[str, str]:
     found = read_properties_file(path, warnings)
     for warning in warnings:
         logger.warning("%s", warning)
+    return _with_kafka_keys(found, path)
+
+
+def _with_kafka_keys(found: Mapping[str, str], path: str) -> dict[str, str]:
     # Like Kafka, ignore the blanks around a value.
     settings = {_LIBRDKAFKA_KEYS.get(key, key): value.strip() for key, value in found.items()}
     if "security.protocol" not in settings and any(key.startswith(("sasl.", "ssl.")) for key in settings):

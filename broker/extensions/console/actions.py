@@ -6,7 +6,7 @@
 | /topics/NAME/partitions | `partitions`: the new number |
 | /topics/NAME/settings | `name`, `value`; without a value, the default applies again |
 | /topics/NAME/messages | `key`, `value`, `headers`, `partition`, `is_null`, `key_format`, `value_format` |
-| /topics/NAME/lines | `lines`: a message in each; `format`: `value` or `json`; `key_separator`, and the formats |
+| /topics/NAME/lines | `lines`, `file_name`, `as_written`, `format`, `key_separator`, and the formats |
 | /topics/NAME/copies | `partition` and `offset` of a message, `to`: a topic |
 | /topics/NAME/duplicate | `to`: a new topic with the same settings; `messages`: whether it gets the messages, too |
 | /topics/NAME/stop-copying | NAME is the new topic |
@@ -34,7 +34,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 
 from millstream.broker.extensions.console.access.access import change_quota, change_user, delete_user
@@ -70,6 +70,7 @@ async def change(
     form: Mapping[str, str],
     visitor: Visitor,
     pages: Pages,
+    warn: Callable[[str], None],
 ) -> str:
     """Make the change that a POST request asks for.
 
@@ -79,7 +80,7 @@ async def change(
         case ["topics"]:
             return address("topics", await create_topic(visitor, form))
         case ["topics", name, what]:
-            return await _change_topic(name, what, form, visitor, pages)
+            return await _change_topic(name, what, form, visitor, pages, warn)
         case ["nodes", node_id, "settings"]:
             await change_node_setting(visitor, node_id, form)
             return address("nodes", node_id) + "#settings"
@@ -126,7 +127,9 @@ async def change(
     raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")
 
 
-async def _change_topic(name: str, what: str, form: Mapping[str, str], visitor: Visitor, pages: Pages) -> str:
+async def _change_topic(
+    name: str, what: str, form: Mapping[str, str], visitor: Visitor, pages: Pages, warn: Callable[[str], None]
+) -> str:
     topic = pages.topic_image(name, visitor)
     match what:
         case "partitions":
@@ -140,7 +143,7 @@ async def _change_topic(name: str, what: str, form: Mapping[str, str], visitor: 
             return address("topics", name, partition=partition, offset=offset, count=1) + "#messages"
         case "lines":
             encoders = await line_encoders(visitor, form)
-            await pages.line_sender.send(visitor, topic, form, encoders)
+            await pages.line_sender.send(visitor, topic, form, encoders, warn)
             return address("topics", name) + "#messages"
         case "copies":
             to, partition, offset = await copy_message(visitor, topic, form)

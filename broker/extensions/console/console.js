@@ -31,6 +31,7 @@ for (const chooser of document.querySelectorAll("input[type=file]")) {
     try {
       const text = new TextDecoder("utf-8", { fatal: true }).decode(await file.arrayBuffer());
       chooser.form.elements[chooser.dataset.fills].value = text;
+      chooser.form.elements.file_name.value = file.name;
     } catch {
       chooser.setCustomValidity("This file is not UTF-8 text. Save it in this encoding.");
       chooser.reportValidity();
@@ -47,6 +48,11 @@ if (sessionStorage.getItem("changed")) {
   document.querySelector("main").prepend(note("status", "fine", "The change was made."));
 }
 
+for (const warning of JSON.parse(sessionStorage.getItem("warnings") ?? "[]")) {
+  (document.getElementById("messages") ?? document.querySelector("main")).prepend(note("alert", "problem", warning));
+}
+sessionStorage.removeItem("warnings");
+
 // A refused change is explained in its form, which keeps what one has typed.
 document.addEventListener("submit", async (event) => {
   const form = event.target;
@@ -62,6 +68,7 @@ document.addEventListener("submit", async (event) => {
     const response = await fetch(plain(form.getAttribute("action")), { method: "POST", headers, body });
     const answer = await response.json();
     if (response.ok) {
+      if (answer.warnings) sessionStorage.setItem("warnings", JSON.stringify(answer.warnings));
       const target = plain(answer.location);
       if (target.pathname + target.search !== location.pathname + location.search) return location.assign(target);
       history.replaceState(null, "", target);

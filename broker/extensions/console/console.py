@@ -54,7 +54,7 @@ from millstream.broker.extensions.console.messages.tail import follow
 from millstream.broker.extensions.console.pages import Found, Pages
 from millstream.broker.extensions.console.parameters import message_query
 from millstream.broker.extensions.console.rendering.html import Html
-from millstream.broker.extensions.console.rendering.layout import error_page
+from millstream.broker.extensions.console.rendering.layout import as_sentence, error_page
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse
 from millstream.broker.security import READ_TOPIC
@@ -137,6 +137,8 @@ class Console:
             reason = f"messages would be missing in the file. {' '.join(messages.notes)} Choose another partition"
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason)
         write, media_type, ending = FILES[kind]
+        if messages.is_partial:
+            ending = f"partial.{ending}"
         headers = {**HEADERS, "Content-Disposition": f'attachment; filename="{topic.name}.{ending}"'}
         return HttpResponse(await asyncio.to_thread(write, topic.name, messages.messages), media_type, headers=headers)
 
@@ -185,10 +187,13 @@ class Console:
             form = await asyncio.to_thread(_form, request.body, errors)
         except UnicodeDecodeError:
             raise HttpError(HTTPStatus.BAD_REQUEST, "the fields must be UTF-8") from None
-        location = await change(path, form, visitor, self._pages)
+        warnings: list[str] = []
+        location = await change(path, form, visitor, self._pages, lambda text: warnings.append(as_sentence(text)))
         if wants_json:
-            return HttpResponse(json.dumps({"location": location}).encode() + b"\n", headers=HEADERS)
-        return HttpResponse(b"", "text/plain", HTTPStatus.SEE_OTHER, {**HEADERS, "Location": location})
+            answer = {"location": location, **({"warnings": warnings} if warnings else {})}
+            return HttpResponse(json.dumps(answer).encode() + b"\n", headers=HEADERS)
+        body = "".join([f"{each}\n" for each in warnings]).encode("utf-8", "replace")
+        return HttpResponse(body, "text/plain", HTTPStatus.SEE_OTHER, {**HEADERS, "Location": location})
 
 
 def _form(body: bytes, errors: str) -> dict[str, str]:

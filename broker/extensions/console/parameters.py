@@ -13,11 +13,11 @@ from millstream.broker.extensions.console.cluster.cluster_views import SORT_KEYS
 from millstream.broker.extensions.console.messages.condition import Condition, Place
 from millstream.broker.extensions.console.messages.contents import CHOICES, Format
 from millstream.broker.extensions.console.messages.messages import MESSAGES_MAX, MessageQuery
+from millstream.broker.extensions.console.messages.positions import parse_positions
 from millstream.broker.network.http import HttpError
 from millstream.broker.times import check_milliseconds, iso_milliseconds
 
 OFFSET_MAX = 2**63 - 1
-_POSITIONS = re.compile(r"(\d{1,9}:\d{1,18}(,|$))*", re.ASCII)
 
 Parameters = Mapping[str, str]
 Choice = TypeVar("Choice", bound=str)
@@ -28,7 +28,11 @@ def topic_query(parameters: Parameters) -> TopicQuery:
     if sort is None:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"sort must be one of {', '.join(SORT_KEYS)}")
     return TopicQuery(
-        parameters.get("filter", ""), sort, parameters.get("order") == "desc", parameters.get("internal") == "true"
+        parameters.get("filter", ""),
+        sort,
+        parameters.get("order") == "desc",
+        parameters.get("internal") == "true",
+        whole_number(parameters, "skip") or 0,
     )
 
 
@@ -109,11 +113,12 @@ def headers_of(parameters: Parameters) -> list[tuple[str, str]]:
 
 def _positions(parameters: Parameters, name: str) -> dict[int, int]:
     """Offsets by partition, such as 0:120,1:99."""
-    found = _POSITIONS.fullmatch(parameters.get(name, ""))
-    if found is None:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} must look like 0:120,1:99, with partitions and offsets")
-    pairs = [pair.split(":") for pair in found[0].split(",") if pair]
-    return {int(partition): int(offset) for partition, offset in pairs}
+    try:
+        return parse_positions(parameters.get(name, ""))
+    except ValueError:
+        raise HttpError(
+            HTTPStatus.BAD_REQUEST, f"{name} must look like 0:120,1:99, with partitions and offsets"
+        ) from None
 
 
 def _one_of(parameters: Parameters, name: str, choices: list[str]) -> str:

@@ -1,4 +1,4 @@
-"""Lines as records: a value, a key and a value, or JSON as `millstream consume --json` prints it."""
+"""Lines as records: a value, a key and a value, or JSON as `millstream consume --json` or `kcat -J` prints it."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from millstream.broker.client.exact_json import read_number
 from millstream.broker.client.line_files import ONE_LINE_EACH
 from millstream.broker.client.producer import InvalidRecord
+from millstream.broker.client.record_objects import plain_field
 from millstream.broker.config.text_files import parse_json
 from millstream.broker.extensions.schemas.value_framing import Side, framed, schema_header, with_schema_header
 from millstream.broker.times import looks_like_seconds
@@ -23,6 +24,22 @@ if TYPE_CHECKING:
 
 INTEGER_MAX = 2**63 - 1
 FIELDS = {"key", "key_base64", "value", "value_base64", "headers", "partition", "timestamp", "offset"}
+# `consume` also prints these.
+OTHER_FIELDS = {"topic", "key_schema", "value_schema", "key_is_encoded_null", "value_is_encoded_null"}
+# The fields of `kcat -J`, with our names. Those without one are not a part of the record.
+KCAT_FIELDS = {
+    **{name: name for name in ("topic", "partition", "offset", "key", "headers")},
+    "payload": "value",
+    "ts": "timestamp",
+    "key_schema_id": "key_schema",
+    "value_schema_id": "value_schema",
+    "tstype": None,
+    "broker": None,
+}
+# Warnings name so many unknown fields, each with so many characters.
+UNKNOWN_FIELDS_MAX, NAME_LENGTH_MAX = 10, 50
+CSV_COLUMNS = ("partition", "offset", "time", "key", "value", "headers")
+_CSV_HEADING = ",".join(CSV_COLUMNS).encode()
 HEADER_FIELDS = {"key", "value", "value_base64"}
 
 
@@ -60,17 +77,23 @@ def line_parser(
     tombstones: bool,
     encoders: Encoders = NO_SCHEMAS,
     key: str | None = None,
+    warn: Callable[[str], None] = lambda sentence: None,
 ) -> LineParser:
     """Return a function that parses one line into a record.
 
     With `tombstones`, an empty value becomes null. Without `key_separator`, every record gets `key` as its key. These
-    three arguments do not apply to JSON input."""
+    three arguments do not apply to JSON input. `warn` gets a sentence about what the records lose."""
     if kind is InputFormat.JSON:
-        return partial(_parse_record, encoders)
+        return partial(_parse_record, encoders, partial(_warn_of_unknown, warn, FIELDS | OTHER_FIELDS))
     separator = None if key_separator is None else key_separator.encode("utf-8", "surrogateescape")
     fixed_key = None if key is None else key.encode("utf-8", "surrogateescape")
+    is_first = True
 
     def parse(line: bytes) -> InputRecord | None:
+        nonlocal is_first
+        if is_first:
+            is_first = False
+            _warn_of_export(warn, line)
         if separator is not None and separator not in line and not line.strip():
             return None
         is_tombstone = tombstones and not line
@@ -81,6 +104,35 @@ def line_parser(
         return InputRecord(key_bytes, None if tombstones and not value else _encoded(encoders.value, value))
 
     return parse
+
+
+def is_exported(line: bytes) -> bool:
+    """Whether a line is a whole record from `consume --json`, `kcat -J` or the console's download."""
+    try:
+        fields = parse_json(line.decode("utf-8", "surrogateescape")) if b'"offset"' in line else None
+    except ValueError:
+        return False
+    if not isinstance(fields, dict) or not fields.keys() >= {"topic", "partition", "offset"}:
+        return False
+    return _is_of_kcat(fields) or {"timestamp", "headers"} <= fields.keys() <= FIELDS | OTHER_FIELDS
+
+
+def _warn_of_export(warn: Callable[[str], None], line: bytes) -> None:
+    if is_exported(line):
+        warn("the lines are exported records, but each becomes a value. The format json keeps their keys and headers")
+    elif line.replace(b'"', b"") == _CSV_HEADING:
+        warn("each row of this CSV download becomes a value. To keep keys and headers, download JSON lines")
+
+
+def _warn_of_unknown(warn: Callable[[str], None], known: set[str], fields: dict[str, Any]) -> None:
+    """Name the fields that are not `known`, and add them to it."""
+    if fields.keys() <= known:
+        return
+    room = len(FIELDS) + len(OTHER_FIELDS) + UNKNOWN_FIELDS_MAX - len(known)
+    if new := [name for name in fields if name not in known][:room]:
+        known.update(new)
+        names = ", ".join([json.dumps(name[:NAME_LENGTH_MAX]) for name in new])
+        warn(f"unknown fields are left out of the records: {names}. The format value stores each line whole")
 
 
 def _has_text_values(encoders: Encoders) -> bool:
@@ -113,7 +165,9 @@ def _encoded(encoder: Encoder | None, data: bytes | None) -> bytes | None:
         raise InvalidRecord(str(error)) from None
 
 
-def _parse_record(encoders: Encoders, line: bytes) -> InputRecord | None:
+def _parse_record(
+    encoders: Encoders, check_unknown: Callable[[dict[str, Any]], None], line: bytes
+) -> InputRecord | None:
     line = line.removeprefix(codecs.BOM_UTF8)  # concatenated files can have a byte order mark in any line
     if not line.strip():
         return None
@@ -121,9 +175,12 @@ def _parse_record(encoders: Encoders, line: bytes) -> InputRecord | None:
         fields = parse_json(line.decode("utf-8", "surrogateescape"), read_number)
         if isinstance(fields, list):
             raise InvalidRecord(ONE_LINE_EACH)
+        if isinstance(fields, dict) and _is_of_kcat(fields):
+            fields = _from_kcat(fields)
         if not isinstance(fields, dict) or not fields.keys() & {"value", "value_base64"}:
             raise ValueError('it needs the field "value" or "value_base64"')
         _check_names(fields)
+        check_unknown(fields)
         headers = _headers(fields.get("headers") or [])
         key, headers = _side(fields, "key", encoders.key, headers)
         value, headers = _side(fields, "value", encoders.value, headers)
@@ -136,6 +193,34 @@ def _parse_record(encoders: Encoders, line: bytes) -> InputRecord | None:
     except ValueError as error:
         # The message does not quote the line, which may be long or secret.
         raise InvalidRecord(f"it is not a record as `millstream consume --json` prints it: {error}") from None
+
+
+def _is_of_kcat(fields: dict[str, Any]) -> bool:
+    if "payload" not in fields or "value" in fields or "value_base64" in fields:
+        return False
+    return "tstype" in fields or fields.keys() <= KCAT_FIELDS.keys()
+
+
+def _from_kcat(fields: dict[str, Any]) -> dict[str, Any]:
+    """A line of `kcat -J` with our fields. Its headers are a list of names and values, or an object in its manual."""
+    if fields.keys() & {"key_error", "payload_error"}:
+        raise InvalidRecord("kcat could not decode this record, so the line lacks its data: export it without -s")
+    ours: dict[str, Any] = {}
+    for name, value in fields.items():
+        if own_name := KCAT_FIELDS.get(name, name):
+            ours |= _with_raw_bytes(own_name, value)
+    headers = ours.get("headers") or []
+    if isinstance(headers, dict):
+        headers = [part for pair in headers.items() for part in pair]
+    if not isinstance(headers, list) or len(headers) % 2:
+        raise ValueError('beside "payload", "headers" must be a list such as ["source", "import"]')
+    pairs = zip(headers[::2], headers[1::2], strict=True)
+    return ours | {"headers": [{"key": name, **_with_raw_bytes("value", value)} for name, value in pairs]}
+
+
+def _with_raw_bytes(name: str, value: Any) -> dict[str, Any]:
+    """kcat prints bytes that are not UTF-8 as they are."""
+    return plain_field(name, value.encode("utf-8", "surrogateescape")) if isinstance(value, str) else {name: value}
 
 
 def _headers(headers: Any) -> list[Header]:
@@ -153,7 +238,7 @@ def _headers(headers: Any) -> list[Header]:
 def _check_names(fields: dict[str, Any]) -> None:
     """Raises ValueError for a known field with capitals.
 
-    Other fields are ignored, but "Key" would silently write a record without a key."""
+    Other fields only get a warning, but "Key" would write a record without a key."""
     for name in fields:
         if name not in FIELDS and name.lower() in FIELDS:
             raise ValueError(f'"{name}" must be written "{name.lower()}"')

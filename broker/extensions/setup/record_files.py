@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import marshal
-import re
 import time
 from array import array
 from collections import Counter, defaultdict
@@ -12,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.line_files import ONE_LINE_EACH, InvalidLine, LineChecks, read_numbered_lines
+from millstream.broker.client.line_files import InvalidLine, LineChecks, read_numbered_lines
 from millstream.broker.client.producer import BATCH_BYTES, InvalidRecord
 from millstream.broker.client.resumable_producer import size_of
 from millstream.broker.extensions.schemas.record_lines import Encoders, InputRecord, line_parser
@@ -28,7 +27,6 @@ RECORDS_MAX = 1_000_000
 MESSAGE_BYTES_DEFAULT = 1024 * 1024
 # A record gets a warning if its timestamp has used up this part of the topic's retention.
 RETENTION_USED_MAX = 0.9
-_LIST_OF_OBJECTS = re.compile(rb"\s*\[\s*\{.*\}\s*,\s*\{")
 
 Settings = Mapping[str, str | None]
 
@@ -155,9 +153,19 @@ def _parsed(
     file: RecordsFile, encoders: Encoders, partitions: int, warn: Callable[[str], None]
 ) -> Iterator[tuple[int, bytes, InputRecord]]:
     """Yield (line number, line, record) for each record of the file."""
-    parse = line_parser(file.format, key_separator=file.key_separator, tombstones=False, encoders=encoders)
     number, line, count, size_bytes = 0, b"", 0, 0
-    checks = None if file.is_as_written else LineChecks(f"put {AS_WRITTEN} before the file's name", warn)
+    parse = line_parser(
+        file.format,
+        key_separator=file.key_separator,
+        tombstones=False,
+        encoders=encoders,
+        warn=lambda sentence: warn(f"{Place(file.path, number)}: {sentence}"),
+    )
+    checks = (
+        None
+        if file.is_as_written
+        else LineChecks(f"put {AS_WRITTEN} before the file's name", warn, has_schema=encoders.value is not None)
+    )
     try:
         for number, line in read_numbered_lines(file.path, checks, FILE_BYTES_MAX):
             size_bytes += len(line) + 1
@@ -170,9 +178,6 @@ def _parsed(
             if record.partition is not None and not 0 <= record.partition < partitions:
                 raise InvalidRecord(f"the topic has no partition {record.partition}")
             yield number, line, record
-        is_one_value = count == 1 and encoders.value is None and file.path.endswith(".json")
-        if checks and is_one_value and _LIST_OF_OBJECTS.match(line):
-            warn(checks.with_escape(f"{Place(file.path, number)}: the whole list is one record: {ONE_LINE_EACH}"))
     except InvalidLine as error:
         raise SetupError(Place(file.path, error.number), str(error)) from None
     except InvalidRecord as error:

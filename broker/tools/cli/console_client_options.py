@@ -5,17 +5,15 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import typer
 
 from millstream.broker.config.properties import read_properties_file
+from millstream.broker.tools.cli.kcat_options import CONNECTION_SETTINGS, spelled_out, with_file_options
 from millstream.broker.tools.cli.options import SCHEMA_REGISTRY_VARIABLE
 from millstream.broker.tools.cli.output import say_no_effect
 
-# With one of these mode flags, the command line is kcat's. Its options may then have their value attached, as in -c5.
-_KCAT_MODES = {"-C", "-P"}
-_KCAT_VALUES = ("-t", "-p", "-o", "-c", "-K", "-k", "-f", "-s", "-r", "-z", "-H", "-l", "-b", "-D")
 _FORMATTERS = ("--key-deserializer", "--value-deserializer", "--formatter")
 _TEXT = ("StringDeserializer", "DefaultMessageFormatter")
 _SCHEMA_TYPES = ("avro", "key=avro", "value=avro")
@@ -33,7 +31,7 @@ _KEY_AND_VALUE = re.compile(r"%k([^%{\\]+|\\t)%[vs](?:\\n)?")
 _TUNING = (
     "client.id", "linger.ms", "batch.", "buffer.", "max.", "min.", "fetch.", "request.", "retry.", "retries",
     "delivery.", "metadata.", "connections.", "reconnect.", "receive.", "send.", "socket.", "session.", "heartbeat.",
-    "default.", "auto.commit.",
+    "default.", "auto.commit.", "queue.", "queued.", "message.", "api.version.", "broker.",
 )  # fmt: skip
 NOT_TUNED = "this command has its own batching, buffers and retries, and --timeout limits each request"
 # Client settings that change which records are read or written, with our options for them.
@@ -42,15 +40,17 @@ _OF_PRODUCERS = {"acks": "--acks", "compression.type": "--compression"}
 _SETTINGS_FILES = ("--command-config", "--consumer.config", "--producer.config")
 _ACKS = {"-1": "all"}
 _STARTS = {"earliest": "beginning", "latest": "end"}
+_STARTS |= {"smallest": "beginning", "beginning": "beginning", "largest": "end", "end": "end"}  # librdkafka's
+_LIBRDKAFKA_NAMES = {"request.required.acks": "acks", "compression.codec": "compression.type"}
 
 
 def consumer_options(arguments: Sequence[str]) -> list[str]:
     """Translate options of other consumers to those of `millstream consume`.
 
-    These are kcat's `-f TEMPLATE`, `-s avro`, `-o s@TIME` and `-K`, rpk's `--use-schema-registry`, and client
-    settings."""
+    These are kcat's `-f TEMPLATE`, `-s avro`, `-o s@TIME`, `-o e@TIME` and `-K`, rpk's `--use-schema-registry`, and
+    client settings."""
     translated: list[str] = []
-    rest = list(_with_spaces(arguments))
+    rest = spelled_out(arguments)
     _report_settings_in_file(rest, _OF_CONSUMERS)
     if "-e" in rest:  # kcat's -G alone never ends
         rest = [argument for argument in rest if argument != "--follow"]
@@ -78,18 +78,23 @@ def consumer_options(arguments: Sequence[str]) -> list[str]:
             continue
         elif argument == "-o" and rest and rest[0].startswith("s@"):
             rest[0] = rest[0].removeprefix("s")
+        elif argument == "-o" and rest and rest[0].startswith("e@"):
+            argument, rest[0] = "--until", rest[0].removeprefix("e")
+        elif argument == "-X" and rest and "auto.offset.reset=" in rest[0] and "-o" in (*translated, *rest):
+            say_no_effect(rest.pop(0), "-o overrules it")
+            continue
         elif argument == "-K" and "-C" in arguments and not has_format:
             translated += ["--format", "key-value"]
         translated.append(argument)
-    return _without_properties(translated, ("--consumer-property", "--command-property"), _consumer_setting)
+    return _without_properties(translated, ("--consumer-property", "--command-property", "-X"), _consumer_setting)
 
 
 def producer_options(arguments: Sequence[str]) -> list[str]:
     """Translate kcat's options and producer settings to the options of `millstream produce`."""
-    rest = list(_with_spaces(arguments))
+    rest = with_file_options(spelled_out(arguments))
     _refuse_template(rest)
     _report_settings_in_file(rest, _OF_PRODUCERS)
-    return _without_properties(rest, ("--producer-property", "--command-property"), _producer_setting)
+    return _without_properties(rest, ("--producer-property", "--command-property", "-X"), _producer_setting)
 
 
 def names_registry(arguments: Sequence[str]) -> bool:
@@ -133,15 +138,6 @@ def _instead_of(template: str) -> str:
     return "use -K: for lines such as key:value, or --format json for lines with more fields"
 
 
-def _with_spaces(arguments: Sequence[str]) -> Iterator[str]:
-    is_kcat = bool(_KCAT_MODES & set(arguments))
-    for argument in arguments:
-        if is_kcat and argument.startswith(_KCAT_VALUES) and len(argument) > 2:
-            yield from (argument[:2], argument[2:])
-        else:
-            yield argument
-
-
 def _without_properties(
     arguments: list[str], options: Sequence[str], translate: Callable[[str, str], list[str]]
 ) -> list[str]:
@@ -156,6 +152,12 @@ def _without_properties(
             translated.append(argument)
             continue
         name, _, value = (setting if has_value else next(rest, "")).partition("=")
+        if option == "-X":
+            name = name.removeprefix("topic.")
+            name = _LIBRDKAFKA_NAMES.get(name, name)
+            if name.startswith(CONNECTION_SETTINGS):
+                translated += ["-X", f"{name}={value}"]
+                continue
         if name.startswith(_TUNING):
             say_no_effect(name, NOT_TUNED)
             continue
@@ -172,6 +174,8 @@ def _without_properties(
 def _producer_setting(name: str, value: str) -> list[str]:
     if (name, value) == ("enable.idempotence", "true"):
         return []  # nothing to add: with acks=all, our producer is always idempotent
+    if name == "partitioner" and value in ("murmur2", "murmur2_random"):
+        return []  # that is ours
     options: Mapping[str, list[str]] = {
         "acks": ["--acks", _ACKS.get(value, value)],
         "compression.type": ["--compression", value],

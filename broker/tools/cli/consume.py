@@ -16,6 +16,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Batches, Progress, consume
 from millstream.broker.client.errors import Unreachable
 from millstream.broker.client.group_consumer import GroupConsumer
+from millstream.broker.client.offsets import ends_before
 from millstream.broker.client.record_objects import Decode, no_schema
 from millstream.broker.tools.cli.consume_positions import (
     BEGINNING,
@@ -25,8 +26,9 @@ from millstream.broker.tools.cli.consume_positions import (
     start_positions,
 )
 from millstream.broker.tools.cli.interrupts import Interrupts
-from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing
-from millstream.broker.tools.cli.output import progress_bar
+from millstream.broker.tools.cli.kcat_options import unescaped
+from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing, parse_time_ms
+from millstream.broker.tools.cli.output import progress_bar, say_no_effect
 from millstream.broker.tools.cli.record_formats import Format, Formatter, Template, formatter, parse_format
 from millstream.broker.tools.cli.topic_patterns import chosen_topics, pattern_of
 
@@ -51,6 +53,10 @@ def consume_topic(
             "an ISO 8601 time, or @ and milliseconds since 1970.",
         ),
     ] = BEGINNING,
+    until: Annotated[
+        str | None,
+        typer.Option("--until", metavar="TIME", help="Stop before each partition's first record from this time."),
+    ] = None,
     partition: Annotated[
         list[int] | None, typer.Option("--partition", "-p", min=0, help="Read only this partition. Can be repeated.")
     ] = None,
@@ -119,8 +125,14 @@ def consume_topic(
     These options of kafka-console-consumer work too: --topic, --from-beginning, --offset, --property print.key=true.
     """
     start, follow = checked_start(start), follow or timeout_ms is not None
+    until_ms = None if until is None else parse_time_ms(until)
+    if follow and until_ms is not None:
+        say_no_effect("waiting for new records", "--until only reads those that exist")
+        follow = False
     kind = Format.JSON if as_json else parse_format(format)
-    line_of = _line_formatter(kind, key_separator, _decoder(client, schema_registry))
+    if key_separator != "\t" and kind is Format.VALUE:
+        say_no_effect("--key-separator", "keys are printed with --format key-value")
+    line_of = _line_formatter(kind, unescaped(key_separator), _decoder(client, schema_registry))
     read_committed = isolation_level is IsolationLevel.READ_COMMITTED
     interrupts = Interrupts()
     topics = chosen_topics(client, None, [pattern_of(topic)], internal=False) if regex else [topic]
@@ -143,6 +155,7 @@ def consume_topic(
                 partitions=None if partition is None else partitions,
                 start_of=lambda assigned: start_positions(client, assigned, start, read_committed=read_committed),
                 follow=follow,
+                until_ms=until_ms,
                 read_committed=read_committed,
             )
             # SIGTERM, which service managers send, also commits and leaves the group.
@@ -152,6 +165,7 @@ def consume_topic(
                 progress, batches = member.begin(), member.batches()
             else:
                 progress = begin(client, partitions, start, follow=follow, read_committed=read_committed)
+                progress.ends = ends_before(client, progress.ends, until_ms)
                 batches = consume(client, progress)
             if timeout_ms is not None and timeout_ms >= 0:
                 progress.idle_s_max = timeout_ms / 1000

@@ -83,7 +83,12 @@ def _consumer_properties(properties: Properties) -> list[str]:
         return [*arguments, "--format", literal.join([_PRINTED[name] for name in printed]) + "\\n"]
     if "print.key" in printed:
         arguments += ["--format", "key-value"]
-    return arguments if separator is None else [*arguments, "--key-separator", separator]
+    return arguments if separator is None else [*arguments, "--key-separator", _literal(separator)]
+
+
+def _literal(separator: str) -> str:
+    """Kafka's key.separator has no escapes, unlike our option."""
+    return separator.replace("\\", "\\x5c")
 
 
 def _producer_properties(properties: Properties) -> list[str]:
@@ -101,7 +106,7 @@ def _producer_properties(properties: Properties) -> list[str]:
         elif (name, value) not in (("parse.key", "true"), ("parse.key", "false")) and name != "key.separator":
             raise KeyError(f"{name}={value}")
     if properties.get("parse.key") == "true":
-        arguments += ["--key-separator", properties.get("key.separator", "\t")]
+        arguments += ["--key-separator", _literal(properties.get("key.separator", "\t"))]
     elif "key.separator" in properties:
         say_no_effect("key.separator", "lines have a key only with --property parse.key=true")
     return arguments
@@ -170,7 +175,7 @@ TRANSLATIONS: Mapping[str, Translation] = {
         rewrite=consumer_options,
     ),
     "produce": Translation(
-        flags={"-P": (), "-Z": ("--tombstones",)},
+        flags={"-q": (), "-Z": ("--tombstones",)},
         ignored_flags={"--sync": "records are sent in batches, and the command waits for them before it ends"},
         options={
             "--topic": (),

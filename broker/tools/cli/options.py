@@ -85,6 +85,9 @@ def _cluster_options(
             help="Client settings for TLS and SASL, in the format of Kafka's client.properties.",
         ),
     ] = None,
+    kcat_settings: Annotated[
+        list[str] | None, typer.Option("-X", hidden=True, help="The same as NAME=VALUE, as in kcat.")
+    ] = None,
 ) -> None:
     """Declares the options that `with_client` adds to a command. Their values are passed to `connected`."""
 
@@ -150,11 +153,18 @@ def _declare(command: Callable[..., None], parameters: Sequence[inspect.Paramete
 
 @contextmanager
 def connected(
-    bootstrap_server: str, timeout: float = DEFAULT_TIMEOUT_S, command_config: str | None = None
+    bootstrap_server: str,
+    timeout: float = DEFAULT_TIMEOUT_S,
+    command_config: str | None = None,
+    kcat_settings: Sequence[str] | None = None,
 ) -> Iterator[Client]:
     """A client that is closed at the end of the `with` block. Errors say which option may help."""
     security = None
-    if command_config is not None:
+    if kcat_settings:
+        from millstream.broker.security.client_config import with_librdkafka_settings
+
+        security = with_librdkafka_settings(command_config, dict(parse_pairs(kcat_settings, option="-X")))
+    elif command_config is not None:
         # Imported late: most commands run without this option.
         from millstream.broker.security.client_config import read_client_config
 

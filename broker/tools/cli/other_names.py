@@ -10,6 +10,8 @@ from collections.abc import Mapping, Sequence
 
 from millstream.broker.config import ConfigError
 from millstream.broker.tools.cli.console_client_options import REGISTRY_NEEDED, names_registry
+from millstream.broker.tools.cli.kcat_options import CONNECTION_SETTINGS, spelled_out
+from millstream.broker.tools.cli.output import say_no_effect
 
 # The first words of another tool's command -> our equivalent command.
 _SAME: Mapping[tuple[str, ...], Sequence[str]] = {
@@ -84,7 +86,7 @@ def known_command(arguments: Sequence[str]) -> list[str]:
     elif (name,) in _INSTEAD:
         rest[0] = name
     elif rest[:1] and rest[0].startswith("-"):
-        rest = _from_kcat(rest)
+        rest = _from_kcat(spelled_out(rest))
     elif rest[:1] == ["help"]:
         rest = [*rest[1:], "--help"]
     if rest[:1] and rest[0] in _SINGULARS:
@@ -113,17 +115,32 @@ def _from_kcat(arguments: list[str]) -> list[str]:
     for mode in ("-L", "-Q", "-G"):
         if mode not in rest:
             continue
-        rest.remove(mode)
+        place = rest.index(mode)
+        del rest[place]
+        group = [rest.pop(place)] if mode == "-G" and place < len(rest) else []
         rest = ["--json" if each == "-J" else each for each in rest]
         topic = ""
         if "-t" in rest[:-1]:
             place = rest.index("-t")
             topic = rest[place + 1]
             del rest[place : place + 2]
+        if mode == "-G":
+            return ["consume", "-C", *rest, "--follow", "--group", *group]
+        rest = _only_connection_settings(rest)
         if mode == "-L":
             return ["topics", "describe", topic, *rest] if topic else ["topics", "list", *rest]
-        if mode == "-G":
-            return ["consume", *rest[1:], "--follow", "--group", *rest[:1]]
         name, _, time = topic.rpartition(":")
         return ["offsets", name, "--at", time, *rest]
     return rest
+
+
+def _only_connection_settings(arguments: list[str]) -> list[str]:
+    kept: list[str] = []
+    for argument in arguments:
+        if kept[-1:] == ["-X"] and not argument.startswith(CONNECTION_SETTINGS):
+            say_no_effect(
+                f"{kept.pop()} {argument.partition('=')[0]}", "this command only takes settings for TLS and SASL"
+            )
+        else:
+            kept.append(argument)
+    return kept

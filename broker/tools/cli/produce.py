@@ -7,6 +7,7 @@ import os
 import time
 from dataclasses import dataclass
 from enum import StrEnum
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -14,12 +15,13 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.client.line_files import LineChecks, read_lines
+from millstream.broker.client.line_files import LINE_BYTES_MAX, LineChecks, read_lines
 from millstream.broker.client.producer import Producer
-from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat, line_parser
+from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat
 from millstream.broker.tools.cli.line_import import LineImport
 from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing, parse_pairs, with_options
-from millstream.broker.tools.cli.output import counted, progress_bar, show_result, warn
+from millstream.broker.tools.cli.output import counted, progress_bar, say_no_effect, show_result, warn
+from millstream.broker.tools.cli.produce_input import input_parser, whole_files
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.produce import ACKS_ALL
@@ -87,12 +89,16 @@ def produce(
     file: Annotated[
         str | None, typer.Option("--file", "-f", help="Read the lines from this file instead of standard input.")
     ] = None,
+    value_file: Annotated[
+        list[str] | None,
+        typer.Option("--value-file", metavar="FILE", help="Write this whole file as one record. Can be repeated."),
+    ] = None,
     format: Annotated[
         InputFormat,
         typer.Option(
             "--format",
             "-F",
-            help="What a line contains: a value, or a record as `millstream consume --json` prints it.",
+            help="What a line contains: a value, or a record as `millstream consume --json` or `kcat -J` prints it.",
         ),
     ] = InputFormat.VALUE,
     key_separator: Annotated[
@@ -100,7 +106,7 @@ def produce(
         typer.Option(
             "--key-separator",
             "-K",
-            help="Use the text before the first separator as the key. Without it, keys are null.",
+            help="Use the text before the first separator, such as : or \\t, as the key. Without it, keys are null.",
         ),
     ] = None,
     key: Annotated[str | None, typer.Option("--key", "-k", help="Use this key for every record.")] = None,
@@ -133,6 +139,7 @@ def produce(
         bool,
         typer.Option("--as-written", help="Take each line as a record: also a blank one, or a part of JSON or CSV."),
     ] = False,
+    like_kcat: Annotated[bool, typer.Option("-P", hidden=True, help="Read the input as kcat does.")] = False,
     *,
     schemas: Schemas | None,
     as_json: Json = False,
@@ -156,17 +163,19 @@ def produce(
 
     These options of kafka-console-producer work too: --topic, --property parse.key=true, --property key.separator=:
     """
-    # Python decodes arguments that are not UTF-8 to surrogates. Restore their original bytes.
-    headers = [
-        (name, value.encode("utf-8", "surrogateescape")) for name, value in parse_pairs(header or [], option="--header")
-    ]
-    _check_keys(format, key_separator, key, tombstones=tombstones)
-    if file is not None and not os.path.exists(file):  # before the topic is created
-        raise InvalidArgument(f"cannot read {file}: {os.strerror(errno.ENOENT)}")
+    headers = [(each, None) if like_kcat and "=" not in each else _header(each) for each in header or []]
+    # With both, kcat gives the key to the lines that have none.
+    _check_keys(format, key_separator, None if like_kcat and key_separator else key, tombstones=tombstones)
+    _check_files(file, value_file or [])  # before the topic is created
+    if value_file and key_separator is not None:
+        say_no_effect("--key-separator", "a whole file is one value")
+        key_separator = None
     encoders = NO_SCHEMAS if schemas is None else _encoders(client, topic, schemas)
-    parse = line_parser(format, key_separator=key_separator, tombstones=tombstones, encoders=encoders, key=key)
+    parse = input_parser(
+        format, encoders, typed_separator=key_separator, key=key, tombstones=tombstones, like_kcat=like_kcat
+    )
     keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
-    checks = None if as_written else LineChecks("add --as-written", warn, keeps_blank)
+    checks = None if as_written else LineChecks("add --as-written", warn, keeps_blank, encoders.value is not None)
     started_s = time.monotonic()
     with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
         producer = Producer(
@@ -180,7 +189,12 @@ def produce(
         lines = LineImport(producer, parse, headers=headers, skip=skip_lines)
         size = os.path.getsize(file) if file else None
         with progress_bar("Producing", total=size) as advance:
-            chunks = read_lines(file, checks, lambda: _line_bytes_max(client, topic, compression))
+            bytes_max = partial(_line_bytes_max, client, topic, compression)
+            chunks = (
+                whole_files(value_file, min(bytes_max(), LINE_BYTES_MAX))
+                if value_file
+                else read_lines(file, checks, bytes_max)
+            )
             lines.write(chunks, advance)
         is_confirmed = producer.confirm()
     if not is_confirmed:
@@ -191,6 +205,20 @@ def produce(
         f"{'Produced' if is_confirmed else 'Sent'} {counted(count, 'record')} to {topic}.",
         as_json=as_json,
     )
+
+
+def _header(text: str) -> tuple[str, bytes]:
+    [(name, value)] = parse_pairs([text], option="--header")
+    # Python decodes arguments that are not UTF-8 to surrogates. Restore their original bytes.
+    return name, value.encode("utf-8", "surrogateescape")
+
+
+def _check_files(file: str | None, value_files: list[str]) -> None:
+    if file is not None and value_files:
+        raise typer.BadParameter("use either it or --file", param_hint="--value-file")
+    for name in value_files if file is None else [file]:
+        if not os.path.exists(name):
+            raise InvalidArgument(f"cannot read {name}: {os.strerror(errno.ENOENT)}")
 
 
 def _check_keys(format: InputFormat, key_separator: str | None, key: str | None, *, tombstones: bool) -> None:

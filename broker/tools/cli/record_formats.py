@@ -60,7 +60,7 @@ def formatter(
         data = record.key if side == "key" else record.value
         return shown(decoded.text.encode("utf-8", "surrogatepass") if decoded else data)
 
-    separator_bytes = separator.encode()
+    separator_bytes = separator.encode("utf-8", "surrogateescape")
     if isinstance(kind, Template):
         return _template(kind, content, shown)
     match kind:

@@ -37,6 +37,10 @@ class ConsoleClient:
         location: str = json.loads(self._send(path, form, {"Accept": "application/json"}))["location"]
         return location
 
+    def warnings(self, path: str, **form: object) -> str:
+        """Make a change, and return its warnings."""
+        return " ".join(json.loads(self._send(path, form, {"Accept": "application/json"})).get("warnings", []))
+
     def refusal(self, path: str, form: dict[str, object] | None = None, **headers: str) -> tuple[int, str]:
         """The status and the reason of a request that fails."""
         try:

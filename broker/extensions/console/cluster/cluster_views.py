@@ -6,8 +6,10 @@ Records, sizes and rates are None if a leader did not answer, or if there is non
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Iterable
+import heapq
+from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any, Literal, TypeVar
 
 from millstream.broker.event_loop.slices import Slices, Steps
@@ -53,11 +55,13 @@ class TopicQuery:
     sort: SortKey
     is_descending: bool
     with_internal: bool
+    # How many topics the earlier pages have.
+    skip: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class TopicList:
-    """The first `TOPICS_MAX` of the `found` topics. `notes` say which numbers are missing, and why."""
+    """Up to `TOPICS_MAX` of the `found` topics. `notes` say which numbers are missing, and why."""
 
     topics: list[TopicRow]
     found: int
@@ -139,16 +143,16 @@ def _matching_topics(visitor: Visitor, query: TopicQuery) -> Steps[tuple[list[To
     found = len(topics)
     sign = -1 if query.is_descending else 1
     if query.sort == "name":
-        topics = yield from _first_ones(topics, lambda topic: topic.name, is_descending=query.is_descending)
+        topics = yield from _first_ones(topics, lambda topic: topic.name, query.skip, is_descending=query.is_descending)
     elif query.sort == "partitions":
-        topics = yield from _first_ones(topics, lambda topic: (sign * len(topic.partitions), topic.name))
+        topics = yield from _first_ones(topics, lambda topic: (sign * len(topic.partitions), topic.name), query.skip)
     elif query.sort == "retention":
         with_limits = []
         for topic in topics:
             retention = topic_retention(visitor, topic.name)
             with_limits.append(([sign * limit for limit in retention.limits()] if retention else [], topic))
             yield
-        first = yield from _first_ones(with_limits, lambda pair: (pair[0], pair[1].name))
+        first = yield from _first_ones(with_limits, lambda pair: (pair[0], pair[1].name), query.skip)
         topics = [topic for _, topic in first]
     return topics, found
 
@@ -168,7 +172,7 @@ def _largest(topics: list[TopicImage], logs: PartitionLogs, query: TopicQuery) -
                 total += log.size_bytes if by_size else max(0, log.end_offset - log.start_offset)
         totals.append((sign * total, topic.name, topic))
         yield
-    first = yield from _first_ones(totals, lambda each: each[:2])
+    first = yield from _first_ones(totals, lambda each: each[:2], query.skip)
     return [topic for _, _, topic in first]
 
 
@@ -184,7 +188,7 @@ def _topic_rows(
     elif query.sort == "size":
         rows = yield from _first_ones(rows, lambda row: (sign * (row.size_bytes or 0), row.name))
     elif query.sort == "rate":
-        rows = yield from _first_ones(rows, lambda row: (sign * (row.records_per_second or 0), row.name))
+        rows = yield from _first_ones(rows, lambda row: (sign * (row.records_per_second or 0), row.name), query.skip)
     shown = []
     for row in rows:
         shown.append(dataclasses.replace(row, retention=topic_retention(visitor, row.name)))
@@ -192,15 +196,18 @@ def _topic_rows(
     return shown
 
 
-def _first_ones(items: Iterable[T], key: Callable[[T], Any], *, is_descending: bool = False) -> Steps[list[T]]:
-    """The first `TOPICS_MAX` items in the order of `key`. Sorting all items at once would block the event loop."""
-    first: list[T] = []
-    for item in items:
-        first.append(item)
-        if len(first) == 2 * TOPICS_MAX:
-            first = sorted(first, key=key, reverse=is_descending)[:TOPICS_MAX]
+def _first_ones(
+    items: list[T], key: Callable[[T], Any], skip: int = 0, *, is_descending: bool = False
+) -> Steps[list[T]]:
+    """`TOPICS_MAX` items in the order of `key`, after `skip` others. Sorting all at once would block the event loop."""
+    runs = []
+    for start in range(0, len(items), TOPICS_MAX):
+        runs.append(sorted(items[start : start + TOPICS_MAX], key=key, reverse=is_descending))
         yield
-    return sorted(first, key=key, reverse=is_descending)[:TOPICS_MAX]
+    ordered = heapq.merge(*runs, key=key, reverse=is_descending)
+    for _ in islice(ordered, skip):
+        yield
+    return list(islice(ordered, TOPICS_MAX))
 
 
 async def topic_details(visitor: Visitor, topic: TopicImage, reader: LogReader, slices: Slices) -> TopicDetails:

@@ -16,8 +16,8 @@ from millstream.broker.client.spreadsheets import harmless
 from millstream.broker.extensions.console.messages.contents import Content, Format
 from millstream.broker.extensions.console.messages.message_section import time_text
 from millstream.broker.extensions.console.messages.messages import CompleteMessage, Message
+from millstream.broker.extensions.schemas.record_lines import CSV_COLUMNS
 
-CSV_COLUMNS = ("partition", "offset", "time", "key", "value", "headers")
 # Excel reads a CSV file as UTF-8 only if it begins with this mark.
 BYTE_ORDER_MARK = "\ufeff"
 _LINE_BREAK = re.compile(r"[\r\n][ \t\r\n]*")

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, nullcontext, suppress
 from functools import partial
 from http import HTTPStatus
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.line_files import InvalidLine, LineChecks, json_values, numbered_lines_of
 from millstream.broker.client.producer import InvalidRecord, Producer
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.own_thread import on_own_thread
@@ -21,11 +22,13 @@ from millstream.broker.extensions.schemas.record_lines import (
     InputFormat,
     InputRecord,
     LineParser,
+    is_exported,
     line_parser,
 )
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import WRITE_TOPIC
+from millstream.broker.text import count_text
 from millstream.protocol.errors import KafkaError
 
 CLIENT_TIMEOUT_S = 10.0
@@ -34,7 +37,15 @@ SENDERS_MAX = 2
 # The size limit of a file with lines. Form encoding can make the file four times as large, and the result must fit the
 # admin port's limit for a request body (`MESSAGE_BYTES_MAX`).
 FILE_BYTES_MAX = 1_000_000
-FORMATS = {InputFormat.VALUE: "A value", InputFormat.JSON: 'JSON: {"key": "7", "value": "paid"}'}
+PARTITIONS_MAX = 2**31
+FORMATS = {
+    "": "A value, or a downloaded message",
+    InputFormat.VALUE: "A value",
+    InputFormat.JSON: 'JSON: {"key": "7", "value": "paid"}',
+}
+
+Warn = Callable[[str], None]
+Lines = list[tuple[int, bytes]]
 
 
 class LineSender:
@@ -43,10 +54,12 @@ class LineSender:
     def __init__(self) -> None:
         self._senders = asyncio.Semaphore(SENDERS_MAX)
 
-    async def send(self, visitor: Visitor, topic: TopicImage, form: Mapping[str, str], encoders: Encoders) -> None:
+    async def send(
+        self, visitor: Visitor, topic: TopicImage, form: Mapping[str, str], encoders: Encoders, warn: Warn
+    ) -> None:
         """Send each line of a form as a message.
 
-        The fields are `lines`, `format` and `key_separator`. Raises HttpError.
+        The fields are `lines`, `file_name`, `as_written`, `format` and `key_separator`. Raises HttpError.
 
         If a line is wrong, nothing is sent. If the brokers refuse some messages, all others are sent."""
         visitor.require(WRITE_TOPIC, topic.name)
@@ -56,18 +69,17 @@ class LineSender:
         if kind is InputFormat.JSON and form.get("key_separator"):
             reason = 'nothing was sent. JSON lines have a field "key", so leave the text between key and value empty'
             raise HttpError(HTTPStatus.BAD_REQUEST, reason)
-        parse = line_parser(kind, key_separator=form.get("key_separator") or None, tombstones=False, encoders=encoders)
         # Browsers send line breaks as CR LF.
         text = form.get("lines", "").replace("\r\n", "\n").encode("utf-8", "surrogateescape")
         if len(text) > FILE_BYTES_MAX:
             reason = f"nothing was sent, because the lines have more than {FILE_BYTES_MAX:,} bytes"
             raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"{reason}. Use {_command(topic.name)}")
         async with self._senders:
+            records = await on_own_thread(lambda: _records(text, form, encoders, len(topic.partitions), warn))
             with closing(visitor.blocking_client(CLIENT_TIMEOUT_S)) as client:
-                await on_own_thread(lambda: self._send(client, topic, text, parse))
+                await on_own_thread(lambda: self._send(client, topic, records))
 
-    def _send(self, client: Client, topic: TopicImage, text: bytes, parse: LineParser) -> None:
-        records = _read(text, parse, len(topic.partitions))
+    def _send(self, client: Client, topic: TopicImage, records: list[tuple[int, InputRecord]]) -> None:
         written_count, refused = 0, {}
         try:
             producer = Producer(client, topic.name)
@@ -84,12 +96,55 @@ class LineSender:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"{count}. Line {line}: {reason}")
 
 
-def _read(text: bytes, parse: LineParser, partitions: int) -> list[tuple[int, InputRecord]]:
+def _records(
+    text: bytes, form: Mapping[str, str], encoders: Encoders, partitions: int, warn: Warn
+) -> list[tuple[int, InputRecord]]:
+    is_as_written, separator = form.get("as_written") == "true", form.get("key_separator") or None
+    if text.isspace():
+        lines = []
+    elif is_as_written:
+        lines = list(numbered_lines_of(text, "", None))
+    else:
+        lines = [each for each in _checked_lines(text, form.get("file_name") or "the text", encoders, warn) if each[1]]
+    parser = partial(line_parser, key_separator=separator, tombstones=False, encoders=encoders, warn=warn)
+    if not (form.get("format") or separator or is_as_written) and lines and all(is_exported(line) for _, line in lines):
+        # A download that needs a schema, and got none, becomes values with a warning. Only the form sends an empty
+        # format, and its user can still choose the schema.
+        with nullcontext() if "format" in form else suppress(HttpError):
+            records = _read(lines, parser(InputFormat.JSON), PARTITIONS_MAX)
+            warn("the lines are a download, so the messages have its keys, headers and times")
+            if all((record.partition or 0) < partitions for _, record in records):
+                return records
+            warn("the download has more partitions than this topic, so the keys have chosen the partitions")
+            return [
+                (number, InputRecord(record.key, record.value, record.headers, None, record.timestamp))
+                for number, record in records
+            ]
+    return _read(lines, parser(InputFormat(form.get("format") or InputFormat.VALUE)), partitions)
+
+
+def _checked_lines(text: bytes, file: str, encoders: Encoders, warn: Warn) -> Lines:
+    """The records by the rules for files. What those refuse gets a warning, because this form has always taken it."""
+    checks = LineChecks(
+        'choose "As written"',
+        warn,
+        keeps_blank=not text.lstrip().startswith((b"[", b"{")),
+        has_schema=encoders.value is not None,
+    )
+    try:
+        return list(numbered_lines_of(text, file, checks))
+    except InvalidLine as error:
+        if values := json_values(text):
+            warn(checks.with_escape(f"the indented JSON became {count_text(len(values), 'message')}"))
+            return values
+        warn(f"each line became a message, but check line {error.number}: {error}")
+        return list(numbered_lines_of(text, file, None))
+
+
+def _read(lines: Lines, parse: LineParser, partitions: int) -> list[tuple[int, InputRecord]]:
     """The messages with the numbers of their lines. Raises HttpError if one is wrong."""
     records = []
-    for number, line in enumerate(text.split(b"\n"), start=1):
-        if not line:
-            continue
+    for number, line in lines:
         try:
             record = parse(line)
             if record is None:
@@ -99,7 +154,7 @@ def _read(text: bytes, parse: LineParser, partitions: int) -> list[tuple[int, In
         except InvalidRecord as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {number}: {error}") from None
         records.append((number, record))
-    if not records or text.isspace():
+    if not records:
         raise HttpError(HTTPStatus.BAD_REQUEST, "type a message in each line")
     return records
 
@@ -144,8 +199,15 @@ def lines_form(topic: str, key_format: Html, value_format: Html) -> Html:
             ),
             hidden=True,
         ),
-        labelled("Each line is", select("format", [(each.value, text) for each, text in FORMATS.items()], "")),
+        labelled("Each line is", select("format", [(str(each), text) for each, text in FORMATS.items()], "")),
         labelled("Text between key and value", text_field("key_separator", placeholder="no keys")),
+        element("input", type="hidden", name="file_name"),
+        element(
+            "label",
+            element("input", type="checkbox", name="as_written", value="true"),
+            "As written: also blank lines, and parts of JSON or CSV",
+            class_="check",
+        ),
         key_format,
         value_format,
         button="Send all",

@@ -10,7 +10,8 @@ from millstream.broker.extensions.console.cluster.cluster_views import TopicDeta
 from millstream.broker.extensions.console.messages.condition import Place
 from millstream.broker.extensions.console.messages.contents import CHOICES, Content, Format
 from millstream.broker.extensions.console.messages.found_records import Transaction
-from millstream.broker.extensions.console.messages.messages import Message, MessageQuery, Messages, positions_text
+from millstream.broker.extensions.console.messages.messages import Message, MessageQuery, Messages
+from millstream.broker.extensions.console.messages.positions import positions_text
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import (
     UNKNOWN,

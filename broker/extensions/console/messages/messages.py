@@ -11,10 +11,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from heapq import heapify, heappop, heappush
 from http import HTTPStatus
+from itertools import islice
 from math import inf
 
 from millstream.broker.extensions.console.messages.condition import Condition
@@ -27,6 +29,7 @@ from millstream.broker.extensions.console.messages.found_records import (
     Transaction,
     find_records,
 )
+from millstream.broker.extensions.console.messages.positions import Positions, positions_text
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.schemas.value_decoding import Reasons, SchemaCache, Schemas
 from millstream.broker.extensions.schemas.value_framing import SchemaName, schema_names
@@ -39,7 +42,9 @@ from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Record
 
 MESSAGES_MAX = 200
+# The most partitions of a page, without and with a search. Its links have an offset for each.
 PARTITIONS_MAX = 50
+SEARCH_PARTITIONS_MAX = 1_000
 # The most bytes of records that are read to build one page, without and with a search.
 BYTES_MAX = 8 * 1024 * 1024
 SEARCH_BYTES_MAX = 64 * 1024 * 1024
@@ -56,9 +61,6 @@ CHARACTERS_MAX = 1_000_000
 # times as long as the one before, to get across the gaps that compaction leaves.
 RANGE_GROWTH = 4
 RANGE_BYTES = 512 * 1024
-
-# Offsets by partition.
-Positions = Mapping[int, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +132,8 @@ class Messages:
     end: str = ""
     # Partitions of which messages may be missing. `notes` say why.
     unread_partitions: list[int] = field(default_factory=list)
+    # Whether a limit of bytes or time has ended the reading. `older` or `newer` continues it.
+    is_partial: bool = False
 
 
 @dataclass(slots=True)
@@ -149,11 +153,6 @@ class _Scan:
     reached_ms: int | None = None
     range_length: int = 1
     is_lost: bool = False
-
-
-def positions_text(positions: Positions) -> str:
-    """Offsets by partition as the value of a URL parameter, for example `0:120,1:99`."""
-    return ",".join([f"{partition}:{offset}" for partition, offset in sorted(positions.items())])
 
 
 async def read_messages(
@@ -213,7 +212,7 @@ class _Reading:
         self._bytes_left = SEARCH_BYTES_MAX if is_search else BYTES_MAX
         self._found_bytes_left = found_bytes_max
         self._clock = asyncio.get_running_loop().time
-        self._ends_at = self._clock() + (SEARCH_SECONDS_MAX if is_search else SECONDS_MAX)
+        self._ends_at = self._clock() + (SEARCH_SECONDS_MAX if is_search and not query.is_download else SECONDS_MAX)
         self._scans: list[_Scan] = []
         # Partitions that are not read, because their start or end offset is unknown.
         self._unknown: list[int] = []
@@ -227,8 +226,11 @@ class _Reading:
         starts = await client.offsets(chosen, EARLIEST)
         ends = await client.offsets(starts, LATEST, query.isolation)
         self._unknown = [partition for partition in chosen if partition not in ends]
-        if len(ends) > PARTITIONS_MAX:
-            ends = self._first_ones(starts, ends)
+        limit = PARTITIONS_MAX if query.condition is None else SEARCH_PARTITIONS_MAX
+        # A file cannot say that partitions are missing. It only omits them to repeat a page without a search.
+        reads_all = query.is_download and (query.condition is not None or not (query.before or query.since))
+        if len(ends) > limit and not reads_all:
+            ends = self._first_ones(starts, ends, limit)
         if query.time_ms is not None and query.offset is not None:
             client.notes.append("The offset is not used, because there is also a time. Leave one of them empty.")
         at_time = {} if query.time_ms is None else await client.offsets(ends, query.time_ms)
@@ -244,35 +246,40 @@ class _Reading:
             first = min(max(start, first), end)
             self._scans.append(_Scan(partition, start, end, low=first, high=first))
 
-    def _first_ones(self, starts: Positions, ends: Positions) -> dict[int, int]:
-        """Choose at most `PARTITIONS_MAX` partitions to read, and return their end offsets.
+    def _first_ones(self, starts: Positions, ends: Positions, limit: int) -> dict[int, int]:
+        """Choose at most `limit` partitions to read, and return their end offsets.
 
         These are the partitions that the previous page showed, or else the first ones that have messages."""
         shown = self._query.before or self._query.since
         chosen = [partition for partition in sorted(ends) if partition in shown]
         if not chosen:
             # If all partitions are empty, take the first ones, so that the page can follow their new messages.
-            chosen = [each for each in sorted(ends) if ends[each] > starts[each]] or sorted(ends)[:PARTITIONS_MAX]
-        if len(chosen) > PARTITIONS_MAX or len(shown) >= PARTITIONS_MAX:
+            chosen = [each for each in sorted(ends) if ends[each] > starts[each]] or sorted(ends)[:limit]
+        if len(chosen) > limit or len(shown) >= limit:
             self._client.notes.append(
-                f"Only the first {PARTITIONS_MAX} partitions with messages were read. Choose one to see the others."
+                f"Only the first {limit:,} partitions with messages were read. Choose one to see the others."
             )
-        return {partition: ends[partition] for partition in chosen[:PARTITIONS_MAX]}
+        return {partition: ends[partition] for partition in chosen[:limit]}
 
     async def run(self) -> None:
         """Read the partitions until it is certain which messages belong on the page, or until a limit is reached."""
-        while unfinished := [scan for scan in self._scans if not self._is_exhausted(scan)]:
-            next_scan = max(unfinished, key=self._rank)
-            reached = self._rank(next_scan)
-            if (
-                sum(self._order(each.record) >= reached for scan in self._scans for each in scan.found)
-                >= self._query.count
-            ):
+        # A heap of the partitions by rank, and the greatest sort keys of the found records.
+        unfinished = [(-inf, index) for index, scan in enumerate(self._scans) if not self._is_exhausted(scan)]
+        best: list[float] = []
+        while unfinished:
+            _, index = heappop(unfinished)
+            next_scan = self._scans[index]
+            if len(best) >= self._query.count and best[-1] >= self._rank(next_scan):
                 return
             if self._has_ended() or self._is_cut:
                 self._is_cut = True
                 return
+            known = len(next_scan.found)
             await (self._read_backwards(next_scan) if self._query.is_newest else self._read_on(next_scan))
+            best += [self._order(each.record) for each in islice(next_scan.found, known, None)]
+            best = sorted(best, reverse=True)[: self._query.count]
+            if not self._is_exhausted(next_scan):
+                heappush(unfinished, (-self._rank(next_scan), index))
 
     def _has_ended(self) -> bool:
         is_full = self._bytes_left <= 0 or self._found_bytes_left < 0
@@ -371,14 +378,20 @@ class _Reading:
             newer=positions_text(since) if has_newer else "",
             end=positions_text({scan.partition: scan.end for scan in self._scans}),
             unread_partitions=[*self._unknown, *[scan.partition for scan in self._scans if scan.is_lost]],
+            is_partial=self._is_cut,
         )
 
     def merge(self) -> Sequence[FoundRecord]:
         """Take the first messages of the page from all partitions. Within a partition, their offsets stay in order."""
         shown: list[FoundRecord] = []
-        while len(shown) < self._query.count and (scans := [scan for scan in self._scans if scan.found]):
-            scan = max(scans, key=lambda scan: self._order(scan.found[0].record))
-            shown.append(scan.found.popleft())
+        heads = [(-self._order(scan.found[0].record), index) for index, scan in enumerate(self._scans) if scan.found]
+        heapify(heads)
+        while heads and len(shown) < self._query.count:
+            _, index = heappop(heads)
+            found = self._scans[index].found
+            shown.append(found.popleft())
+            if found:
+                heappush(heads, (-self._order(found[0].record), index))
         return shown
 
 

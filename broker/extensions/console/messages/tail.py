@@ -14,7 +14,8 @@ from itertools import accumulate
 
 from millstream.broker.extensions.console.messages.found_records import FoundRecord
 from millstream.broker.extensions.console.messages.message_section import message_row
-from millstream.broker.extensions.console.messages.messages import MessageQuery, Search, positions_text, present
+from millstream.broker.extensions.console.messages.messages import MessageQuery, Search, present
+from millstream.broker.extensions.console.messages.positions import positions_text
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.rendering.html import join
 from millstream.broker.extensions.console.rendering.layout import as_sentence

@@ -9,6 +9,7 @@ from functools import partial
 from millstream.broker.extensions.console.cluster.cluster_views import (
     PARTITIONS_MAX,
     SORT_KEYS,
+    TOPICS_MAX,
     PartitionView,
     SettingView,
     SortKey,
@@ -82,6 +83,8 @@ def topics_page(view: TopicList, query: TopicQuery, *, can_change: bool) -> Html
                 class_="topics",
             )
         )
+    elif view.found:
+        results = element("p", "The list ends before this page.", class_="empty")
     elif text:
         results = element("p", "No topic has this text in its name.", class_="empty")
     else:
@@ -105,15 +108,35 @@ def topics_page(view: TopicList, query: TopicQuery, *, can_change: bool) -> Html
             role="search",
             data_live=True,
         ),
-        found_line(len(rows), view.found, "topic"),
+        found_line(view.found, view.found, "topic"),
         element(
             "div",
             *[element("p", note, class_="problem") for note in view.notes],
             results,
+            _other_pages(view, query),
             id="results",
             data_refresh=REFRESH_S,
         ),
         section="topics",
+    )
+
+
+def _other_pages(view: TopicList, query: TopicQuery) -> Html | None:
+    if len(view.topics) == view.found:
+        return None
+    order, end = "desc" if query.is_descending else "asc", query.skip + len(view.topics)
+    link = partial(
+        address, "topics", filter=query.text, sort=query.sort, order=order, internal=query.with_internal and "true"
+    )
+    return element(
+        "nav",
+        element("a", "← Before", href=link(skip=max(0, min(query.skip, view.found) - TOPICS_MAX)))
+        if query.skip
+        else None,
+        element("span", f"{query.skip + 1:,} to {end:,}", class_="quiet") if view.topics else None,
+        element("a", "Next →", href=link(skip=end)) if end < view.found else None,
+        aria_label="More topics",
+        class_="steps below",
     )
 
 

@@ -1,0 +1,92 @@
+"""kcat's command line: its way to write options, and the escapes in its separators."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Sequence
+
+from millstream.broker.config.properties import read_properties_file
+
+MODES = frozenset({"-C", "-P", "-L", "-Q", "-G"})
+BROKER_SETTINGS = ("bootstrap.servers", "metadata.broker.list")
+CONNECTION_SETTINGS = ("security.protocol", "sasl.", "ssl.")
+_FLAGS, _WITH_VALUE = "CPLQJZequl", "GtpocKkfsrzHbDXF"
+# Flags can be joined, and the last option of a word can have its value attached: -Ceqc5.
+_WORD = re.compile(f"-(?=.)([{_FLAGS}]*)(?:([{_WITH_VALUE}])(.*))?", re.DOTALL)
+_OUR_FLAGS = ("--json", "--tombstones", "--as-written", "--sync", "--")
+_OUR_FORMATS = ("value", "key-value", "full", "json")
+_ESCAPE = re.compile(rb"\\(?:([nrt])|x([0-9a-fA-F]{1,2}))")
+_CHARACTERS = {b"n": b"\n", b"r": b"\r", b"t": b"\t"}
+
+
+def unescaped(separator: str) -> str:
+    r"""A separator with the characters for \t, \n, \r and \xNN. Any other backslash stays."""
+    typed = separator.encode("utf-8", "surrogateescape")
+    data = _ESCAPE.sub(lambda found: _CHARACTERS[found[1]] if found[1] else bytes([int(found[2], 16)]), typed)
+    return data.decode("utf-8", "surrogateescape")
+
+
+def spelled_out(arguments: Sequence[str]) -> list[str]:
+    """A command line with one of kcat's modes, with a word for each option and value. Others stay as they are."""
+    options = list(_options(arguments))
+    if MODES.isdisjoint(option[0] for option in options):
+        return list(arguments)
+    brokers: list[str] = []
+    words: list[str] = []
+    for option in _with_settings_of_files(options):
+        name, _, value = option[-1].partition("=")
+        if option[0] == "-X" and name in BROKER_SETTINGS:
+            brokers = ["-b", value]  # it comes first, so that -b overrules it
+        elif option != ["-p", "-1"]:  # any partition, which is the default
+            words += option
+    return brokers + words
+
+
+def with_file_options(arguments: Sequence[str]) -> list[str]:
+    """Put an option before each file of `kcat -P -t TOPIC`. A file is one record, or with -l one for each line."""
+    if "-P" not in arguments or "-t" not in arguments:
+        return list(arguments)
+    options = list(_options(arguments))
+    file_option = "--file" if ["-l"] in options else "--value-file"
+    words: list[str] = []
+    is_value = False
+    for option in options:
+        if not option[0].startswith("-") and not is_value:
+            words.append(file_option)
+        if option not in (["-l"], ["--"]):
+            words += option
+        is_value = option[0].startswith("--") and "=" not in option[0] and option[0] not in _OUR_FLAGS
+    return words
+
+
+def _options(arguments: Sequence[str]) -> Iterator[list[str]]:
+    """Each short option with its value, and each other word alone."""
+    rest = list(arguments)
+    while rest:
+        word = rest.pop(0)
+        if word.startswith("-l") and os.path.isfile(word[2:]):
+            yield from (["-l"], [word[2:]])
+        elif found := _WORD.fullmatch(word):
+            flags, letter, attached = found.groups()
+            yield from ([f"-{flag}"] for flag in flags)
+            # Our own -f is a flag of `consume`.
+            if letter == "f" and not attached and rest and rest[0].startswith("-") and "%" not in rest[0]:
+                yield ["-f"]
+            elif letter:
+                yield [f"-{letter}", attached or rest.pop(0)] if attached or rest else [f"-{letter}"]
+        else:
+            yield [word]
+
+
+def _with_settings_of_files(options: list[list[str]]) -> list[list[str]]:
+    """Replace -F FILE with an -X for each setting that no -X overrules. Our own -F names a format."""
+    given = {option[-1].partition("=")[0] for option in options if option[0] == "-X"}
+    result = []
+    for option in options:
+        if option[0] == "-F" and option[-1] not in _OUR_FORMATS and os.path.isfile(option[-1]):
+            settings = read_properties_file(option[-1])
+            result += [["-X", f"{name}={value.strip()}"] for name, value in settings.items() if name not in given]
+        else:
+            result.append(option)
+    return result

@@ -1,0 +1,85 @@
+"""Imports keep records whole, and searches and lists leave nothing out."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from millstream.broker.extensions.console.cluster.cluster_views import TOPICS_MAX, _first_ones
+from millstream.broker.extensions.console.messages.messages import SEARCH_PARTITIONS_MAX
+from millstream.broker.extensions.console.messages.positions import parse_positions, positions_text
+from millstream.broker.network.http_connection import HEADER_BYTES_MAX
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("form", "values", "warning"),
+    [
+        ({"lines": '\n[\r\n  {\n    "a": 1.10\n  }, {"b": 2}\n]'}, [b'{"a": 1.10}', b'{"b": 2}'], "became 2 messages"),
+        ({"lines": '{\n  "a": 1\n}\n{\n  "a": 2\n}'}, [b'{"a": 1}', b'{"a": 2}'], "became 2 messages"),
+        ({"lines": "{\n  a\n}"}, [b"{", b"  a", b"}"], "check line 1"),
+        ({"lines": "[\n\n 1]", "as_written": "true"}, [b"[", b"", b" 1]"], ""),
+        ({"lines": '\ufeff1,"a\nb"\n2,c', "file_name": "a.csv"}, [b'1,"a\nb"', b"2,c"], "has a line break"),
+        ({"lines": '{"value": "a", "unit": "C"}', "format": "json"}, [b"a"], '"unit"'),
+        ({"lines": '[1]\n{"value": "a"}\n'}, [b"[1]", b'{"value": "a"}'], ""),
+        ({"lines": "[\r 1,\r 2\r]"}, [b"1", b"2"], "became 2 messages"),
+        ({"lines": "[{},{}]", "file_name": "A.JSON"}, [b"[{},{}]"], "the whole list is one record"),
+    ],
+    ids=["list", "objects", "no JSON", "as written", "CSV", "unknown field", "ordinary", "only CR", "minified"],
+)
+def test_import_follows_the_rules_for_files(cluster, console, topic, form, values, warning):
+    cluster.create_topic(topic)
+
+    said = console.warnings(f"/topics/{topic}/lines", **form)
+
+    assert [each.value for each in cluster.records(topic)] == values
+    assert warning in said if warning else not said
+
+
+@pytest.mark.slow
+def test_download_of_a_search_has_all_partitions_and_is_imported_with_its_keys(cluster, console, topic):
+    cluster.create_topic(topic, partitions=52)
+    cluster.create_topic(f"{topic}-copy")
+    lines = "\n".join(f'{{"partition": {n}, "key": "{n}", "value": "refund"}}' for n in range(52))
+    console.change(f"/topics/{topic}/lines", lines=lines, format="json")
+
+    console.change(f"/topics/{topic}-copy/lines", lines=console.page(f"/topics/{topic}/download?find=refund&count=200"))
+
+    assert len(console.view(f"/topics/{topic}?find=refund&count=200")["messages"]) == 52
+    assert [int(each.key) for each in cluster.records(f"{topic}-copy")] == list(range(52))
+
+
+def test_positions_of_a_wide_search_fit_into_an_address_and_its_referrer():
+    positions = dict(enumerate(random.Random(1).sample(range(10**9), SEARCH_PARTITIONS_MAX)))
+    text = positions_text(positions)
+
+    assert parse_positions(text) == positions
+    assert 2 * len(text) < HEADER_BYTES_MAX - 1000
+    with pytest.raises(ValueError, match="incomplete"):
+        parse_positions(text[:101])
+
+
+@pytest.mark.parametrize("is_descending", [False, True])
+def test_pages_have_each_topic_once(is_descending):
+    items, shown = random.Random(1).sample(range(500), 500), []
+
+    def read_pages():
+        for skip in range(0, 800, TOPICS_MAX):
+            shown.extend((yield from _first_ones(items, int, skip, is_descending=is_descending)))
+
+    list(read_pages())
+    assert shown == sorted(items, reverse=is_descending)
+
+
+@pytest.mark.slow
+def test_later_page_of_topics_keeps_the_filter_and_order(cluster, console):
+    for name in "abc":
+        cluster.create_topic(f"paged-{name}")
+
+    for sort in ("name", "partitions", "records", "size", "rate", "retention"):
+        view = console.view(f"/topics?filter=paged-&sort={sort}&skip=1")
+        assert [each["name"] for each in view["topics"]] == ["paged-b", "paged-c"]
+    assert "filter=paged-&amp;sort=size&amp;order=asc&amp;skip=0" in console.page(
+        "/topics?filter=paged-&sort=size&skip=1"
+    )

@@ -1,0 +1,98 @@
+"""Where commands take kcat's options, they mean the same. The expected records are those of kcat 1.7.1."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+
+import pytest
+
+from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, InputFormat, InputRecord, line_parser
+from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.produce_input import input_parser
+from millstream.broker.tools.testing import ClusterClient
+
+KCAT_LINE = (
+    b'{"topic":"t","partition":2,"offset":3,"tstype":"create","ts":1700000000000,"broker":1,'
+    b'"headers":["a","b","n",null,"a",""],"key":"\xff","payload":"\xfe\\u0001"}'
+)
+
+
+def parser(**options):
+    defaults = {"typed_separator": None, "key": None, "tombstones": False, "like_kcat": True}
+    return input_parser(InputFormat.VALUE, NO_SCHEMAS, **defaults | options)
+
+
+@pytest.mark.parametrize(
+    ("options", "line", "record"),
+    [
+        ({"typed_separator": r"\t"}, b"a\tb\\tc", InputRecord(b"a", b"b\\tc")),
+        ({"typed_separator": r"\x01"}, b"a\x01b", InputRecord(b"a", b"b")),
+        ({"typed_separator": r"\\"}, rb"a\\b", InputRecord(b"a", b"b")),
+        ({"typed_separator": ":"}, b"b", InputRecord(None, b"b")),
+        ({"typed_separator": ":", "key": "k"}, b"b", InputRecord(b"k", b"b")),
+        ({"typed_separator": ":", "tombstones": True}, b":b", InputRecord(None, b"b")),
+        ({}, b"", None),
+    ],
+)
+def test_line_becomes_the_record_that_kcat_writes(options, line, record):
+    assert parser(**options)(line) == record
+
+
+def test_line_with_the_separator_as_it_was_typed_keeps_its_key(capfd):
+    assert parser(typed_separator=r"\t", like_kcat=False)(b"a\\tb\tc") == InputRecord(b"a", b"b\tc")
+    assert "Warning" in capfd.readouterr().err
+
+
+def test_json_line_of_kcat_keeps_all_bytes():
+    parse = line_parser(InputFormat.JSON, key_separator=None, tombstones=False, warn=pytest.fail)
+    headers = [("a", b"b"), ("n", None), ("a", b"")]
+    assert parse(KCAT_LINE) == InputRecord(b"\xff", b"\xfe\x01", headers, 2, 1_700_000_000_000)
+
+
+@pytest.mark.parametrize(
+    ("kind", "line", "expected"),
+    [
+        ("json", b'{"sensor": "t1", "value": "21.5", "unit": "C"}', ['"sensor", "unit"']),
+        ("json", b'{"topic": "t", "offset": 1, "value": "a", "value_schema": 1}', []),
+        ("json", KCAT_LINE[:-1] + b',"note":1}', ['"note"']),
+        ("value", KCAT_LINE, ["The format json keeps their keys"]),
+        ("value", b'"partition","offset","time","key","value","headers"', ["download JSON lines"]),
+        ("value", b'{"topic": "t", "partition": 0, "offset": 1, "lag": 7}', []),
+    ],
+)
+def test_one_warning_names_what_the_records_lose(kind, line, expected):
+    warnings = []
+    parse = line_parser(InputFormat(kind), key_separator=None, tombstones=False, warn=warnings.append)
+    assert parse(line) == parse(line)
+    assert all(part in warning for part, warning in zip(expected, warnings, strict=True))
+
+
+@pytest.mark.slow
+def test_file_is_one_record(broker, topic, tmp_path):
+    content = b"\xff\xfea\r\n\nb\n"
+    (tmp_path / "file").write_bytes(content)
+    (tmp_path / "kcat.conf").write_text(f"bootstrap.servers={broker.bootstrap}\nsecurity.protocol=plaintext\n")
+
+    assert run(["-P", "-F", f"{tmp_path}/kcat.conf", "-t", topic, "-H", "n", f"{tmp_path}/file"]) == 0
+
+    with closing(ClusterClient(broker.bootstrap)) as client:
+        assert [(each.value, each.headers) for each in client.records(topic)] == [(content, [("n", None)])]
+
+
+@pytest.mark.slow
+def test_end_time_inside_a_batch_leaves_the_rest_to_the_group(broker, topic, tmp_path, capfd, monkeypatch):
+    monkeypatch.setenv("MILLSTREAM_BOOTSTRAP_SERVERS", broker.bootstrap)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    lines = [json.dumps({"key": "k", "value": str(n), "timestamp": 1_700_000_000_000 + n}) + "\n" for n in range(3)]
+    (tmp_path / "lines").write_text("".join(lines))
+    assert run(["produce", topic, "--format", "json", "--file", f"{tmp_path}/lines"]) == 0
+
+    def printed(*arguments):
+        capfd.readouterr()
+        assert run(arguments) == 0
+        return capfd.readouterr().out
+
+    assert printed("-Ct", topic, "-K", r"\t", "-o", "s@1700000000001", "-o", "e@1700000000002") == "k\t1\n"
+    assert printed("-G", topic, topic, "-o", "e@1700000000002") == "0\n1\n"
+    assert printed("-G", topic, topic, "-e") == "2\n"
