@@ -22,7 +22,7 @@ File format. A journal is a directory of segment files named `<sequence of the f
     body     entries back to back:  4 payload bytes | 1 kind | payload
 
 `wal.segment_file` and `wal.entry_format` define the layout in detail. Sequences are 64-bit and start at 1. Two durable
-entries never have the same sequence.
+entries never have the same sequence. `wal.kept_entries` has the files for entries that outlast their segment.
 
 Valid frames. A frame is valid if its magic, length, salt and CRC are correct, its sequence continues the frame before
 it, and all earlier frames in the segment are valid. `wal.recovery` explains how a torn commit is distinguished from

@@ -26,14 +26,15 @@ from millstream.wal.segment_file import SegmentFile, SegmentHeader
 
 SEGMENT_SUFFIX = ".wal"
 SPARE_SUFFIX = ".spare"
+KEPT_SUFFIX = ".kept"
 TEMPORARY_SUFFIX = ".tmp"
 PREPARED_NAME = "zeros.spare"
-_LEFTOVER = re.compile(r"[0-9]{20}\.(spare|wal\.tmp)|zeros\.spare")
+_LEFTOVER = re.compile(r"[0-9]{20}\.(spare|wal\.tmp|kept\.tmp)|zeros\.spare")
 
 
-def segment_first_sequence(name: str) -> int | None:
+def segment_first_sequence(name: str, suffix: str = SEGMENT_SUFFIX) -> int | None:
     """Return the sequence in a segment's file name, or None if `name` is not a segment's file name."""
-    stem = name.removesuffix(SEGMENT_SUFFIX)
+    stem = name.removesuffix(suffix)
     if stem == name or len(stem) != 20 or not stem.isascii() or not stem.isdigit():
         return None
     return int(stem)
@@ -45,7 +46,8 @@ def is_journal_leftover(name: str) -> bool:
 
 
 def is_journal_file(name: str) -> bool:
-    return segment_first_sequence(name) is not None or is_journal_leftover(name)
+    has_entries = any(segment_first_sequence(name, suffix) is not None for suffix in (SEGMENT_SUFFIX, KEPT_SUFFIX))
+    return has_entries or is_journal_leftover(name)
 
 
 def remove_own_files(filesystem: Filesystem, directory: str, is_own: Callable[[str], bool]) -> list[str]:

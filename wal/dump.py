@@ -6,10 +6,12 @@ from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
+from millstream.wal.atomic_file import read_atomic
 from millstream.wal.directory import JournalDirectory, segment_first_sequence
 from millstream.wal.entry_format import FRAME_HEADER_BYTES, entries_of, parse_frame_header
 from millstream.wal.errors import CorruptionError, storage_error
 from millstream.wal.filesystem import Buffer, File, Filesystem
+from millstream.wal.kept_entries import KeptEntries
 from millstream.wal.segment_file import (
     SEGMENT_HEADER_BYTES,
     StoredFrame,
@@ -50,6 +52,13 @@ def dump(filesystem: Filesystem, path: str) -> Iterator[DumpedEntry | DumpProble
     except OSError as error:
         raise storage_error(error, "list", path) from error
     expected = segments[0] if segments else 0
+    kept = KeptEntries(filesystem, path)
+    for segment in (each for each in kept.segments if each < expected):
+        try:
+            for entry in kept.read(segment):
+                yield DumpedEntry(kept.path(segment), 0, entry.sequence, entry.kind, bytes(entry.payload))
+        except CorruptionError as error:
+            yield DumpProblem(kept.path(segment), 0, str(error))
     for first_sequence in segments:
         segment_path = directory.segment_path(first_sequence)
         if first_sequence != expected:
@@ -125,10 +134,14 @@ def committed_kinds(filesystem: Filesystem, path: str) -> set[int]:
 
 
 def _committed_parts(filesystem: Filesystem, path: str) -> Iterator[tuple[str, bytes | StoredFrame]]:
-    """Yields the name of each segment with its header, and then with each of its frames."""
+    """Yields the name of each segment with its header, and then with each of its frames. Kept files come first."""
     directory = JournalDirectory(filesystem, path)
+    segments, kept = directory.segments(), KeptEntries(filesystem, path)
+    for segment in kept.segments:
+        next(kept.read(segment), None)  # verifies the checksum
+        yield kept.path(segment).rpartition("/")[2], read_atomic(filesystem, kept.path(segment)) or b""
     expected = 0
-    for first_sequence, next_start in pairwise([*directory.segments(), 0]):
+    for first_sequence, next_start in pairwise([*segments, 0]):
         segment_path = directory.segment_path(first_sequence)
         if expected and first_sequence != expected:
             raise CorruptionError(f"{segment_path} does not continue the segment before it, which is damaged")

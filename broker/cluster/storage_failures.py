@@ -5,10 +5,12 @@ Failures, recoveries and ticks go in. Health, the report to the controller, the 
 | cause | cannot be written | ends with | the node stops |
 |---|---|---|---|
 | CHECKPOINT | nothing | the next checkpoint | never |
+| SEGMENT_SYNC | nothing, but the journal grows | a restart | if the controller confirms it |
 | SEGMENT_WRITE | the replica, or all if many fail | the next write | never |
-| OFFLINE_LOG | the replica | its opening | never |
-| FAILED_LOG | the replica | a restart | if the controller confirms it |
-| REMOVED_FILES | the replica | a restart | the same, after it has saved them |
+| OFFLINE_LOG | the replica | its opening, or a new copy | never |
+| FAILED_LOG | the replica | a restart, or a new copy | if the controller confirms it |
+| REMOVED_FILES | the replica | a restart, or a new copy | the same, after it has saved them |
+| NEW_COPY | counts like a failed replica | its catching up (`node/new_copies.py`) | never |
 | REFUSING_DISK | all | a test write | never |
 | HANGING_DISK | all | an answer | never |
 | FULL_JOURNAL | all | the commit that waits for space | never |
@@ -39,14 +41,18 @@ REPORTED_REPLICAS_MAX = 5000
 # most of its replicas is in no hurry, and the search for removed files takes longer.
 JOURNAL_STOP_MS = 1000
 LOG_STOP_MS = 20_000
+# A restart comes first, because it usually keeps the replica's records.
+NEW_COPY_MS = LOG_STOP_MS + 5000
 
 
 class Cause(Enum):
     CHECKPOINT = auto()
+    SEGMENT_SYNC = auto()
     SEGMENT_WRITE = auto()
     OFFLINE_LOG = auto()
     FAILED_LOG = auto()
     REMOVED_FILES = auto()
+    NEW_COPY = auto()
     REFUSING_DISK = auto()
     HANGING_DISK = auto()
     FULL_JOURNAL = auto()
@@ -54,9 +60,10 @@ class Cause(Enum):
     METADATA_LOG = auto()
 
 
-# The causes that only a restart ends, of the whole node and of one replica.
+# The causes that no retry ends, of the whole node and of one replica.
 _FINAL = (Cause.METADATA_LOG, Cause.JOURNAL)
 FINAL_FOR_A_LOG = (Cause.REMOVED_FILES, Cause.FAILED_LOG)
+_COPIED = (Cause.OFFLINE_LOG, *FINAL_FOR_A_LOG)
 
 
 @dataclass(slots=True)
@@ -64,7 +71,7 @@ class Failure:
     reason: str
     first_ms: int
     last_ms: int
-    # SEGMENT_WRITE: where the log ended.
+    # SEGMENT_WRITE: where the log ended. NEW_COPY: the high watermark of the former log.
     end_offset: int = 0
     # REMOVED_FILES: the node has copied what it still had open, or could not.
     is_saved: bool = False
@@ -76,7 +83,7 @@ class StorageFailures:
     def __init__(self) -> None:
         self._of_node: dict[Cause, Failure] = {}
         self._of_replicas: dict[Cause, dict[TopicIdPartition, Failure]] = {
-            cause: {} for cause in (Cause.SEGMENT_WRITE, Cause.OFFLINE_LOG, *FINAL_FOR_A_LOG)
+            cause: {} for cause in (Cause.SEGMENT_WRITE, Cause.NEW_COPY, *_COPIED)
         }
         self._now_ms = 0
 
@@ -103,6 +110,11 @@ class StorageFailures:
     def files_saved(self, key: TopicIdPartition) -> None:
         if failure := self._of_replicas[Cause.REMOVED_FILES].get(key):
             failure.is_saved = True
+
+    def copy_began(self, key: TopicIdPartition, high_watermark: int) -> None:
+        for cause in _COPIED:
+            self._of_replicas[cause].pop(key, None)
+        self.replica_failed(Cause.NEW_COPY, key, "it is copied again", high_watermark)
 
     def tick(self, passed_ms: int) -> None:
         self._now_ms += passed_ms
@@ -144,18 +156,27 @@ class StorageFailures:
     def report(self, disk: DiskReport, is_replicated: Callable[[TopicIdPartition], bool]) -> DiskReport:
         """Add to `disk` what the controller must know. It can do nothing for a partition with one replica."""
         writes = frozenset(filter(is_replicated, self.failed_writes))
-        logs = (key for cause in (Cause.OFFLINE_LOG, *FINAL_FOR_A_LOG) for key in self._of_replicas[cause])
+        logs = (key for cause in (Cause.NEW_COPY, *_COPIED) for key in self._of_replicas[cause])
         replicas = writes.union(filter(is_replicated, logs))
         if self._has_failed_disk or len(writes) >= FAILED_WRITES_OF_A_DISK or len(replicas) > REPORTED_REPLICAS_MAX:
             # For a failed log alone, the node waits until it can write: the restart would not help before.
             return replace(disk, refuses_writes=True, asks_to_stop=bool(self.final_reason and self.wish_to_stop))
-        return replace(disk, failed_replicas=replicas, asks_to_stop=bool(self.wish_to_stop))
+        # An only replica could start empty, so its operator must be able to put the files back first.
+        may_ask = all(is_replicated(key) for cause in FINAL_FOR_A_LOG for key in self._of_replicas[cause])
+        return replace(disk, failed_replicas=replicas, asks_to_stop=may_ask and bool(self.wish_to_stop))
 
     @property
     def wish_to_stop(self) -> str:
         """Why the node asks to stop, so that its service manager restarts it. Empty if it does not."""
         due = (each.reason for each, wait_ms in self._awaiting_restart() if self._now_ms - each.first_ms >= wait_ms)
         return "" if self.unsaved else next(due, "")
+
+    @property
+    def due_for_a_copy(self) -> list[TopicIdPartition]:
+        if self._has_failed_disk or self.unsaved:
+            return []
+        failures = {key: each for cause in _COPIED for key, each in self._of_replicas[cause].items()}
+        return [key for key, each in failures.items() if self._now_ms - each.first_ms >= NEW_COPY_MS]
 
     def reason_to_stop(self, *, is_registered: bool, is_left_behind: bool, is_confirmed: bool) -> str:
         """Why the node stops now, or "".
@@ -172,7 +193,8 @@ class StorageFailures:
         return bool(self.reason(*_FINAL, Cause.FULL_JOURNAL, Cause.REFUSING_DISK))
 
     def _awaiting_restart(self) -> Iterator[tuple[Failure, int]]:
-        if Cause.JOURNAL in self._of_node:
-            yield self._of_node[Cause.JOURNAL], JOURNAL_STOP_MS
+        for cause, wait_ms in ((Cause.JOURNAL, JOURNAL_STOP_MS), (Cause.SEGMENT_SYNC, LOG_STOP_MS)):
+            if cause in self._of_node:
+                yield self._of_node[cause], wait_ms
         for cause in FINAL_FOR_A_LOG:
             yield from ((each, LOG_STOP_MS) for each in self._of_replicas[cause].values())

@@ -2,7 +2,8 @@
 
 Such a replica gives up its leadership and leaves the in-sync set, if the members that can write are enough for
 `min.insync.replicas`. Otherwise producers would gain nothing, and consumers would lose: a successor that cannot commit
-does not know where the committed records end. The same condition keeps it out of the set until it can write again.
+does not know where the committed records end. The same condition keeps a failed disk out of the set.
+A single failed replica never joins, because its broker may have replaced it with an empty copy.
 """
 
 from __future__ import annotations
@@ -19,7 +20,15 @@ from millstream.broker.controller.leadership import (
     min_isr,
     partitions_in_sync,
 )
-from millstream.broker.metadata import NO_LEADER, MetadataImage, PartitionChangeRecord, PartitionImage
+from millstream.broker.metadata import (
+    FAILED_REPLICAS_MIN_LEVEL,
+    METADATA_VERSION,
+    NO_LEADER,
+    MetadataImage,
+    PartitionChangeRecord,
+    PartitionImage,
+    finalized,
+)
 from millstream.protocol import TopicIdPartition
 
 
@@ -58,6 +67,8 @@ class FailedReplicas:
 
     def admitted(self, topic_id: bytes, partition: PartitionImage, isr: list[int]) -> list[int]:
         """The in-sync set that a leader proposes, without the new members that would have to leave again."""
+        key, failed = (topic_id, partition.partition), self.unwritable.replicas
+        isr = [each for each in isr if each in partition.isr or key not in failed.get(each, ())]
         new = {each for each in isr if self.unwritable.has(each, topic_id, partition.partition)} - set(partition.isr)
         topic = self.image.topics_by_id[topic_id].name
         if new and self._are_enough(self._writers(topic_id, partition, isr), topic, partition):
@@ -68,22 +79,35 @@ class FailedReplicas:
         """Whether the partitions can do without this broker, which needs a restart."""
         if not any(each != node_id and is_active(self.image, each) for each in self.image.brokers):
             return False
+        must_restart = node_id in self.unwritable.brokers or self._needs_restart(node_id)
         return all(
-            self._can_do_without(node_id, topic.topic_id, topic.name, partition)
+            self._can_do_without(node_id, topic.topic_id, topic.name, partition, must_restart)
             for topic in self.image.topics_by_id.values()
             for partition in topic.partitions
             if node_id in partition.replicas
         )
 
-    def _can_do_without(self, node_id: int, topic_id: bytes, topic: str, partition: PartitionImage) -> bool:
+    def _needs_restart(self, node_id: int) -> bool:
+        """Whether no new copy can end its failure. Healthy partitions that need it then wait for its restart."""
+        if finalized(self.image)[METADATA_VERSION] < FAILED_REPLICAS_MIN_LEVEL:
+            return False  # an earlier release also asks to stop after the failure of an only replica
+        topics, keys = self.image.topics_by_id, self.unwritable.replicas.get(node_id, ())
+        failed = [topics[topic_id].partitions[index] for topic_id, index in keys if topic_id in topics]
+        return not keys or not all(can_be_copied(partition, node_id) for partition in failed)
+
+    def _can_do_without(
+        self, node_id: int, topic_id: bytes, topic: str, partition: PartitionImage, must_restart: bool
+    ) -> bool:
+        if len(partition.replicas) == 1:
+            return must_restart
         others = [each for each in self._writers(topic_id, partition, partition.isr) if each != node_id]
         if node_id in self.unwritable.brokers:
-            # The stop ends no writes. A partition without other replicas gets none before the restart.
-            return bool(others) or len(partition.replicas) == 1
+            return bool(others)  # the stop ends no writes
         # The broker still writes most of its replicas, so it stays if anything else is wrong with one of them.
-        if not others or len(others) < len(partition.replicas) - 1:
+        if len(others) < len(partition.replicas) - 1:
             return False
-        return self.unwritable.has(node_id, topic_id, partition.partition) or self._are_enough(others, topic, partition)
+        has_failed = self.unwritable.has(node_id, topic_id, partition.partition)
+        return must_restart or has_failed or self._are_enough(others, topic, partition)
 
     def _writers(self, topic_id: bytes, partition: PartitionImage, isr: Sequence[int]) -> list[int]:
         return [
@@ -95,3 +119,8 @@ class FailedReplicas:
 
     def _are_enough(self, writers: Sequence[int], topic: str, partition: PartitionImage) -> bool:
         return is_enough(self.image, writers, partition.replicas, min_isr(self.image, topic, self.config))
+
+
+def can_be_copied(partition: PartitionImage, node_id: int) -> bool:
+    """Whether this replica may begin again without records: another one leads, and no clean election can choose it."""
+    return partition.leader != NO_LEADER and node_id not in (*partition.isr, *partition.eligible_replicas)

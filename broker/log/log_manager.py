@@ -25,7 +25,7 @@ from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.log.checkpoint.checkpoint_files import BOOT_ID, MAY_LACK_RECORDS, CheckpointFiles
 from millstream.broker.log.checkpoint.checkpointing import Checkpoint, Checkpoints
 from millstream.broker.log.files.disk import OPEN_FILES_DEFAULT, Disk
-from millstream.broker.log.files.journal_entries import TRUNCATE, encode_truncate
+from millstream.broker.log.files.journal_entries import TRUNCATE, encode_owner, encode_truncate
 from millstream.broker.log.files.own_files import (
     METADATA_FILE,
     classify_names,
@@ -121,6 +121,8 @@ class LogManager:
         # that it does not assign to this node are then neither renamed nor replaced. `unassigned` has their names.
         self.keeps_unassigned = False
         self.unassigned: list[str] = []
+        # Whether the journal may keep the entries of single partitions, which earlier releases would not read.
+        self.may_keep_entries = False
         # The offline partitions for which `get_or_create` was called.
         self._assigned_offline: set[TopicPartition] = set()
 
@@ -476,6 +478,30 @@ class LogManager:
             self._set_aside_offline(topic, partition, topic_id)
             self.journalled_without_log.add((topic_id, partition))
 
+    def set_aside_failed(self, topic: str, topic_id: bytes, partition: int) -> str:
+        """Rename the directory of a failed or offline replica, so that it can be created again. Raises StorageError.
+
+        Returns its new path. That is "" if it is missing, or may belong to another topic."""
+        log, name = self.find(topic_id, partition), (topic, partition)
+        is_own = log is not None or self._opening.topic_id_of_offline(*name) == topic_id
+        self.journalled_without_log.add((topic_id, partition))
+        if log is not None:
+            log.segments.release_files(log.segments)
+            self._forget(log)
+        path = self._directories.set_aside_failed(topic, partition, topic_id)
+        if name in self.offline:
+            self.files.forget(name)
+            self.files.forget_creation((topic_id, partition))
+            self._opening.opened(name)
+            self.files.keep_closed_sizes(self.disk, self.offline)
+        return path if is_own else ""
+
+    def delete_set_aside(self, path: str) -> None:
+        try:
+            self._directories.delete_set_aside(path)
+        except StorageError as error:
+            logger.warning("%s; that directory is no longer needed", error)
+
     def _keep(self, unassigned: list[str]) -> None:
         self.unassigned = unassigned
         if unassigned:
@@ -535,6 +561,7 @@ class LogManager:
         could be ahead of the journal, and a replay could mix the log's records with those that they have replaced."""
         checkpoint = yield from self._checkpoints.begin(logs)
         self.files.checkpoint_began()
+        checkpoint.kept_owners = frozenset(encode_owner(*key) for key in self._unsynced_keys())
         if not self.need_journal:
             checkpoint.sequence = sequence
         return checkpoint
@@ -546,13 +573,20 @@ class LogManager:
 
     @property
     def need_journal(self) -> bool:
-        """Whether the journal must not be trimmed: an offline log has not applied it, or a failed one is not synced."""
-        return bool(self.offline) or any(not log.is_open for log in self._checkpoints.dirty)
+        """Whether the journal must not be trimmed at all."""
+        return not self.may_keep_entries and bool(self.offline or self._unsynced_keys())
+
+    def _unsynced_keys(self) -> set[TopicIdPartition]:
+        """The partitions that need their entries: an offline log has not applied them, and a failed one is not synced.
+
+        The topic id of an offline log may be unreadable, so all entries without a log count as its own."""
+        failed = {(log.topic_id, log.partition) for log in self._checkpoints.dirty if not log.is_open}
+        return failed | (self._opening.mentioned_without_log - self.logs.keys() if self.offline else set())
 
     def checkpoint(self, sequence: int) -> int:
         """Begin and run a checkpoint, blocking. Returns the sequence below which the journal may be trimmed."""
         (checkpoint := self.begin_checkpoint(sequence)).run()
-        return checkpoint.sequence
+        return 0 if checkpoint.kept_owners else checkpoint.sequence
 
     def _is_current(self, log: PartitionLog) -> bool:
         return self.logs.get((log.topic_id, log.partition)) is log

@@ -12,6 +12,7 @@
 | | 32 | mirrors copy schemas from another registry; the formats of 31 |
 | | 33 | mirrored topics can have a prefix, and access control lists can name networks; the formats of 31 |
 | | 34 | salted checksums in the journal and the metadata log, checksums in checkpoint files; the formats of 31 |
+| | 35 | the journal keeps the entries of failed partitions in separate files; the formats of 31 |
 | kraft.version | 1 | voters can be added and removed while the cluster runs; always 1 |
 | transaction.version | 0 | first generation of transactions (KIP-98) |
 | | 1 | `__transaction_state` has records of version 1 |
@@ -61,6 +62,7 @@ LEVELS: Mapping[int, Formats] = {
     32: Formats(record_format=8, snapshot_format=2),
     33: Formats(record_format=8, snapshot_format=2),
     34: Formats(record_format=8, snapshot_format=2),
+    35: Formats(record_format=8, snapshot_format=2),
 }
 FIRST_LEVEL, NEWEST_LEVEL = min(LEVELS), max(LEVELS)
 ACLS_MIN_LEVEL = 28
@@ -80,6 +82,8 @@ NETWORK_ACLS_MIN_LEVEL = 33
 SEGMENT_ONLY_MIN_LEVEL = 31
 # From this level on, the checksums of journals are salted, and checkpoint files have checksums.
 CHECKED_STORAGE_MIN_LEVEL = 34
+# From this level on, the journal is trimmed although a partition has failed, and all nodes can copy it again.
+FAILED_REPLICAS_MIN_LEVEL = 35
 
 # The lowest and highest level by feature that this version of the program supports.
 SUPPORTED: Mapping[str, FeatureRange] = {

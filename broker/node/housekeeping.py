@@ -104,8 +104,6 @@ class Housekeeping:
         self._checkpoint_due_ms = 0
         self._journal_bytes_kept = 0
         self._failures = failures
-        # Whether the last checkpoint kept the journal for a partition that is offline or has failed.
-        self._has_kept_journal = False
         self._retry_not_before_ms = 0
         # Checkpoints must not overlap: each takes over the work that the previous one has not finished.
         self._checkpoint_lock = asyncio.Lock()
@@ -198,6 +196,8 @@ class Housekeeping:
         """Schedule another attempt after a failed checkpoint.
 
         No data is lost: the journal keeps its entries until a checkpoint succeeds. Logs only the first failure."""
+        if reason := self._logs.disk.volume.sync_failure:
+            self._failures.failed(Cause.SEGMENT_SYNC, reason)
         if isinstance(error, OutOfSpace):
             self._logs.space.refused(0)
         self._retry_not_before_ms = self._clock.monotonic_ms() + CHECKPOINT_RETRY_MS
@@ -220,16 +220,15 @@ class Housekeeping:
         threads_max = self._logs.disk.volume.sync_threads_from_now()
         checkpoint = await self._slices.run_paced(steps, is_urgent=lambda: threads_max() > 1)
         await self._sync(checkpoint)
-        await in_worker(self._journal.trim, checkpoint.sequence)
+        await in_worker(self._journal.trim, checkpoint.sequence, checkpoint.kept_owners)
         self._journal_bytes_kept = self._journal.size_bytes
-        self._has_kept_journal = not checkpoint.sequence
 
     def journal_findings(self) -> Iterator[Finding]:
         if self._failures.final_reason:
             return  # the node writes nothing, so the journal does not grow
         if self._logs.space.is_full and not (self._logs.need_journal or self._logs.disk.volume.sync_failure):
             return  # the full disk is the cause, and has its own finding
-        if self._checkpoint_failure or (self._has_kept_journal and self._logs.need_journal):
+        if self._checkpoint_failure or self._logs.need_journal:
             node_id = self._partitions.node_id
             cause = "checkpoints fail" if self._checkpoint_failure else "a partition is offline or has failed"
             problem = f"The journal of node {node_id} cannot be trimmed, because {cause}"
@@ -461,16 +460,16 @@ class Housekeeping:
     async def _replay_journal(self) -> None:
         """Replay the journal onto the logs that were offline and have now been opened.
 
-        The journal still has all their entries, because it is not trimmed while a partition is offline."""
+        The journal still has all their entries, and must not be trimmed meanwhile."""
         failure: StorageError | None = None
-        try:
-            for count, entry in enumerate(self._journal.replay(), 1):
-                self._logs.replay_entry(entry)
-                if count % ENTRIES_PER_STEP == 0:
-                    await asyncio.sleep(0)
-        except StorageError as error:
-            failure = error
         async with self._checkpoint_lock:
+            try:
+                for count, entry in enumerate(self._journal.replay(), 1):
+                    self._logs.replay_entry(entry)
+                    if count % ENTRIES_PER_STEP == 0:
+                        await asyncio.sleep(0)
+            except StorageError as error:
+                failure = error
             self._logs.finish_reopening(self._clock.monotonic_ms(), failure)
             # A StorageError here means that the journal has failed. It can be ignored, because a failed journal also
             # refuses all later entries.

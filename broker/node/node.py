@@ -60,6 +60,7 @@ from millstream.broker.node.housekeeping import Housekeeping
 from millstream.broker.node.internal_replicas import InternalReplicas
 from millstream.broker.node.listeners import NodeListeners, request_budget
 from millstream.broker.node.metadata_services import MetadataServices
+from millstream.broker.node.new_copies import NEW_COPIES_CHECK_S, NewCopies
 from millstream.broker.node.optional_parts import OptionalParts
 from millstream.broker.node.partition_services import PartitionServices
 from millstream.broker.node.security import NodeSecurity
@@ -313,6 +314,8 @@ class Node:
             self._internal_replicas.start()
         self._partition_services.start_replication(self._background)
         self._background.every(FILE_CHECK_S, "files", self._file_watch.check)
+        copies = NewCopies(self._core, self._partitions, self._storage.logs, self._state.failures)
+        self._background.every(NEW_COPIES_CHECK_S, "new copies", copies.check)
         self._security.watch_files(self._background)
         self._background.every(READ_CLOCKS_S, "clocks", self._metadata_services.read_clocks)
         self._background.every(HEALTH_CHECK_S, "health", self._log_health)

@@ -24,6 +24,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.log import BOOT_ID, MAY_LACK_RECORDS, RESTORED, Disk, LogManager, PartitionLog, name_foreign
 from millstream.broker.metadata import (
     CHECKED_STORAGE_MIN_LEVEL,
+    FAILED_REPLICAS_MIN_LEVEL,
     METADATA_VERSION,
     MetadataDelta,
     MetadataImage,
@@ -69,10 +70,11 @@ class Storage:
     is_restored: bool
 
     def on_metadata_update(self, delta: MetadataDelta, image: MetadataImage) -> None:
-        """Write checksums as soon as the node can no longer go back to a release without them."""
+        """Write new formats as soon as the node can no longer go back to a release without them."""
         if finalized(image)[METADATA_VERSION] >= CHECKED_STORAGE_MIN_LEVEL:
             self.logs.use_checksums()
             self.high_watermarks.has_checksum = True
+        self.logs.may_keep_entries = finalized(image)[METADATA_VERSION] >= FAILED_REPLICAS_MIN_LEVEL
 
 
 def open_storage(

@@ -4,10 +4,10 @@ One log that cannot be opened must not affect the others. It is offline:
 
 | cause | what happens |
 |---|---|
-| the start found damage or missing records | offline until an operator has repaired it |
+| the start found damage or missing records | offline until it is copied again, or an operator has repaired it |
 | the start could not open it (disk full, no file descriptors) | retried, after a replay of its journal entries |
 | it could not be created or read after the start | retried |
-| a sync failed | offline until a restart |
+| a sync failed | offline until it is copied again, or a restart |
 
 **A replica that comes back** gets a new directory, but the journal may still have entries of the former one. So the
 journal first gets the entry that names the new directory, and that is only created when the entry is durable. Otherwise
@@ -235,6 +235,12 @@ class ReplicaLogs:
             name = f"{topic.name}-{assigned.partition}"
             logger.error("%s is gone, but the journal keeps its entries until the next start: %s", name, error)
 
+    def set_aside_failed(self, topic: TopicImage, index: int) -> str:
+        """See `LogManager.set_aside_failed`."""
+        self.offline.forget(topic, index)
+        self._unfinished.discard((topic.topic_id, index))
+        return self._logs.set_aside_failed(topic.name, topic.topic_id, index)
+
     def set_aside_strays(self, assigned: Container[TopicIdPartition]) -> None:
         """Set aside the replicas on disk that the metadata no longer assigns to this node, at the end of the start."""
         self._logs.set_aside_strays(assigned)
@@ -289,6 +295,9 @@ class OfflineReplicas:
         """Remove a replica from the offline ones. Returns whether it was offline."""
         self._found.pop((topic.name, index), None)
         return self._found.pop((topic.topic_id, index), None) is not None
+
+    def is_final(self, key: TopicIdPartition) -> bool:
+        return key in self._found and not self._found[key].is_retriable
 
     def retriable(self) -> Iterator[tuple[bytes, int]]:
         """Yield topic id and index of each partition whose error may be temporary."""

@@ -399,6 +399,26 @@ class PartitionTable:
             topic = self._image.topics_by_id[topic_id]
             self._apply(topic, topic.partitions[index])
 
+    def assignment(self, key: TopicIdPartition) -> PartitionImage | None:
+        """None unless the partition has a replica on this node."""
+        topic = self._image.topics_by_id.get(key[0])
+        return topic.partitions[key[1]] if topic and self.node_id in topic.partitions[key[1]].replicas else None
+
+    def has_failed_for_good(self, key: TopicIdPartition) -> bool:
+        partition = self.find_by_id(*key)
+        return self._logs.offline.is_final(key) if partition is None else not partition.log.is_open
+
+    def copy_again(self, key: TopicIdPartition) -> str:
+        """Replace a failed follower by an empty one. Returns and raises as `LogManager.set_aside_failed`."""
+        topic, index = self._image.topics_by_id[key[0]], key[1]
+        logger.warning("%s-%d has failed here: copying it again from its leader", topic.name, index)
+        if (partition := self._by_id.get(topic.topic_id, {}).pop(index, None)) is not None:
+            self._end_role(partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        try:
+            return self._logs.set_aside_failed(topic, index)
+        finally:
+            self._apply(topic, topic.partitions[index])
+
     def write_failed(self, partition: Partition, error: StorageError) -> None:
         for callback in self._on_write_failed:
             callback(partition, error)
@@ -500,10 +520,13 @@ class PartitionTable:
         self.durability.wake()
 
     def _close(self, partition: Partition, error: ErrorCode) -> None:
+        self._end_role(partition, error)
+        self._logs.delete(partition.log, self.clock.monotonic_ms())
+
+    def _end_role(self, partition: Partition, error: ErrorCode) -> None:
         partition.close(error)
         self._announce(partition, None)
         self._announce_role(partition)
-        self._logs.delete(partition.log, self.clock.monotonic_ms())
 
     def _announce(self, partition: Partition, leader_epoch: int | None) -> None:
         self.leadership_changes += 1

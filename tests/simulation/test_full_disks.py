@@ -244,9 +244,12 @@ def test_all_partitions_take_writes_when_each_node_loses_the_files_of_another(sc
         broker.machine.disk.remove_directory(f"data/{TOPIC}-{index}")
         scene.world.run_for(3)
 
-    scene.world.run_for(25)
+    scene.world.run_for(15)
 
     assert scene.cluster.running == scene.brokers
+    scene.assert_writable()
+    scene.world.run_for(10)
+    assert len(scene.cluster.running) >= 2, "the last may stop for a restart when the others have new copies"
     scene.assert_writable()
 
 

@@ -25,7 +25,7 @@ def test_only_replica_refuses_records_and_health_says_why():
     with pytest.raises(AssertionError, match=r"56|KAFKA_STORAGE_ERROR"):
         produce(cluster, leader, 1)
     assert [each.partitions for each in findings_of(cluster, leader, Kind.FILES_REMOVED)] == [(f"{TOPIC}-0",)]
-    assert findings_of(cluster, leader, Kind.JOURNAL_NOT_TRIMMED)
+    assert not findings_of(cluster, leader, Kind.JOURNAL_NOT_TRIMMED)
     cluster.world.close()
 
 

@@ -265,7 +265,9 @@ class NodeBackup:
 
     def _journal(self, directory: str) -> None:
         """Copy the committed entries of a journal. It is always copied from its start, because its files are reused."""
-        self._seen = {name for name in self._seen if not (name.startswith(f"{directory}/") and name.endswith(".wal"))}
+        self._seen -= {
+            name for name in self._seen if name.startswith(f"{directory}/") and name.endswith((".wal", ".kept"))
+        }
         previous = ""
         for name, parts in read_committed(ReadOnlyFilesystem(), f"{self.data}/{directory}"):
             self._write(f"{directory}/{name}", parts, is_new=name != previous)

@@ -38,6 +38,8 @@ class Checkpoint:
         deletions: DelayedDeletions,
     ) -> None:
         self.sequence = 0
+        # The partitions whose entries the journal must keep all the same, see `Journal.trim`.
+        self.kept_owners: frozenset[bytes] = frozenset()
         self.work: list[LogCheckpoint] = []
         self._files = files
         self._filesystem = disk.filesystem

@@ -126,6 +126,11 @@ def encode_synced(
     return fixed + b"".join([_EPOCH.pack(*each) for each in epochs])
 
 
+def encode_owner(topic_id: bytes, partition: int) -> bytes:
+    """The bytes with which all entries of a partition begin."""
+    return _PARTITION.pack(topic_id, partition)
+
+
 def encode_removed(topic_id: bytes, partition: int) -> bytes:
     return _PARTITION.pack(topic_id, partition)
 

@@ -302,6 +302,19 @@ class PartitionDirectories:
             target,
         )
 
+    def set_aside_failed(self, topic: str, partition: int, topic_id: bytes) -> str:
+        """Make way for a new copy. Returns the new path, or "" if the directory is missing."""
+        if not self._disk.exists(self.path(topic, partition)):
+            return ""
+        target = self._rename(topic, partition, topic_id, STRAY_SUFFIX)
+        logger.warning("the former files of %s are in %s", directory_name(topic, partition), target)
+        return target
+
+    def delete_set_aside(self, path: str) -> None:
+        target = path.removesuffix(STRAY_SUFFIX) + DELETE_SUFFIX
+        self._disk.rename(path, target)
+        self.deletions.add(target, due_ms=0)
+
     def _rename(self, topic: str, partition: int, topic_id: bytes, suffix: str) -> str:
         """Rename the directory to a name that nothing else has. Returns the new path."""
         ending, number = suffix, 1

@@ -2,7 +2,7 @@
 
 If the cause may be temporary (disk full, no free descriptor), the log can be opened later while the others are served.
 `reopen` and another pass over the journal then do the same as the start. Files and journal entries are unchanged by
-then: an offline log accepts no records, and checkpoints do not trim the journal while any log is offline.
+then: an offline log accepts no records, and the journal keeps its entries.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class LogOpening:
         self.replaced_ends = self._replaced.ends
         # Partitions that have records in the journal, but no log.
         self.journalled_without_log: set[TopicIdPartition] = set()
-        # Partitions that have journal entries of any kind, but no log.
+        # Partitions that may have journal entries of any kind, but no log.
         self.mentioned_without_log: set[TopicIdPartition] = set()
         self._disk = disk
         self._files = files
@@ -446,6 +446,7 @@ class LogOpening:
 
     def refuse_log(self, log: PartitionLog, error: StorageError, *, unapplied_bytes: int = 0) -> None:
         log.close(str(error))
+        self.mentioned_without_log.add((log.topic_id, log.partition))
         self.refuse((log.topic, log.partition), error, unapplied_bytes=unapplied_bytes)
 
     def refuse(self, key: TopicPartition, error: StorageError, *, unapplied_bytes: int = 0) -> None:

@@ -17,11 +17,13 @@ from millstream.broker.cluster.storage_failures import (
 )
 
 KEY = (bytes(16), 0)
-OF_REPLICAS = (Cause.SEGMENT_WRITE, Cause.OFFLINE_LOG, *FINAL_FOR_A_LOG)
+OF_REPLICAS = (Cause.SEGMENT_WRITE, Cause.OFFLINE_LOG, Cause.NEW_COPY, *FINAL_FOR_A_LOG)
 NOTHING, REPLICA, ALL = DiskReport(), DiskReport(failed_replicas=frozenset([KEY])), DiskReport(refuses_writes=True)
 # By cause: the report, whether appends are refused without a try, and whether the node stops if that is confirmed.
 TABLE = {
     Cause.CHECKPOINT: (NOTHING, False, False),
+    Cause.SEGMENT_SYNC: (NOTHING, False, True),
+    Cause.NEW_COPY: (REPLICA, False, False),
     Cause.SEGMENT_WRITE: (REPLICA, False, False),
     Cause.OFFLINE_LOG: (REPLICA, False, False),
     Cause.FAILED_LOG: (REPLICA, False, True),

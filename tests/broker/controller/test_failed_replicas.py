@@ -70,3 +70,9 @@ def test_replica_that_cannot_write_joins_only_where_it_is_needed(disks, proposed
 )
 def test_broker_is_replaceable_only_if_no_partition_needs_it(second, state, is_replaceable):
     assert rules(WHOLE, second, **state).is_replaceable(1) == is_replaceable
+
+
+def test_single_failed_replica_does_not_join_even_where_it_is_needed():
+    failed = rules((ALL, (1,), 1), logs=[(2, 0)])
+
+    assert failed.admitted(TOPIC_ID, failed.image.topics_by_id[TOPIC_ID].partitions[0], [1, 2]) == [1]
