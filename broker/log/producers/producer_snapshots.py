@@ -62,6 +62,7 @@ class ProducerSnapshots:
         "_in_progress",
         "_is_closing",
         "_limit",
+        "_marker_offset",
         "_may_change_files",
         "_replacements",
         "_snapshots",
@@ -79,6 +80,8 @@ class ProducerSnapshots:
         self.states: ProducerStates | None = None
         # The log end offset at which producers were restored. A snapshot does not say which markers are replicated.
         self.loaded_at = 0
+        # No transaction marker after the newest snapshot has a higher offset. -1 if none was appended.
+        self._marker_offset = -1
         self._may_change_files = True
         self._in_progress: LargeSnapshot | None = None
         self._limit: ProducerLimit | None = None
@@ -163,6 +166,8 @@ class ProducerSnapshots:
         if not header[_ATTRIBUTES] & CONTROL_BIT:
             states.update(header, base_offset)
             return
+        if states.ongoing:
+            self._marker_offset = base_offset
         completed = _end_transaction(states, BatchHeader._make(header), base_offset, lambda: batch)
         if completed is not None and completed.aborted:
             segments.add_aborted_transaction(states.aborted_entry(completed))
@@ -195,7 +200,8 @@ class ProducerSnapshots:
         states = self.load(segments, end_offset) if self.states is None else self.states
         if not states:
             self.empty_until = end_offset
-            return
+            if self._marker_offset < self._newest_offset:
+                return  # otherwise an empty snapshot tells `truncate_to` that there were transactions
         self._collect()
         is_written = bool(self._snapshots) and self._snapshots[-1] == end_offset and not states.changed
         if not is_written and len(states) <= ENCODED_AT_ONCE:
@@ -273,16 +279,25 @@ class ProducerSnapshots:
                 self._snapshots.remove(offset)
         self._replacements = segments.replacements
 
+    @property
+    def _newest_offset(self) -> int:
+        return self._snapshots[-1] if self._snapshots else 0
+
     def truncate_to(self, offset: int) -> None:
-        """Drop the snapshots above `offset` after a truncation. The state is loaded again when it is needed."""
+        """Drop the snapshots above `offset` after a truncation. The state is loaded again when it is needed.
+
+        An expiry or a promotion can have emptied the state after `offset`, although a transaction was open there."""
+        if offset < self.empty_until:
+            had_producers = offset <= self._marker_offset or offset < self._newest_offset
+            self.empty_until = -1 if had_producers else offset
+        self._marker_offset = min(self._marker_offset, offset - 1)
         self._drop_snapshots_above(offset)
-        self.empty_until = min(self.empty_until, offset)
         self._unload()
 
     def restart_at(self, offset: int) -> None:
         """Drop all snapshots and the state: the log has dropped all records, and continues at `offset`."""
         self._drop_snapshots_above(-1)
-        self.empty_until = offset
+        self.empty_until, self._marker_offset = offset, -1
         self._unload()
 
     def adopt(self, states: ProducerStates, segments: LogSegments, end_offset: int) -> None:
