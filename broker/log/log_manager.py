@@ -444,7 +444,7 @@ class LogManager:
         self._directories.delete(log.topic, log.partition, log.topic_id, due_ms)
 
     def forget_topics(self, topic_ids: Container[bytes]) -> None:
-        """Remove deleted topics from `journalled_without_log`. No partition gets their ids again."""
+        """Remove deleted topics from `journalled_without_log`."""
         self.journalled_without_log -= {key for key in self.journalled_without_log if key[0] in topic_ids}
 
     def set_aside_strays(self, assigned: Container[TopicIdPartition]) -> None:

@@ -107,7 +107,7 @@ class ReplicaLogs:
                 log.truncate_fully_and_start_at(remote_log.next_offset)
             if creation_id is not None:
                 self._name_directory(key)
-            elif is_missing:
+            elif is_missing or (is_new and self._logs.had_directory(key)):  # a mirror brings back a deleted topic's id
                 self._journal_restart(log)
         except StorageError as error:
             by_start, waits = (topic.name, index) in self._logs.offline, self._logs.will_reopen(topic.name, index)

@@ -27,7 +27,7 @@ from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.recovery.recovery import has_records, open_log
 from millstream.broker.log.recovery.replaced_directories import ReplacedDirectories
 from millstream.broker.log.recovery.replay import LogReplay
-from millstream.broker.log.recovery.replayed_truncations import prepare_truncations
+from millstream.broker.log.recovery.replayed_truncations import TRUNCATING, prepare_truncations
 from millstream.broker.log.recovery.unsynced_tail import GIVE_UP, GIVE_UP_OR_KEEP, LaterSegments, MissingRecords
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.leader_epochs import FILE_NAME as LEADER_EPOCHS_FILE
@@ -286,16 +286,23 @@ class LogOpening:
 
         While that directory was missing, the node used a substitute. If the journal has the RESTARTED entry that
         created the substitute, the entries before it belong to the original. Call this with the whole journal, before
-        `apply`."""
+        `apply`.
+
+        A directory without a creation id may be that substitute itself, in which an operator keeps what is left. So
+        the earlier entries do not apply to it if one of them removes records."""
+        spared: set[PartitionLog] = set()
         for entry in entries:
-            if entry.kind == RESTARTED:
+            if entry.kind in TRUNCATING:
                 decoded = decode(entry.kind, entry.payload)
                 replay = self._replays.get((decoded.topic_id, decoded.partition))
                 if replay is None or replay.is_described or replay.begins_later:
                     continue
-                if decoded.creation_id == replay.log.creation_id:
+                if entry.kind != RESTARTED:
+                    if replay.log.creation_id == UNKNOWN_CREATION:
+                        spared.add(replay.log)
+                elif decoded.creation_id == replay.log.creation_id:
                     replay.begins_later = True
-                elif decoded.creation_id == replay.described:
+                elif decoded.creation_id == replay.described and replay.log not in spared:
                     replay.described = UNKNOWN_CREATION
 
     @property

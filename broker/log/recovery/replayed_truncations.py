@@ -3,7 +3,10 @@
 A truncation below the recovery point rewrites the checkpoint files, which have lines for all logs. After a failover or
 with a new disk, the journal has such entries for nearly every log. So the files are written once for all of them.
 
-This only saves work. The replay itself deals with a log that is left out here, and with every error.
+That only saves work. The replay itself deals with a log that is left out here, and with every error.
+
+The same pass finds the entry that an earlier start wrote for a directory that an operator had put back. That start
+synced the log, so the truncations before the entry must not be repeated: they may be those of another directory.
 """
 
 from __future__ import annotations
@@ -49,6 +52,10 @@ class _Truncations:
             self.restart_sequence = sequence
         elif self.lowest_offset is None or entry.offset < self.lowest_offset:
             self.lowest_offset = entry.offset
+
+    def is_superseded_by(self, entry: LogEntry) -> bool:
+        is_put_back = entry.kind == TRUNCATE and entry.creation_id == self.replay.log.creation_id != UNKNOWN_CREATION
+        return is_put_back and (self.restart is not None or self.lowest_offset is not None)
 
     @property
     def start_offset(self) -> int:
@@ -101,11 +108,15 @@ def _find(replays: Mapping[TopicIdPartition, LogReplay], entries: Iterable[Entry
     found = {
         key: _Truncations(replay) for key, replay in replays.items() if replay.is_described and replay.refused is None
     }
+    candidates = dict(found)
     for entry in entries:
         if entry.kind not in TRUNCATING and entry.kind != SYNCED:
             continue
         decoded = decode(entry.kind, entry.payload)
         key = (decoded.topic_id, decoded.partition)
+        if (known := candidates.get(key)) is not None and known.is_superseded_by(decoded):
+            known.replay.first_sequence = max(known.replay.first_sequence, entry.sequence)
+            found.pop(key, None)
         if (of_log := found.get(key)) is None:
             continue
         if decoded.creation_id not in (UNKNOWN_CREATION, of_log.replay.log.creation_id):

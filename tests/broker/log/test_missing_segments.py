@@ -20,7 +20,7 @@ from millstream.broker.log import LogConfig, LogManager, journal_entries
 from millstream.broker.log.cleaning.retention import apply_retention
 from millstream.broker.log.files.partition_directory import encode_metadata
 from millstream.broker.node.storage import Storage, open_storage
-from millstream.wal import Entry
+from millstream.wal import Entry, Journal
 
 SMALL = LogConfig(segment_bytes=400, index_interval_bytes=50)
 COMPACTED = LogConfig(segment_bytes=400, index_interval_bytes=50, cleanup_policy=("compact",))
@@ -122,6 +122,28 @@ def test_records_that_are_left_are_served_without_the_creation_id(index: int) ->
     (log,) = start(on_disk, on_disk.entries).logs.values()
 
     assert (log.log_start_offset, log.log_end_offset) == offsets
+
+
+def test_what_is_left_stays_when_the_journal_has_the_removal_of_an_earlier_replica():
+    on_disk = filled()
+    left, path = on_disk.log, f"{on_disk.log.directory}/partition.metadata"
+    removed = journal_entries.REMOVED, journal_entries.encode_removed(TOPIC_ID, 0)
+    came_back = journal_entries.RESTARTED, journal_entries.encode_restarted(TOPIC_ID, 0, 0, left.creation_id)
+    journal = Journal.open(on_disk.disk, f"{DIRECTORY}/journal")
+    for kind, payload in (removed, came_back):
+        journal.enqueue(kind, [payload])
+    journal.commit()
+    on_disk.logs.close()
+    on_disk.disk.remove(path)
+    on_disk.disk.open(path, create=True).append([encode_metadata(TOPIC_ID)])
+
+    for _ in range(2):  # the second start still has the same journal
+        logs = LogManager(on_disk.disk, DIRECTORY, new_creation_id=lambda: 77)
+        logs.load_all()
+        logs.replay_journal(journal)
+        logs.name_returned(journal)
+
+        assert [log.log_end_offset for log in logs.logs.values()] == [12]
 
 
 def killed_after_a_roll(flush: str) -> tuple[SimulatedFilesystem, str, int]:

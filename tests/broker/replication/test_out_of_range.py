@@ -164,6 +164,18 @@ def test_follower_has_the_leaders_records_after_fetching(
     asyncio.run(scenario())
 
 
+@pytest.mark.parametrize(("unclean_leader_epoch", "start_offset"), [(4, 0), (0, 5)])
+def test_emptied_follower_fetches_earlier_offsets_only_if_they_may_be_replaced(unclean_leader_epoch, start_offset):
+    async def scenario():
+        loop = asyncio.get_running_loop()
+        leader, follower = Node({1: 3, 4: 5}, loop), Node({1: 5}, loop, start_offset=5)
+        follower.partition.follow(NODE_ID, LEADER_EPOCH, unclean_leader_epoch)
+        await follow(leader, follower)
+        assert follower.values == leader.values[start_offset:]
+
+    asyncio.run(scenario())
+
+
 def test_follower_truncates_to_the_leaders_end_when_it_has_no_epochs() -> None:
     """Without an epoch there is nothing to compare. Kafka's follower then requests the leader's end offset and
     truncates to it."""
