@@ -53,6 +53,7 @@ class GroupCoordinator:
         share_states: Callable[[], ShareStateClient],
         configs_of: Callable[[str], Mapping[str, str]] = lambda group_id: {},
         fresh_id: Callable[[], str] = lambda: str(uuid.uuid4()),
+        may_lack_topics: Callable[[], bool] = lambda: False,
     ) -> None:
         """Create the coordinator. `configs_of(group id)` returns the settings that were changed for a group."""
         self._share_states = share_states
@@ -65,6 +66,7 @@ class GroupCoordinator:
             clock=clock,
             loop=loop,
             slices=slices,
+            may_lack_topics=may_lack_topics,
         )
         self.partition_of = self._runtime.partition_of
         self.classic = ClassicGroups(self._runtime, fresh_id)

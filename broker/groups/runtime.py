@@ -41,10 +41,11 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
         clock: ExpiryClock,
         loop: asyncio.AbstractEventLoop,
         slices: Slices,
+        may_lack_topics: Callable[[], bool],
     ) -> None:
         super().__init__(
             lambda index, leader_epoch: GroupShard(
-                broker_config, group_configs, cluster_topics, clock, self._check_new_group
+                broker_config, group_configs, cluster_topics, clock, self._check_new_group, may_lack_topics
             ),
             clock=clock,
             loop=loop,

@@ -50,10 +50,12 @@ class GroupShard:
         cluster_topics: Topics,
         clock: ExpiryClock,
         check_new_group: Callable[[str], None],
+        may_lack_topics: Callable[[], bool] = lambda: False,
     ) -> None:
         """Create an empty shard.
 
-        `clock` decides when offsets expire. `check_new_group` raises KafkaError if the node has too many groups."""
+        `clock` decides when offsets expire. `check_new_group` raises KafkaError if the node has too many groups.
+        `may_lack_topics`: the metadata is older than the disk, so an unknown topic need not be a deleted one."""
         self.groups: dict[str, ClassicGroup | AssignedGroup[Any, Any]] = {}
         # Those of `groups` that are share groups.
         self.share_groups: dict[str, AssignedGroup[Any, Any]] = {}
@@ -62,6 +64,7 @@ class GroupShard:
         self.group_config = group_configs
         self.cluster_topics = cluster_topics
         self._clock = clock
+        self._may_lack_topics = may_lack_topics
         self._check_new_group = check_new_group
 
     def check_space_for(self, group_id: str) -> None:
@@ -143,7 +146,8 @@ class GroupShard:
                 )
                 rebalance.prepare_rebalance(group, decision, reason)
         # Delete the offsets of deleted topics. The previous coordinator may have stopped before it could do so.
-        decision.records += orphaned_records(self.offsets, self.cluster_topics())
+        if not self._may_lack_topics():
+            decision.records += orphaned_records(self.offsets, self.cluster_topics())
         decision.may_be_split = True
 
     def expire(self, key: TimerKey, decision: GroupDecision) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -42,7 +42,9 @@ class Coordinators:
         large_batches: LargeBatches,
         tiering: TieredStorage | None,
         optional: Sequence[Coordinator],
+        may_lack_topics: Callable[[], bool],
     ) -> None:
+        self._may_lack_topics = may_lack_topics
         self._large_batches = large_batches
         self._core = core
         self._metadata = metadata
@@ -58,6 +60,7 @@ class Coordinators:
             share_states=lambda: self._share_states,
             configs_of=self._configs_of_group,
             fresh_id=lambda: str(uuid.UUID(bytes=core.new_uuid())),
+            may_lack_topics=may_lack_topics,
         )
         self.transaction_channel = BrokerChannel(metadata.connection_to)
         # The objects that have connections to other nodes. `close_channels` closes them in the order of this list.
@@ -101,6 +104,7 @@ class Coordinators:
             slices=self._core.slices,
             publisher=self._core.publisher,
             remind=lambda share_partitions: self._reminders.send(share_partitions),
+            may_lack_topics=self._may_lack_topics,
         )
         states = ShareStateClient(
             node_id=config.node_id,

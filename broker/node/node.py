@@ -413,6 +413,7 @@ class Node:
             self._partition_services.large_batches,
             self._partition_services.tiering,
             self._optional.add_coordinators(self._core, self._metadata_services),
+            may_lack_topics=lambda: self._storage.logs.keeps_unassigned,
         )
         self._services = self._metadata_services.services = build_services(
             self._core,

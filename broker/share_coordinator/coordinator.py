@@ -118,6 +118,7 @@ class ShareCoordinator:
         slices: Slices,
         publisher: MetadataPublisher,
         remind: Callable[[Sequence[SharePartitionId]], None],
+        may_lack_topics: Callable[[], bool] = lambda: False,
     ) -> None:
         """Create the coordinator.
 
@@ -136,6 +137,7 @@ class ShareCoordinator:
                 partition_count_of=self._partition_count_of,
                 prune=partial(self._begin_pruning, index),
                 remind=remind,
+                may_lack_topics=may_lack_topics,
                 run_later=partial(self._begin_later, index),
             ),
             clock=clock,

@@ -101,9 +101,11 @@ class ShareStateShard:
         prune: Callable[[], None],
         remind: Callable[[Sequence[SharePartitionId]], None],
         run_later: Callable[[Steps[LaterRule]], None],
+        may_lack_topics: Callable[[], bool] = lambda: False,
     ) -> None:
         self._config = config
         self._partition_count_of = partition_count_of
+        self._may_lack_topics = may_lack_topics
         self._prune = prune
         self._remind = remind
         self._run_later = run_later
@@ -170,6 +172,8 @@ class ShareStateShard:
     def loaded(self, decision: ShareDecision) -> None:
         decision.schedule(_PRUNING_TIMER, self._config.share_coordinator_state_topic_prune_interval_ms)
         decision.schedule(_DEAD_LETTERS_TIMER, DEAD_LETTERS_INTERVAL_MS)
+        if self._may_lack_topics():
+            return  # the metadata is older than the disk
         # Delete the states of deleted topics. The previous coordinator may have failed before it could do so.
         self.delete_topics(
             {each.topic_id for each in self._stored if not self._partition_count_of(each.topic_id)}, decision
