@@ -12,12 +12,12 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import first_offsets, offsets_at
-from millstream.broker.metadata import name_some
 from millstream.protocol import KafkaError
 
 POLICY, RETENTION, TIMESTAMP_TYPE = "cleanup.policy", "retention.ms", "message.timestamp.type"
 # Kafka's default. It is assumed if the user may not read the settings.
 DEFAULT_RETENTION_MS = 7 * 24 * 3600 * 1000
+NAMED_MAX = 10
 
 
 class RetentionCheck:
@@ -46,7 +46,7 @@ class RetentionCheck:
                 "Retention may delete them within minutes"
             )
             return _now_ms() - DEFAULT_RETENTION_MS
-        return 0 if settings.get(TIMESTAMP_TYPE) == "LogAppendTime" else _kept_from_ms(settings, _now_ms())
+        return 0 if settings.get(TIMESTAMP_TYPE) == "LogAppendTime" else kept_from_ms(settings, _now_ms())
 
 
 def stored_records_warning(client: Client, topics: Sequence[str]) -> str:
@@ -59,8 +59,9 @@ def stored_records_warning(client: Client, topics: Sequence[str]) -> str:
 
 
 def old_records_warning(topics: Sequence[str]) -> str:
+    names = ", ".join(topics[:NAMED_MAX]) + (f" and {len(topics) - NAMED_MAX} more" if topics[NAMED_MAX:] else "")
     return (
-        f"records of {name_some(topics)} are older than retention.ms, so retention may delete them within minutes. To "
+        f"records of {names} are older than retention.ms, so retention may delete them within minutes. To "
         f"keep them: `millstream configs alter topic {topics[0]} --set retention.ms=-1`"
     )
 
@@ -69,12 +70,12 @@ def _with_old_records(client: Client, topics: Sequence[str]) -> Iterator[str]:
     by_time: dict[int, list[str]] = {}
     now_ms = _now_ms()
     for topic, settings in _settings(client, topics).items():
-        if kept_from_ms := _kept_from_ms(settings, now_ms):
-            by_time.setdefault(kept_from_ms, []).append(topic)
-    for kept_from_ms, names in by_time.items():
+        if time_ms := kept_from_ms(settings, now_ms):
+            by_time.setdefault(time_ms, []).append(topic)
+    for time_ms, names in by_time.items():
         described = client.metadata(names).topics
         led = client.with_leader((one.name or "", each.partition_index) for one in described for each in one.partitions)
-        first, kept = first_offsets(client, led), offsets_at(client, led, kept_from_ms)
+        first, kept = first_offsets(client, led), offsets_at(client, led, time_ms)
         yield from (one[0] for one in led if first[one] < kept[one])
 
 
@@ -83,7 +84,7 @@ def _settings(client: Client, topics: Sequence[str]) -> dict[str, dict[str, str]
     return {topic: {name: each.value or "" for name, each in configs.items()} for topic, configs in described.items()}
 
 
-def _kept_from_ms(settings: dict[str, str], now_ms: int) -> int:
+def kept_from_ms(settings: dict[str, str], now_ms: int) -> int:
     """The oldest timestamp that retention keeps. 0 if records never expire."""
     retention = settings.get(RETENTION, "")
     return max(0, now_ms - int(retention)) if retention.isdecimal() and "delete" in settings.get(POLICY, "") else 0

@@ -21,7 +21,7 @@ import millstream
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations, alter_configs, describe_topics_configs
 from millstream.broker.client.consumer import Progress, consume
-from millstream.broker.client.mirrors import AlterMirror, DeleteMirror, Outcome, SyncMirror, send_command
+from millstream.broker.client.mirrors import AlterMirror, ChangeTopics, DeleteMirror, Outcome, SyncMirror, send_command
 from millstream.broker.client.offsets import CommittedOffset, commit_each, committed_offsets, list_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import add_partitions
@@ -313,6 +313,8 @@ def test_copy_fails_when_the_source_has_lost_records_until_it_is_recovered(
 
         [status] = mirrored.wait_for_partitions("orders", "FAILED")
         assert "has lost the 10 records from offset 10 on" in status.reason
+        [planned] = mirrored.send(ChangeTopics("main", "recover", dry_run=True)).messages
+        assert "orders-0 loses the offsets 10 to 19" in planned
         assert len(values(target.bootstrap)) == 20
         wait_until(lambda: warning_kinds(target.bootstrap) == {"mirror_failed"})
         assert "mirrors recover" in status.reason

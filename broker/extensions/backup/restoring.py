@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -19,6 +20,7 @@ from millstream.broker.extensions.backup.completeness import (
     copied_metadata,
     newest_metadata,
 )
+from millstream.broker.extensions.backup.expiry import expiring_topics
 from millstream.broker.extensions.backup.manifest import JOURNAL, METADATA, Manifest, ReadOnlyFilesystem, read_manifest
 from millstream.broker.extensions.backup.node_backup import COPY_BYTES, copy_files
 from millstream.broker.extensions.backup.reconciling import Moment, Reconciled, is_whole_cluster, reconcile
@@ -62,7 +64,8 @@ class Checked:
     `missing`: partitions that are empty in the new cluster, because no backup has a replica of them.
     `chosen`: the node whose replica the new cluster gets, by partition.
     `deleted`: topics that only some of several backups have, because they were deleted before the newest one.
-    `segment_ends`: where the segments of each partition end, by node id and directory."""
+    `segment_ends`: where the segments of each partition end, by node id and directory.
+    `oldest_ms`: the time of each topic's oldest segment. `expiring`: the topics that retention will shorten."""
 
     manifest: Manifest
     partitions: int
@@ -75,6 +78,8 @@ class Checked:
     deleted: Sequence[str] = ()
     completeness: Completeness = field(default_factory=Completeness)
     segment_ends: dict[tuple[int, str], int] = field(default_factory=dict)
+    oldest_ms: dict[str, int] = field(default_factory=dict)
+    expiring: Sequence[str] = ()
     reconciled: Reconciled = field(default_factory=Reconciled)
 
 
@@ -107,6 +112,8 @@ def check_backup(
     nodes = [each.node for each in checked.sources]
     image = newest_metadata(nodes)
     gaps = checked.completeness = compare(image, nodes)
+    now_ms = time.time_ns() // 1_000_000
+    checked.expiring = sorted(expiring_topics(image, checked.manifest.node_id, checked.oldest_ms, now_ms))
     if others:
         topics = {topic_id: topic.name for node in nodes for topic_id, topic in node.image.topics_by_id.items()}
         checked.deleted = sorted(name for topic_id, name in topics.items() if topic_id not in image.topics_by_id)
@@ -181,7 +188,9 @@ def _check_log(path: str, size: int, crc: int, checked: Checked) -> int:
     """Verify the batches and the checksum of a segment. Returns the end offset of the segment."""
     disk = Disk(ReadOnlyFilesystem(), 1)
     position, offset, found = 0, int(os.path.basename(path)[:20]), 0
+    newest_ms = -1
     for _, batch, header in verified_batches(disk, path, 0, size):
+        newest_ms = max(newest_ms, header.max_timestamp)
         checked.batches += 1
         checked.records += header.record_count
         found = crc32c(batch, found)
@@ -189,6 +198,9 @@ def _check_log(path: str, size: int, crc: int, checked: Checked) -> int:
     disk.close()
     if position != size or found != crc:
         raise CorruptionError(f"{path} is damaged at byte {position} (offset {offset})")
+    if newest_ms >= 0:
+        topic = os.path.basename(os.path.dirname(path)).rpartition("-")[0]
+        checked.oldest_ms[topic] = min(checked.oldest_ms.get(topic, newest_ms), newest_ms)
     return offset
 
 

@@ -18,7 +18,7 @@ from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.text import size_text
 from millstream.broker.tools.cli.options import Json
-from millstream.broker.tools.cli.output import counted, progress_bar, say, show_json, show_result, show_rows
+from millstream.broker.tools.cli.output import counted, progress_bar, say, show_json, show_result, show_rows, warn
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.backup import Checked, Completeness, Manifest, Reconciled, Recovered
@@ -111,6 +111,7 @@ def restore(
       millstream restore /backups/monday --data /tmp/monday --as-new-cluster
       millstream restore /backups/node-1 /backups/node-2 --data /tmp/monday --as-new-cluster
     """
+    from millstream.broker.client.retention import old_records_warning
     from millstream.broker.extensions.backup import check_backup, restore_backup
 
     first, *others = backup
@@ -128,6 +129,8 @@ def restore(
                 first, data, advance, others=others, as_new_cluster=as_new_cluster, accept_loss=accept_loss
             )
         )
+    if checked.expiring:
+        warn(old_records_warning(checked.expiring))
     if as_json:
         show_json(_as_object(checked) | {"restored": not check})
         return

@@ -77,12 +77,12 @@ class LineSender:
         async with self._senders:
             records = await on_own_thread(lambda: _records(text, form, encoders, len(topic.partitions), warn))
             with closing(visitor.blocking_client(CLIENT_TIMEOUT_S)) as client:
-                await on_own_thread(lambda: self._send(client, topic, records))
+                await on_own_thread(lambda: self._send(client, topic, records, warn))
 
-    def _send(self, client: Client, topic: TopicImage, records: list[tuple[int, InputRecord]]) -> None:
+    def _send(self, client: Client, topic: TopicImage, records: list[tuple[int, InputRecord]], warn: Warn) -> None:
         written_count, refused = 0, {}
         try:
-            producer = Producer(client, topic.name)
+            producer = Producer(client, topic.name, warn=warn)
             try:
                 refused = _write(producer, records)
             finally:

@@ -14,10 +14,13 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import TopicPartition
+from support.mirrors import connected
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition
 from support.waiting import wait_until
 
+from millstream.broker.client.offsets import CommittedOffset, commit_each, committed_offsets
+from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.platform.data_directory import no_changed_files
 from millstream.broker.tools.cli.app import run
 
@@ -199,3 +202,44 @@ def test_directories_that_are_no_backup_or_no_node_are_refused(
     assert "with --data" in message("backup", tmp_path / "b", "--data", tmp_path / "missing", code=2)
     (tmp_path / "file").touch()
     assert "is not empty" in message("restore", stopped_copy, "--data", tmp_path, code=1)
+
+
+def test_restore_names_the_topics_whose_records_have_expired(start_broker, tmp_path, message):
+    node = start_broker({"log.retention.hours": "1"})
+    for topic, configs in {"aged": {}, "kept": {"retention.ms": "-1"}, "table": {"cleanup.policy": "compact"}}.items():
+        create_topic(node.bootstrap, topic, configs=configs)
+        deliver(producer(node.bootstrap), topic, [{"key": b"k", "timestamp": int(time.time() - 7200) * 1000}])
+    deliver(producer(node.bootstrap), "young", [{"key": b"k"}])
+    message("backup", tmp_path / "backup", "--data", node.data_directory)
+
+    said = message("restore", tmp_path / "backup", "--data", tmp_path / "restored")
+
+    assert "records of aged are older than retention.ms" in said
+
+
+@pytest.mark.exhaustive
+def test_groups_keep_their_offsets_in_a_topic_that_older_metadata_lacks(start_broker, tmp_path):
+    node = start_broker({"share.coordinator.state.topic.num.partitions": "1"})
+
+    def add_topic(topic):
+        deliver(producer(node.bootstrap), topic, [{"value": b"1"}])
+        with connected(node.bootstrap) as client:
+            commit_each(client, "readers", {(topic, 0): CommittedOffset(1)})
+            set_start_offsets(client, "workers", {(topic, 0): 1})
+        node.stop()
+        shutil.copytree(node.data_directory / "metadata", tmp_path / topic)
+
+    def offsets_with_metadata_of(topic):
+        node.stop()
+        shutil.rmtree(node.data_directory / "metadata")
+        shutil.copytree(tmp_path / topic, node.data_directory / "metadata")
+        with connected(node.start().bootstrap) as client:
+            return committed_offsets(client, "readers").get((topic, 0)), share_offsets(client, "workers")[
+                topic, 0
+            ].start
+
+    add_topic("older")
+    node.start()
+    add_topic("newer")
+
+    assert offsets_with_metadata_of("older") == offsets_with_metadata_of("newer") == (1, 1)

@@ -25,8 +25,9 @@ from millstream.broker.network.http_connection import HEADER_BYTES_MAX
         ({"lines": '[1]\n{"value": "a"}\n'}, [b"[1]", b'{"value": "a"}'], ""),
         ({"lines": "[\r 1,\r 2\r]"}, [b"1", b"2"], "became 2 messages"),
         ({"lines": "[{},{}]", "file_name": "A.JSON"}, [b"[{},{}]"], "the whole list is one record"),
+        ({"lines": '{"value": "a", "timestamp": 1500000000000}', "format": "json"}, [b"a"], "older than retention.ms"),
     ],
-    ids=["list", "objects", "no JSON", "as written", "CSV", "unknown field", "ordinary", "only CR", "minified"],
+    ids=["list", "objects", "no JSON", "as written", "CSV", "unknown field", "ordinary", "only CR", "minified", "old"],
 )
 def test_import_follows_the_rules_for_files(cluster, console, topic, form, values, warning):
     cluster.create_topic(topic)
