@@ -215,11 +215,12 @@ const tasks = {
     await open(topic, "/send");
     await send("Send many messages at once", { Lines: "a:1\nb", "Text between key and value": ":" }, "Send all");
     await refused("Line 2: it has no key separator");
-    const file = { name: "more.txt", mimeType: "text/plain", buffer: Buffer.from("a:from a file\n\nb:2\n") };
+    const file = { name: "more.csv", mimeType: "text/csv", buffer: Buffer.from('a:from a file\n\nb:2,"x\ny"\n') };
     await page.getByLabel("From a file").setInputFiles(file);
     await press(page, "Send all");
     await page.waitForURL(`**/${topic}#messages`);
     await see("from a file");
+    await see("a quoted cell has a line break");
   },
   async "send binary data"() {
     await open(topic, "/send");
