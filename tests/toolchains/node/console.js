@@ -5,7 +5,9 @@ import { chromium } from "playwright-core";
 import { findProblems } from "./page_problems.js";
 
 const [executablePath, url] = process.argv.slice(2);
-const browser = await chromium.launch({ executablePath, args: ["--no-sandbox"] });
+const disabled = ["gpu", "quic", "background-networking", "component-update", "sync"];
+const args = ["--no-first-run", ...disabled.map((each) => `--disable-${each}`)];
+const browser = await chromium.launch({ executablePath, args });
 
 const open = async (options = {}) => {
   // The page's own rules forbid scripts from elsewhere, which axe-core is.

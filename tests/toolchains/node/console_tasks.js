@@ -12,7 +12,9 @@ import { findProblems } from "./page_problems.js";
 const [settings, ...named] = process.argv.slice(2);
 const screen = { width: 1280, height: 900, touch: false, dark: false };
 const { browser: executablePath, url, login, pictures, connect, width, height, touch, dark } = { ...screen, ...JSON.parse(settings) };
-const browser = await chromium.launch({ executablePath, args: ["--no-sandbox"] });
+const disabled = ["gpu", "quic", "background-networking", "component-update", "sync"];
+const args = ["--no-first-run", ...disabled.map((each) => `--disable-${each}`)];
+const browser = await chromium.launch({ executablePath, args });
 const context = await browser.newContext({
   viewport: { width, height },
   colorScheme: dark ? "dark" : "light",
