@@ -11,6 +11,7 @@ from functools import lru_cache
 from types import CodeType, FunctionType, ModuleType
 
 from millstream.broker.extensions.admin.timings import Timings
+from millstream.broker.extensions.schemas.model_cache import ModelCache
 from millstream.broker.log.segments.log_segments import ReadPositions
 from millstream.broker.log.segments.newest_writes import NewestWrites, WriteMemory
 from millstream.broker.metadata import MetadataImage
@@ -63,6 +64,8 @@ def clear_limited_caches() -> None:
         for each in vars(module).values() if name.startswith("millstream.") else ():
             if isinstance(each, LRU_CACHE) and each.cache_info().maxsize is not None:
                 each.cache_clear()
+            elif isinstance(each, ModelCache):
+                each.__init__(each.bytes_max)
 
 
 def _counts(instance: object) -> bool:
