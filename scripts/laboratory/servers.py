@@ -26,6 +26,7 @@ from millstream.protocol import KafkaError
 
 # The installed package.
 
+CODE = Path(folder_of_subpackages())
 READY_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 120.0
 # Outside the range for outgoing connections, so that a port is still free when its node is restarted.
@@ -250,7 +251,7 @@ class Millstream(Server):
         """Compile the bytecode, as pip does. Otherwise the start would include the compilation."""
         super().prepare()
         for name in ("broker", "protocol", "raft", "wal"):  # compileall follows no links inside a directory
-            compileall.compile_dir(Path(folder_of_subpackages(), name), quiet=2)
+            compileall.compile_dir(CODE / name, quiet=2)
 
     def command(self) -> list[str]:
         settings = {
