@@ -146,7 +146,7 @@ def test_checkpoint_of_a_deleted_log_does_not_change_a_new_log_with_its_name() -
     assert successor.leader_epochs.entries == []
 
 
-def test_journal_is_not_trimmed_when_a_log_has_failed() -> None:
+def test_journal_keeps_the_entries_of_a_log_that_has_failed() -> None:
     """A log fails if it cannot remove a torn write. It is not synced any more, so the journal must keep its records."""
     disk = SimulatedFilesystem(seed=1)
     manager, (first, second) = open_logs(disk)
@@ -161,3 +161,7 @@ def test_journal_is_not_trimmed_when_a_log_has_failed() -> None:
     assert first.refusal
 
     assert manager.checkpoint(1000) == 0
+    assert manager.begin_checkpoint(1000).sequence == 0, "below metadata.version 35"
+    manager.may_keep_entries = True
+    checkpoint = manager.begin_checkpoint(1000)
+    assert (checkpoint.sequence, checkpoint.kept_owners) == (1000, {first.topic_id + bytes(4)})
