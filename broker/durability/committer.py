@@ -244,7 +244,10 @@ class Committer:
     def _resume(self, durable_sequence: int) -> None:
         waiting = self._waiting
         while waiting and waiting[0][0] <= durable_sequence:
-            resume(waiting.popleft()[1])
+            try:
+                waiting.popleft()[1]()
+            except Exception:  # as in `resume`, without its call for each partition
+                logger.exception("a callback of the journal failed")
 
     def _fail(self, error: StorageError) -> None:
         if self.has_failed:

@@ -12,7 +12,7 @@ from millstream.broker.partition.high_watermark_file import (
 from millstream.broker.partition.isolation import IsolationLevel
 from millstream.broker.partition.isr import FollowerProgress
 from millstream.broker.partition.large_batches import LargeBatches
-from millstream.broker.partition.leader import LeaderRole, Promise, Proposal
+from millstream.broker.partition.leader import IsrState, LeaderRole, Proposal
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
 from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.remote_records import RemoteBatches, RemoteRecords, TieredStorage
@@ -29,13 +29,13 @@ __all__ = [
     "FollowerRole",
     "HighWatermarkCheckpoint",
     "IsolationLevel",
+    "IsrState",
     "LargeBatches",
     "LeaderRole",
     "LogConfigs",
     "LogDirectorySync",
     "Partition",
     "PartitionTable",
-    "Promise",
     "Proposal",
     "RemoteBatches",
     "RemoteRecords",

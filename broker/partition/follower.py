@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from millstream.broker.event_loop.callbacks import ignore
+
 # The `unclean_leader_epoch` that accepts any truncation, for a metadata.version that does not record unclean elections.
 ANY_EPOCH = 2**31 - 1
 
@@ -35,9 +37,5 @@ class FollowerRole:
         self.has_all = False
         # How often this replica has refused to truncate records that the leader lacks, because they may be committed.
         self.refused_truncations = 0
-        self.on_stored: Callable[[], None] | None = None
-        self.on_deletion_stored: Callable[[], None] | None = None
-
-    def stored(self) -> None:
-        if self.on_stored is not None:
-            self.on_stored()
+        self.on_stored: Callable[[], None] = ignore
+        self.on_deletion_stored: Callable[[], None] = ignore

@@ -39,7 +39,7 @@ class GroupCommit:
 
     Each waiter runs once: when the appends of its iteration are durable, or when the journal has failed.
 
-    The waiter does not learn which of the two happened. It checks the `Promise` of each partition."""
+    The waiter does not learn which of the two happened. It checks the `IsrState` of each partition."""
 
     __slots__ = (
         "_by_iteration",

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from millstream.broker.log import PartitionLog
 from millstream.broker.metadata import PartitionImage
 from millstream.broker.partition import isr as rules
-from millstream.broker.partition.high_watermark import committed_end
 from millstream.broker.partition.isr import UNKNOWN_BROKER_EPOCH, FollowerProgress, FollowerSession
 from millstream.broker.partition.min_isr import is_under_min_isr
 from millstream.broker.partition.offset_waiters import OffsetWaiters, Waiter
@@ -52,13 +51,13 @@ class Proposal:
     partition_epoch: int
 
 
-class Promise:
-    """Tells a waiting request whether its append still holds.
+class IsrState:
+    """A period in which a leader's in-sync set stays the same, and no write fails.
 
-    A request takes the leader's current `Promise` when it appends, and checks it after the group commit. If it is
-    `intact`, the records are durable and, if this is the only in-sync replica, committed. Otherwise something happened
-    in between, and `after` is the promise that replaced it. Either there is an `error`, or the in-sync set changed and
-    the request must wait for the high watermark. The promises of a leader that `is_provisional` are never intact.
+    A request takes the leader's current `IsrState` when it appends, and checks it after the group commit. If it is
+    `intact`, the records are durable and, if this is the only in-sync replica, committed. Otherwise `after` has
+    replaced it. Either there is an `error`, or the request may have to wait for the high watermark. The states of a
+    leader that `is_provisional` are never intact.
     """
 
     __slots__ = ("_error", "after", "intact", "role")
@@ -66,20 +65,20 @@ class Promise:
     def __init__(self, role: LeaderRole | None) -> None:
         self.role = role
         self.intact = role is None or not role.is_provisional
-        self.after: Promise | None = None
+        self.after: IsrState | None = None
         self._error = ErrorCode.NONE
 
-    def end(self, error: ErrorCode, after: Promise) -> None:
+    def end(self, error: ErrorCode, after: IsrState) -> None:
         self.intact, self._error, self.after = False, error, after
 
     @property
     def error(self) -> ErrorCode:
         """The first error since the append, or NONE."""
-        promise: Promise | None = self
-        while promise is not None:
-            if promise._error is not ErrorCode.NONE:
-                return promise._error
-            promise = promise.after
+        state: IsrState | None = self
+        while state is not None:
+            if state._error is not ErrorCode.NONE:
+                return state._error
+            state = state.after
         return ErrorCode.NONE
 
 
@@ -87,22 +86,15 @@ class LeaderRole:
     """The state of a partition while this node leads it. The object stays if this node is elected again.
 
     `committed.progress` is the high watermark: the lowest log end offset of the current and the proposed in-sync
-    replicas (Kafka's maximal isr). It never decreases.
+    replicas (Kafka's maximal isr). It never decreases, and stands still while too few replicas are in sync. It also
+    waits for a follower that is about to join, which under load would otherwise never reach it.
     """
 
     def __init__(
-        self,
-        log: PartitionLog,
-        assigned: PartitionImage,
-        host: LeaderHost,
-        *,
-        durable_end_offset: int,
-        high_watermark: int,
-        now_ms: int,
+        self, log: PartitionLog, assigned: PartitionImage, host: LeaderHost, high_watermark: int, now_ms: int
     ) -> None:
         self._log = log
         self._host = host
-        self.durable_end_offset = durable_end_offset
         self.committed = OffsetWaiters(high_watermark)
         self.followers: dict[int, FollowerProgress] = {}
         # Whether the controller may have replaced this leader. Then acks=1 waits for the high watermark, too.
@@ -113,7 +105,7 @@ class LeaderRole:
         self.removes_lacking = False
         # The high watermark at which the disk could not read for a follower, and since when.
         self._unreadable_offset, self._unreadable_ms = rules.UNKNOWN_OFFSET, 0
-        self.promise = Promise(self)
+        self.isr_state = IsrState(self)
         self.proposal: Proposal | None = None
         # How many proposals in a row the controller has refused, and when the last one was made.
         self.refusals = self._proposed_ms = 0
@@ -167,7 +159,7 @@ class LeaderRole:
 
     def isr_or_config_changed(self) -> None:
         """Recompute which followers the high watermark waits for. The caller then calls `advance_high_watermark`."""
-        self._end_promise(ErrorCode.NONE)
+        self._end_isr_state(ErrorCode.NONE)
         maximal = self.maximal_isr
         self._joining -= maximal
         self._counted = [
@@ -197,8 +189,8 @@ class LeaderRole:
     def set_provisional(self, is_provisional: bool) -> None:
         if is_provisional != self.is_provisional:
             self.is_provisional = is_provisional
-            self._acknowledged_end_offset = self.durable_end_offset if is_provisional else 0
-            self._end_promise(ErrorCode.NONE)
+            self._acknowledged_end_offset = self._log.appender.durable_end_offset if is_provisional else 0
+            self._end_isr_state(ErrorCode.NONE)
 
     @property
     def has_handed_over(self) -> bool:
@@ -229,9 +221,9 @@ class LeaderRole:
             for node_id, each in self.followers.items()
         )
 
-    def _end_promise(self, error: ErrorCode) -> None:
-        former, self.promise = self.promise, Promise(self)
-        former.end(error, self.promise)
+    def _end_isr_state(self, error: ErrorCode) -> None:
+        former, self.isr_state = self.isr_state, IsrState(self)
+        former.end(error, self.isr_state)
 
     @property
     def maximal_isr(self) -> frozenset[int]:
@@ -239,17 +231,15 @@ class LeaderRole:
 
     # --- progress ----------------------------------------------------------------------------------------------
 
-    def became_durable(self, end_offset: int) -> bool:
-        """Record that the log is durable up to `end_offset`. Returns True if the high watermark moved."""
-        self.durable_end_offset = end_offset
-        if self._counted or self.under_min_isr:
-            return self.advance_high_watermark()
-        return self.committed.advance(end_offset)  # fast path for a partition without followers
-
     def advance_high_watermark(self) -> bool:
+        """Commit the records that the leader and all counted followers have on disk. Returns whether there were any."""
         if self.under_min_isr:
             return False
-        return self.committed.advance(committed_end(self.durable_end_offset, self._counted))
+        end_offset = self._log.appender.durable_end_offset
+        for follower in self._counted:
+            if follower.end_offset < end_offset:
+                end_offset = follower.end_offset
+        return self.committed.advance(end_offset)
 
     def when_log_end_committed(self, waiter: Waiter, deadline_ms: int) -> None:
         """Run `waiter` when the high watermark reaches the present end of the log.
@@ -305,7 +295,7 @@ class LeaderRole:
         follower.session = session
         # A follower that cannot write asks for the same offset again, and producers must not wait for it.
         has_progressed = fetch_offset > follower.end_offset
-        follower.fetched(fetch_offset, self._log.journalled_end_offset, now_ms)
+        follower.fetched(fetch_offset, self._log.appender.journalled_end_offset, now_ms)
         if has_progressed and node_id not in self.isr and node_id not in self._joining:
             self._wait_for_joining(node_id, now_ms)
         return self.advance_high_watermark()
@@ -420,13 +410,13 @@ class LeaderRole:
 
     def fail_waiters(self, error: ErrorCode) -> None:
         """End every wait with `error`: this node stopped leading, or its disk failed."""
-        self._end_promise(error)
+        self._end_isr_state(error)
         self.committed.fail(error)
 
     def close(self, error: ErrorCode) -> None:
         """This node stopped leading: end every wait with `error`."""
         self.fail_waiters(error)
-        self.promise.role = None  # no request takes this promise, and it would be a reference cycle
+        self.isr_state.role = None  # no request takes this state, and it would be a reference cycle
 
     def least_log_start(self) -> int:
         """Return the lowest log start offset of the leader and all live followers. All have deleted earlier records."""

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from millstream.broker.event_loop.background import growing_pause_s
+from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.log import EarlierRecords
 from millstream.broker.partition import (
     FollowerRole,
@@ -181,7 +182,7 @@ class Followed:
         return "the object store does not answer" if self.is_restarting else ""
 
     def close(self) -> None:
-        self._is_closed, self.role.on_stored, self.role.on_deletion_stored = True, None, None
+        self._is_closed, self.role.on_stored, self.role.on_deletion_stored = True, ignore, ignore
         if self._retry is not None:
             self._retry.cancel()
         if self._restarting is not None:

@@ -31,7 +31,6 @@ from millstream.broker.metadata_log.log_storage import LogStorage
 from millstream.broker.network import Listener
 from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.partition import Partition, isr, leader, truncation
-from millstream.broker.partition.isr import FollowerProgress
 from millstream.broker.replication.followed import Followed
 from millstream.broker.security import Acl, Authorizer
 from millstream.broker.share_partitions.record_locks import Change
@@ -85,17 +84,19 @@ def records_are_acknowledged_before_they_are_durable(patch: pytest.MonkeyPatch) 
 
 
 def high_watermark_without_followers(patch: pytest.MonkeyPatch) -> None:
-    def committed_end(durable_end_offset: int, counted: Iterable[FollowerProgress]) -> int:
-        return durable_end_offset
-
-    patch.setattr(leader, "committed_end", committed_end)
+    _count_fastest_followers(patch, 0)
 
 
 def high_watermark_of_the_fastest_follower(patch: pytest.MonkeyPatch) -> None:
-    def committed_end(durable_end_offset: int, counted: Iterable[FollowerProgress]) -> int:
-        return min(durable_end_offset, max([follower.end_offset for follower in counted], default=durable_end_offset))
+    _count_fastest_followers(patch, 1)
 
-    patch.setattr(leader, "committed_end", committed_end)
+
+def _count_fastest_followers(patch: pytest.MonkeyPatch, count: int) -> None:
+    def advance(role: leader.LeaderRole) -> bool:
+        ends = sorted((follower.end_offset for follower in role._counted), reverse=True)[:count]
+        return not role.under_min_isr and role.committed.advance(min([role._log.appender.durable_end_offset, *ends]))
+
+    patch.setattr(leader.LeaderRole, "advance_high_watermark", advance)
 
 
 def followers_of_a_new_leader_acknowledge_unsynced_records(patch: pytest.MonkeyPatch) -> None:

@@ -10,10 +10,10 @@ cdef class PendingProduce:
     cdef readonly Py_ssize_t unappended
     cdef Py_ssize_t outstanding
     cdef object has_transactional_id, timeout_ms
-    cdef list promises
+    cdef list isr_states
 
     cpdef complete(self)
     cdef wait_for(self, place, partition, end_offset)
     cpdef end_appends(self)
-    cdef _promise_ended(self, place, promise)
+    cdef _isr_state_ended(self, place, state)
     cdef _wait_ended(self)

@@ -8,7 +8,7 @@
 | 1, while another broker may take over | the group commit, and then the high watermark (`cluster/node_status.py`) |
 
 A group commit covers all partitions, so the request waits for it once. A partition may fail or change its in-sync set
-during that wait. So each append takes a `Promise`, an object that records such an event, and the request checks it
+during that wait. So each append takes an `IsrState`, which records such an event, and the request checks it
 after the commit.
 
 Even acks=0 waits, so that the request's bytes count as memory in use until the commit. Otherwise a producer that is
@@ -26,7 +26,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handlers.produce.record_formats import check_records
 from millstream.broker.handlers.produce.responses import fill_in, fill_in_error
 from millstream.broker.log import AppendResult
-from millstream.broker.partition import Partition, Promise
+from millstream.broker.partition import IsrState, Partition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse
 from millstream.protocol.records import BatchTooLarge
@@ -47,8 +47,8 @@ class PendingProduce:
     __slots__ = (
         "acks",
         "has_transactional_id",
+        "isr_states",
         "outstanding",
-        "promises",
         "services",
         "timeout_ms",
         "unappended",
@@ -63,8 +63,8 @@ class PendingProduce:
         self.acks = acks
         self.timeout_ms = timeout_ms
         self.has_transactional_id = has_transactional_id
-        # The places and promises of the batches that will wait for the disk, since the last `end_appends`.
-        self.promises: list[tuple[int, Promise]] = []
+        # The places and ISR states of the batches that will wait for the disk, since the last `end_appends`.
+        self.isr_states: list[tuple[int, IsrState]] = []
         # How many batches of this request still wait in `LargeBatches`, which appends the slow ones later.
         self.unappended = 0
         # The number of events that the response still waits for. The first one is `end_appends`.
@@ -125,32 +125,32 @@ class PendingProduce:
             self.outstanding += 1
             partition.when_committed(end_offset, _bind(self._replicated, place), self.timeout_ms)
         else:
-            self.promises.append((place, role.promise))
+            self.isr_states.append((place, role.isr_state))
 
     def end_appends(self) -> None:
         """Call it when all but the large batches are appended. Those that wait for the disk share one group commit."""
-        if self.promises:
-            self.services.partitions.when_durable(_bind(self._durable, self.promises))
-            self.promises = []
+        if self.isr_states:
+            self.services.partitions.when_durable(_bind(self._durable, self.isr_states))
+            self.isr_states = []
         else:
             self._wait_ended()
 
-    def _durable(self, promises: list[tuple[int, Promise]]) -> None:
+    def _durable(self, isr_states: list[tuple[int, IsrState]]) -> None:
         """Called when the group commit is complete, or the journal has failed."""
-        for place, promise in promises:
-            if not promise.intact:
-                self._promise_ended(place, promise)
+        for place, state in isr_states:
+            if not state.intact:
+                self._isr_state_ended(place, state)
         self._wait_ended()
 
-    def _promise_ended(self, place: int, promise: Promise) -> None:
-        error = promise.error
+    def _isr_state_ended(self, place: int, state: IsrState) -> None:
+        error = state.error
         if error:
             self.refuse(place, KafkaError(error))
-        elif promise.role is not None and (self.acks == ACKS_ALL or (self.acks and promise.role.is_provisional)):
+        elif state.role is not None and (self.acks == ACKS_ALL or (self.acks and state.role.is_provisional)):
             # Other replicas may need the records, too: the in-sync set has changed, or one of them may lead by now.
             self.outstanding += 1
             deadline_ms = self.services.clock.monotonic_ms() + self.timeout_ms
-            promise.role.when_log_end_committed(_bind(self._replicated, place), deadline_ms)
+            state.role.when_log_end_committed(_bind(self._replicated, place), deadline_ms)
 
     def _replicated(self, place: int, error: ErrorCode) -> None:
         """Called when the wait for the high watermark of a partition has ended."""

@@ -3,10 +3,14 @@
 A batch first gets its offsets and stays in memory. At the end of each event-loop iteration, `write_out` writes all
 pending batches to the active segment and returns the same buffers for the journal. Readers only see what was written.
 
-`log_end_offset` is the end of the appended records, `written_end_offset` that of the records in the active segment, and
-`journalled_end_offset` that of the records that were passed to the journal (end offsets are exclusive):
+The appender owns the four end offsets of its log. They are exclusive, and none is above the one before it:
 
-    journalled_end_offset <= written_end_offset <= log_end_offset
+| end offset | of the records that are |
+|---|---|
+| `pending.end_offset`, the log end offset | appended |
+| `written_end_offset` | in the active segment |
+| `journalled_end_offset` | passed to the journal |
+| `durable_end_offset` | durable. The partition sets it, when the journal confirms them |
 
 Megabytes of pending batches go to the file in parts (`write_part`), which may take several iterations. They count as
 written only with the last part. After a crash in between, recovery removes the torn end.
@@ -99,6 +103,7 @@ class LogAppender:
         "_segments",
         "_write_error",
         "_written",
+        "durable_end_offset",
         "journalled_end_offset",
         "pending",
         "refusal",
@@ -126,7 +131,7 @@ class LogAppender:
         self.pending = PendingBatches(producers, log_end_offset)
         self._parts_bytes = 0  # how much of `pending` is already in the file
         self._written: list[Buffer] = []  # batches that the journal does not have yet
-        self.written_end_offset = self.journalled_end_offset = log_end_offset
+        self.written_end_offset = self.journalled_end_offset = self.durable_end_offset = log_end_offset
         self.update_config(config)
 
     def update_config(self, config: LogConfig) -> None:
@@ -134,18 +139,9 @@ class LogAppender:
         self._reset_segment_limits()
 
     def continue_at(self, offset: int) -> None:
-        """Set all end offsets to `offset`, after the log was truncated there."""
+        """Continue at `offset`, after the log was truncated there. This makes no record durable."""
         self.pending.end_offset = self.written_end_offset = self.journalled_end_offset = offset
         self._reset_segment_limits()
-
-    @property
-    def log_end_offset(self) -> int:
-        return self.pending.end_offset
-
-    @property
-    def has_pending(self) -> bool:
-        """Whether records were appended since the last `write_out`."""
-        return self.pending.end_offset > self.journalled_end_offset
 
     # --- appending -------------------------------------------------------------------------------------------------
 
@@ -293,50 +289,45 @@ class LogAppender:
 
         Raises StorageError if the disk fails. The log then drops everything since the last `write_out`, and the caller
         must fail the requests that wait for it."""
-        if self._write_error is not None:
-            error, self._write_error = self._write_error, None
-            raise error
         try:
+            if self._write_error is not None:
+                raise self._write_error
             self.write_pending()
-        except StorageError:
-            # The caller gets the error now, so stop rejecting appends because of it. The next write may succeed.
-            self._write_error = None
-            raise
+        finally:
+            self._write_error = None  # the caller has the error now, and the next write may succeed
         written, self._written = self._written, []
         self.journalled_end_offset = self.written_end_offset
         return written
 
     def write_pending(self) -> None:
         """Write pending batches to the active segment. The next `write_out` still returns them for the journal."""
-        if not self.pending.buffers:
+        pending, buffers = self.pending, self.pending.buffers
+        if not buffers:
             return
         if not self._log.is_dirty:
             self._log.mark_dirty()
-        active = self._segments.active
+        # Join the buffers if they are small on average: one copy saves two gathering writes. Both averages count,
+        # because a large batch has two buffers, and a follower keeps many batches in one.
+        count = len(buffers) if len(buffers) < pending.count else pending.count
+        if count > 1 and pending.size_bytes <= COPIED_BYTES_MAX * count:
+            buffers = [b"".join(buffers)]
+        rest = _between(buffers, self._parts_bytes, LONG_MAX) if self._parts_bytes else buffers
+        active, newest, end_offset = self._segments.active, self._segments.newest_writes, pending.end_offset
         try:
             if self._new_files.paths:
                 self._new_files.make_durable()
-            pending = self.pending.buffers
-            # Join the buffers into one if they are small on average. Count buffers or batches, whichever are fewer: a
-            # large batch has two buffers, and a follower keeps many batches in one buffer.
-            count = min(len(pending), self.pending.count) if len(pending) > 1 else 1
-            if count > 1 and self.pending.size_bytes <= COPIED_BYTES_MAX * count:
-                # One copy here saves two gathering writes: one to the segment and one to the journal.
-                pending = [b"".join(pending)]
-            rest = _between(pending, self._parts_bytes, LONG_MAX) if self._parts_bytes else pending
-            batches = self.pending.to_index()
-            size_bytes = active.append(rest, batches, self._config.index_interval_bytes, self._parts_bytes)
+            size_bytes = active.append(rest, pending.to_index(), self._config.index_interval_bytes, self._parts_bytes)
         except StorageError as error:
             self._drop_unjournalled(error)
             raise
-        newest = self._segments.newest_writes
         if newest.wanted_bytes:
-            newest.add(self.written_end_offset, self.pending.end_offset, pending, size_bytes)
-        self._written += pending
-        self.written_end_offset, self._parts_bytes = self.pending.end_offset, 0
-        self.pending.clear(self.written_end_offset, active.bytes_since_entry)
-        if active.offset_index.size_bytes() + 8 > self._config.segment_index_bytes:
-            self.pending.segment_bytes_left = 0  # as in Kafka, a full index also ends a segment
+            newest.add(self.written_end_offset, end_offset, buffers, size_bytes)
+        self._written += buffers
+        self.written_end_offset, self._parts_bytes = end_offset, 0
+        pending.clear(end_offset, active.bytes_since_entry)
+        has_new_entry = active.bytes_since_entry <= size_bytes
+        if has_new_entry and active.offset_index.size_bytes() + 8 > self._config.segment_index_bytes:
+            pending.segment_bytes_left = 0  # as in Kafka, a full index also ends a segment
 
     def _drop_unjournalled(self, error: StorageError) -> None:
         """After a failed write, drop all records that were not passed to the journal.

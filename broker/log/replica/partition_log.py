@@ -35,7 +35,7 @@ from typing import TypeVar
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.files.cold_reads import until_cached
 from millstream.broker.log.files.disk import Buffer, Disk, LogDisk
-from millstream.broker.log.files.journal_entries import encode_append_header, encode_synced
+from millstream.broker.log.files.journal_entries import encode_synced
 from millstream.broker.log.files.partition_directory import UNKNOWN_CREATION, CatchUpSource, LogIdentity, NewFiles
 from millstream.broker.log.files.recovery_point import OffsetFiles, RecoveryPoint, record_starts
 from millstream.broker.log.log_config import LogConfig
@@ -191,7 +191,7 @@ class PartitionLog:
     @property
     def has_pending(self) -> bool:
         """Whether records were appended since the last `write_out`."""
-        return self.appender.has_pending
+        return self.appender.pending.end_offset > self.appender.journalled_end_offset
 
     @property
     def refusal(self) -> str:
@@ -254,15 +254,6 @@ class PartitionLog:
     def write_out(self) -> list[Buffer]:
         """Write the appended batches, see `LogAppender.write_out`."""
         return self.appender.write_out()
-
-    def write_out_entry(self) -> list[Buffer]:
-        """Call `write_out` and return the parts of an APPEND entry, or an empty list if nothing was pending."""
-        start_offset = self.appender.journalled_end_offset
-        buffers = self.appender.write_out()
-        if not buffers:
-            return buffers
-        header = encode_append_header(self.topic_id, self.partition, self.leader_epochs.latest, start_offset)
-        return [header, *buffers]
 
     def synced_entry(self) -> tuple[bytes, Callable[[], None], bool] | None:
         """Returns (journal entry, sync function, is optional) for records that are stored only in the segments.
@@ -507,7 +498,7 @@ class PartitionLog:
         are checked below the recovery point, and for a replica that `is_catching_up`.
 
         Raises KafkaError: OFFSET_OUT_OF_RANGE, or KAFKA_STORAGE_ERROR or CORRUPT_MESSAGE if the file is damaged."""
-        if offset < self.log_start_offset or offset > self.appender.log_end_offset:
+        if offset < self.log_start_offset or offset > self.appender.pending.end_offset:
             raise KafkaError(
                 ErrorCode.OFFSET_OUT_OF_RANGE,
                 f"{self} has offsets {self.log_start_offset} to {self.log_end_offset}, not {offset}",

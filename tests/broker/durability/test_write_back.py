@@ -89,12 +89,12 @@ def test_log_that_grows_slowly_is_written_back_after_others_have_committed_much(
     log = node.logs.get_or_create("slow", bytes(16), 0)
     with closing(asyncio.new_event_loop()) as loop, closing(Journal.open(OsFilesystem(), f"{tmp_path}/j")) as journal:
         committer = Committer(journal, loop=loop, end_of_iteration=EndOfIteration(loop), on_failure=pytest.fail)
-        writer = RecordWriter(log, SimpleNamespace(durability=committer, references=lambda: None), lambda: None)
+        writer = RecordWriter(log, SimpleNamespace(durability=committer, references=lambda: None))
         committer.start()
         for committed_bytes in (0, SLOW_LOG_STEPS * REQUEST_BYTES - 1, 1):
             node.volume.commit_ended(committed_bytes, 0.001)
             log.appender.append_as_leader(batch(bytes(REQUEST_BYTES_MIN)), leader_epoch=1, now_ms=NOW_MS)
-            writer.write_out()
+            writer.journal(log.write_out(), log.log_end_offset - 1, lambda: None)
         wait_until(lambda: ranges, "a step")
         committer.stop()
     assert ranges == [(0, log.size_bytes)]

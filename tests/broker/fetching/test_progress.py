@@ -14,7 +14,7 @@ from support.exhaustive import mostly_exhaustive
 from support.fetching import Client, scene
 from support.log import batch, keyed_batch, records_of
 from support.log.batches import NOW_MS
-from support.log.logs import LogOnDisk
+from support.log.logs import LogOnDisk, append_entry
 from support.network.served import until
 from support.tiering.copied_log import copy_segments
 from support.tiering.memory_store import MemoryStore
@@ -58,7 +58,7 @@ class Logs:
         log.update_config(LogConfig(segment_bytes=segment_bytes, remote_storage_enable=remote_until > 0))
         self.node.follow(key)
         log.appender.append_as_follower(b"".join(batches))
-        log.write_out_entry()
+        append_entry(log)
         self.node.commit(key, log.log_end_offset)
         self.node.lead(key)
         for segment in copy_segments(log, self.store, remote_until):

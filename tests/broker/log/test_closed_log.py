@@ -7,7 +7,7 @@ import errno
 import pytest
 from support.log import batch, records_of
 from support.log.batches import NOW_MS, keyed_batch
-from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
+from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk, append_entry
 
 from millstream.broker.log import FullTruncation, LogConfig, PartitionLog, Truncation, apply_retention
 from millstream.broker.log.files.disk import Disk
@@ -40,7 +40,7 @@ def test_pending_records_are_dropped_when_the_log_is_closed() -> None:
     on_disk = LogOnDisk()
     on_disk.log.appender.append_as_leader(batch(b"old"), leader_epoch=1, now_ms=NOW_MS)
     new = create_again(on_disk)
-    assert on_disk.log.write_out_entry() == []
+    assert append_entry(on_disk.log) == []
     assert values(new) == [b"new"]
 
 

@@ -10,6 +10,7 @@ from simulation import SimulatedFilesystem
 from support.exhaustive import mostly_exhaustive
 from support.log import batch
 from support.log.batches import NOW_MS
+from support.log.logs import append_entry
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import journal_entries
@@ -39,7 +40,7 @@ def written(steps, flush="commit"):
             value = b"v" * (2100 if step == "L" else 10)
             data = batch(value, value, base_offset=offset, producer_id=7, producer_epoch=0, base_sequence=offset)
             log.appender.append_as_follower(data[:12] + epoch.to_bytes(4) + data[16:])
-            entry = log.write_out_entry()
+            entry = append_entry(log)
             if step == "L":
                 payload, sync, _ = log.synced_entry()
                 journal.enqueue_reference(journal_entries.SYNCED, [payload], sync, 1)

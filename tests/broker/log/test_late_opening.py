@@ -11,7 +11,7 @@ from simulation import SimulatedFilesystem
 from support.exhaustive import mostly_exhaustive
 from support.log import batch, run_late_opening_seed
 from support.log.batches import NOW_MS, records_of
-from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
+from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk, append_entry
 
 from millstream.broker.log import LogConfig, LogManager, PartitionLog, apply_retention, journal_entries
 from millstream.broker.log.recovery.opening import FREE_BYTES_MIN
@@ -119,7 +119,7 @@ def test_as_many_offline_logs_are_opened_as_fit_on_the_disk() -> None:
     others = [on_disk.log, on_disk.logs.get_or_create("other", b"o" * 16, 0)]
     for log in others:
         log.appender.append_as_leader(batch(bytes(9000)), leader_epoch=1, now_ms=NOW_MS)
-        entry = memoryview(b"".join(log.write_out_entry()))
+        entry = memoryview(b"".join(append_entry(log)))
         on_disk.entries.append(Entry(len(on_disk.entries) + 1, journal_entries.APPEND, entry))
     lose_segments(on_disk)
     on_disk.disk.capacity_bytes = on_disk.disk.names.used_bytes()

@@ -13,7 +13,7 @@ import pytest
 from simulation import SimulatedCrash, SimulatedFilesystem
 from support.log import batch, keyed_batch, records_of
 from support.log.batches import NOW_MS
-from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
+from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk, append_entry
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import LogConfig, LogManager, journal_entries
@@ -156,7 +156,7 @@ def killed_after_a_roll(flush: str) -> tuple[SimulatedFilesystem, str, int]:
     storage.logs.checkpoint(0)
     for number in range(12):
         log.appender.append_as_leader(batch(b"%d" % number, bytes(100)), leader_epoch=1, now_ms=NOW_MS)
-        entry = log.write_out_entry()
+        entry = append_entry(log)
         if flush == "commit":
             storage.journal.enqueue(journal_entries.APPEND, entry)
     storage.journal.commit()

@@ -10,6 +10,7 @@ import pytest
 from simulation import SimulatedCrash, SimulatedFilesystem
 from support.exhaustive import mostly_exhaustive
 from support.log.batches import NOW_MS, batch, records_of
+from support.log.logs import append_entry
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import LogConfig, journal_entries
@@ -47,7 +48,7 @@ def killed_after_truncations(flush):
 
     def append(log, value):
         log.appender.append_as_leader(batch(value), leader_epoch=1, now_ms=NOW_MS)
-        journal(journal_entries.APPEND, *log.write_out_entry())
+        journal(journal_entries.APPEND, *append_entry(log))
 
     def restart(log, offset):
         payload = journal_entries.encode_restarted(TOPIC_ID, log.partition, offset, log.creation_id)

@@ -9,6 +9,7 @@ import pytest
 from simulation import SimulatedFilesystem
 from support.log import batch, records_of
 from support.log.batches import NOW_MS
+from support.log.logs import append_entry
 
 from millstream.broker.log import EarlierRecords, LogConfig, LogManager, PartitionLog, journal_entries, remove_paths
 from millstream.broker.log.cleaning.retention import apply_retention
@@ -47,7 +48,7 @@ class Node:
     def append(self, value: bytes, *, is_large: bool, **fields: int) -> None:
         log = self.log
         log.appender.append_as_leader(batch(value, **fields), leader_epoch=1, now_ms=NOW_MS)
-        entry = log.write_out_entry()
+        entry = append_entry(log)
         if is_large:
             synced = log.synced_entry()
             assert synced is not None

@@ -9,6 +9,7 @@ import shutil
 import pytest
 from support.log import batch
 from support.log.batches import NOW_MS
+from support.log.logs import append_entry
 
 from millstream.broker.cluster.formatting import was_used
 from millstream.broker.config import BrokerConfig
@@ -49,7 +50,7 @@ def start(data, flush="commit"):
     log = storage.logs.get_or_create("orders", TOPIC_ID, 0)
     storage.logs.set_aside_strays({(TOPIC_ID, 0)})
     log.appender.append_as_leader(batch(b"kept"), leader_epoch=1, now_ms=NOW_MS)
-    storage.journal.enqueue(journal_entries.APPEND, log.write_out_entry())
+    storage.journal.enqueue(journal_entries.APPEND, append_entry(log))
     storage.journal.commit()
     return storage, log
 

@@ -9,6 +9,7 @@ from contextlib import nullcontext
 from simulation import SimulatedFilesystem
 from support.log import batch, records_of
 from support.log.batches import NOW_MS
+from support.log.logs import append_entry
 from support.processes.data_node import data_node
 
 from millstream.broker.cluster import StorageFailures
@@ -24,7 +25,7 @@ FIRST, MEANWHILE, SECOND = batch(b"first"), batch(b"meanwhile"), batch(b"second"
 def append(logs: LogManager, journal: Journal, data: bytes) -> PartitionLog:
     log = logs.get_or_create("orders", TOPIC_ID, 0)
     log.appender.append_as_leader(data, leader_epoch=1, now_ms=NOW_MS)
-    journal.enqueue(journal_entries.APPEND, log.write_out_entry())
+    journal.enqueue(journal_entries.APPEND, append_entry(log))
     journal.commit()
     return log
 

@@ -10,6 +10,7 @@ import pytest
 from simulation import SimulatedFilesystem
 from support.log import batch
 from support.log.batches import NOW_MS, records_of
+from support.log.logs import append_entry
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import journal_entries
@@ -39,7 +40,7 @@ def killed_after_appends(partitions: int) -> SimulatedFilesystem:
     for partition in range(partitions):
         log = storage.logs.get_or_create("orders", TOPIC_ID, partition)
         log.appender.append_as_leader(batch(b"kept"), leader_epoch=1, now_ms=NOW_MS)
-        storage.journal.enqueue(journal_entries.APPEND, log.write_out_entry())
+        storage.journal.enqueue(journal_entries.APPEND, append_entry(log))
     storage.journal.commit()
     return disk.kill()
 
@@ -122,7 +123,7 @@ def test_node_may_lack_records_when_the_journal_has_a_truncation_but_not_the_rec
     log.truncate_to(0)
     storage.journal.trim(storage.logs.checkpoint(storage.journal.next_sequence))
     log.appender.append_as_leader(batch(b"acknowledged"), leader_epoch=2, now_ms=NOW_MS)
-    storage.journal.enqueue(journal_entries.APPEND, log.write_out_entry())
+    storage.journal.enqueue(journal_entries.APPEND, append_entry(log))
     if is_journalled:
         storage.journal.commit()
 

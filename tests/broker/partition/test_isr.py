@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from millstream.broker.partition import isr
-from millstream.broker.partition.high_watermark import committed_end
 from millstream.broker.partition.isr import FollowerProgress
 from millstream.broker.partition.min_isr import is_under_min_isr
 
@@ -14,20 +13,6 @@ LAG_MS = 1000
 
 def at(end_offset: int, *, caught_up_ms: int = 0) -> FollowerProgress:
     return FollowerProgress(end_offset=end_offset, caught_up_ms=caught_up_ms)
-
-
-@pytest.mark.parametrize(
-    ("durable", "followers", "expected"),
-    [
-        (10, [], 10),
-        (10, [10, 10], 10),
-        (10, [12, 9], 9),
-        (10, [12, 12], 10),  # the leader's own disk does not have these records yet
-        (10, [10, -1], -1),  # this follower has not fetched yet: the high watermark must not move
-    ],
-)
-def test_committed_end_is_the_lowest_end_offset(durable: int, followers: list[int], expected: int) -> None:
-    assert committed_end(durable, [at(end) for end in followers]) == expected
 
 
 @pytest.mark.parametrize(

@@ -6,9 +6,11 @@ import asyncio
 from collections.abc import Mapping
 from types import MappingProxyType
 
+import pytest
 from simulation import SimulatedFilesystem
 from support.log import batch
 from support.log.batches import NOW_MS
+from support.log.logs import append_entry
 from support.processes.partition_host import NODE_ID, SessionOfFollower, StandaloneHost
 
 from millstream.broker.durability import PageCache
@@ -30,6 +32,26 @@ def leader(
     role = partition.leading
     assert role is not None
     return role
+
+
+@pytest.mark.parametrize(
+    ("durable", "followers", "expected"),
+    [
+        (10, [], 10),
+        (10, [10, 10], 10),
+        (10, [12, 9], 9),
+        (10, [12, 12], 10),  # the leader's own disk does not have these records yet
+        (10, [10, -1], 0),  # this follower has not fetched yet: the high watermark must not move
+    ],
+)
+def test_high_watermark_is_the_lowest_end_offset(durable, followers, expected):
+    with asyncio.Runner() as runner:
+        role = leader((NODE_ID, FOLLOWER, ABSENT)[: 1 + len(followers)], runner.get_loop())
+    role._log.appender.durable_end_offset = durable
+    for follower, end_offset in zip(role.followers.values(), followers, strict=False):
+        follower.end_offset = end_offset
+    role.advance_high_watermark()
+    assert role.committed.progress == expected
 
 
 def test_proposal_has_the_broker_epoch_that_fetched() -> None:
@@ -68,7 +90,7 @@ def test_lagging_follower_is_proposed_again_when_it_reaches_the_log_end() -> Non
         session = SessionOfFollower()
         role.fetched(FOLLOWER, 0, 0, broker_epoch=77, session=session, now_ms=0)
         role._log.appender.append_as_leader(batch(b"x"), leader_epoch=1, now_ms=NOW_MS)
-        role._log.write_out_entry()
+        append_entry(role._log)
         late_ms = lag_ms + 1
         shrunk = role.propose(late_ms)
         assert shrunk is not None and shrunk.isr == (NODE_ID,)
@@ -100,8 +122,9 @@ def test_high_watermark_waits_for_a_proposed_replica_that_fell_behind() -> None:
         session.is_in_use = False
         role.drop_lagging_joiners(0)
         role._log.appender.append_as_leader(batch(b"x"), leader_epoch=1, now_ms=NOW_MS)
-        role._log.write_out_entry()
-        assert not role.became_durable(1)
+        append_entry(role._log)
+        role._log.appender.durable_end_offset = 1
+        assert not role.advance_high_watermark()
 
 
 def test_single_replica_accepts_writes_while_another_one_is_added() -> None:
@@ -160,7 +183,7 @@ def test_follower_joins_a_provisional_leader_only_with_all_acknowledged_records(
     with asyncio.Runner() as runner:
         role = leader((NODE_ID,), runner.get_loop())
         role.under_min_isr = True
-        role.became_durable(5)
+        role._log.appender.durable_end_offset = 5
         role.set_provisional(True)
         role.fetched(FOLLOWER, 4, 0, broker_epoch=77, session=SessionOfFollower(), now_ms=0)
         assert role.has_handed_over and role.propose(0) is None

@@ -20,7 +20,7 @@ from millstream.broker.log import LogCleaner, LogConfig, LogManager, apply_reten
 from millstream.protocol.records import ControlType, Record, build_batch, end_transaction_marker
 from millstream.wal import Journal, JournalLimits
 from support.log.batches import NOW_MS
-from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, run_blocking
+from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, append_entry, run_blocking
 
 LIMITS = JournalLimits(commit_bytes_max=40_000, commit_entries_max=32, segment_bytes=49_152, spare_segments_max=1)
 RETENTION_MS = 400
@@ -160,7 +160,7 @@ class DerivedScenario:
             data = self._next_batch()
             self.appended += batches_in(data)
             self.log.appender.append_as_follower(data)
-        entry = self.log.write_out_entry()
+        entry = append_entry(self.log)
         if self.rng.random() < 0.15 and (synced := self.log.synced_entry()):
             payload, sync, is_optional = synced
             self.journal.enqueue_reference(journal_entries.SYNCED, [payload], sync, 1, is_optional=is_optional)

@@ -9,7 +9,15 @@ from typing import TypeVar
 from simulation import SimulatedFilesystem
 
 from millstream.broker.event_loop.background import WorkerSteps
-from millstream.broker.log import AppendOrigin, AppendResult, LogCleaner, LogConfig, LogManager, PartitionLog
+from millstream.broker.log import (
+    AppendOrigin,
+    AppendResult,
+    LogCleaner,
+    LogConfig,
+    LogManager,
+    PartitionLog,
+    journal_entries,
+)
 from millstream.broker.log.cleaning.compaction_rules import MEMORY_BYTES_DEFAULT
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Buffer, is_legacy, iterate_batches
 from millstream.wal import Entry, StorageError
@@ -102,7 +110,7 @@ class LogOnDisk:
         return result
 
     def write_out(self) -> None:
-        parts = self.log.write_out_entry()
+        parts = append_entry(self.log)
         if parts:
             self.entries.append(Entry(len(self.entries) + 1, 1, memoryview(b"".join(parts))))
 
@@ -144,3 +152,12 @@ class LogOnDisk:
         """Compact the whole log as if it had never been compacted."""
         self.logs.files.cleaned_until.clear()
         return self.compact(now_ms, expiry_ms=expiry_ms, is_replicated=is_replicated)
+
+
+def append_entry(log):
+    """Write the appended batches of a log without a partition. Returns the parts of their APPEND entry, if any."""
+    start_offset = log.journalled_end_offset
+    if not (buffers := log.write_out()):
+        return []
+    header = journal_entries.encode_append_header(log.topic_id, log.partition, log.leader_epochs.latest, start_offset)
+    return [header, *buffers]

@@ -19,6 +19,7 @@ from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.replica_logs import ReplicaLogs
 from millstream.wal import Journal
 from support.log.batches import NOW_MS, batch, records_of
+from support.log.logs import append_entry
 from support.log.scenario import CONFIG, DIRECTORY, LIMITS
 
 NODE_ID, LEADER_ID = 1, 2
@@ -191,7 +192,7 @@ class ReturningReplica:
             self._values += 1
             value = values[log.log_end_offset] = b"%d " % self._values + bytes(self.rng.choice((10, 900)))
             log.appender.append_as_leader(batch(value), leader_epoch=1, now_ms=NOW_MS)
-        entry = log.write_out_entry()
+        entry = append_entry(log)
         synced = log.synced_entry() if self.rng.random() < 0.3 else None
         if synced is None:
             sequence = self.journal.enqueue(journal_entries.APPEND, entry)

@@ -20,6 +20,7 @@ from millstream.broker.log import Checkpoint, LogConfig, LogManager, PartitionLo
 from millstream.broker.log.cleaning.retention import apply_retention
 from millstream.wal import Journal, JournalLimits, StorageError
 from support.log.batches import NOW_MS, batch
+from support.log.logs import append_entry
 from support.log.model import Operation, PartitionModel, Row
 
 DIRECTORY = "data/logs"
@@ -280,7 +281,7 @@ class LogScenario:
             log.write_pending()  # as a mirror does
             if (ahead := log.begin_sync()) is not None:
                 ahead.run()
-        entry = log.write_out_entry()
+        entry = append_entry(log)
         synced = log.synced_entry() if self.writes_once and self.rng.random() < 0.4 else None
         if synced is None:
             assert self.journal.enqueue(journal_entries.APPEND, entry) == operation.sequence
