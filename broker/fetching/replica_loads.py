@@ -1,7 +1,7 @@
 """Brings old records into the page cache for a follower that catches up.
 
 A follower's fetch does not wait for the disk, because producers wait for its other partitions. A partition leaves the
-news of its session until its records are cached.
+queue of its session until its records are cached.
 """
 
 from __future__ import annotations

@@ -10,13 +10,11 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass
 from functools import partial
-from typing import Protocol, cast
+from typing import NamedTuple, cast
 
 from millstream.broker.log import ColdRead
 from millstream.broker.partition import Partition
-from millstream.broker.partition.isr import FollowerSession
 from millstream.broker.partition.truncation import diverging_epoch, replica_divergence
-from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import FetchPartition, PartitionData
 
@@ -28,51 +26,42 @@ STORED_BATCH_BYTES_MIN = 4 * 1024 * 1024
 PARTITION_WINDOW_RESPONSES = 2
 
 
-@dataclass(frozen=True, slots=True)
-class Follower:
+class Follower(NamedTuple):
     """The follower that fetches: a broker, and the epoch of its current run."""
 
     node_id: int
     broker_epoch: int
 
 
-class TargetSession(FollowerSession, Protocol):
-    """What a target needs from its session. `ReplicaSession` implements it."""
+@dataclass(slots=True)
+class Window:
+    """The unacknowledged bytes of all partitions of a session. It `is_offered` if the follower's fetches overlap."""
 
-    follower: Follower
-    has_window: bool
-
-    def has_records(self, target: ReplicaTarget) -> None: ...
-
-    def offsets_moved(self, target: ReplicaTarget) -> None: ...
-
-    def use_window(self, size_bytes: int) -> None:
-        """Count unacknowledged bytes. A negative size releases them."""
+    is_offered: bool = False
+    used_bytes: int = 0
 
 
 class ReplicaTarget:
-    """It implements `ReplicaReader`, so the partition notifies it."""
+    """What the follower has on its disk is in `FollowerProgress`, because a partition can change its session."""
 
     __slots__ = (
         "_has_stale_role",
         "_is_compared",
         "_is_paused",
         "_sent_offsets",
-        "_session",
         "_unacknowledged",
         "_unacknowledged_bytes",
+        "_window",
         "cold",
         "has_consumers",
-        "key",
         "may_send",
         "next_offset",
         "partition",
         "request",
     )
 
-    def __init__(self, session: TargetSession, key: TopicIdPartition, partition: Partition) -> None:
-        self._session = session
-        self.key = key
+    def __init__(self, partition: Partition, window: Window) -> None:
+        self._window = window
         self.partition = partition
         self.request = FetchPartition()
         self.next_offset = 0
@@ -94,10 +83,6 @@ class ReplicaTarget:
         self.cold: ColdRead | None = None
 
     @property
-    def has_unsent_records(self) -> bool:
-        return self.may_send and self.next_offset < self.partition.log.appender.journalled_end_offset
-
-    @property
     def is_awaited(self) -> bool:
         """Whether a client or a handover may wait for the follower, or the follower must learn of an error."""
         role = self.partition.leading
@@ -105,25 +90,14 @@ class ReplicaTarget:
             return True
         return bool(role.committed) or self.has_consumers or self.partition.readers.was_watched
 
-    # --- from the partition --------------------------------------------------------------------------------------
-
-    def log_grew(self) -> None:
-        if self.may_send:
-            self._session.has_records(self)
-
-    def offsets_moved(self) -> None:
-        if self.may_send:
-            self._session.offsets_moved(self)
-
     def role_ended(self) -> None:
         self._begin_again()
         self._has_stale_role = True
-        self._session.has_records(self)
 
     # --- from the follower ---------------------------------------------------------------------------------------
 
-    def requested(self, request: FetchPartition) -> None:
-        """Continue at a fetch offset. If it is valid, it acknowledges all records below it. Raises KafkaError."""
+    def requested(self, request: FetchPartition) -> bool:
+        """Continue at a fetch offset. Returns whether it acknowledges all records below it. Raises KafkaError."""
         self._begin_again()
         self.request, self.next_offset, self._has_stale_role = request, request.fetch_offset, False
         if request.high_watermark != UNKNOWN_HIGH_WATERMARK:
@@ -133,29 +107,28 @@ class ReplicaTarget:
             partition.check_leader(request.current_leader_epoch)
             or diverging_epoch(partition, request.last_fetched_epoch, request.fetch_offset).epoch != -1
         ):
-            return
+            return False
         if request.fetch_offset <= partition.log.appender.journalled_end_offset:
-            self._follower_has(request.fetch_offset, request.log_start_offset)
-        elif request.last_fetched_epoch >= 0:
+            return True
+        if request.last_fetched_epoch >= 0:
             # This node was elected while it was writing fetched records. The follower must keep its copy, and retry.
             raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
+        return False
 
-    def acknowledged(self, end_offset: int, log_start_offset: int, has_consumers: bool) -> None:
-        """The follower has the records before `end_offset` on its disk. Raises KafkaError."""
+    def acknowledged(self, end_offset: int, has_consumers: bool) -> bool:
+        """Free the window below `end_offset`. Returns whether the acknowledgement counts. Raises KafkaError."""
         if error := self.partition.check_leader(self.request.current_leader_epoch):
             raise KafkaError(error)
         if not self._is_compared:
-            return  # this node has resigned in between, and the next response says so
+            return False  # this node has resigned in between, and the next response says so
         if end_offset > self.next_offset:
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"offset {end_offset} was not sent")
         self.has_consumers = has_consumers
-        responses, size_bytes, was_full = self._unacknowledged, 0, not self.may_send
+        responses, size_bytes = self._unacknowledged, 0
         while responses and responses[0][0] < end_offset:
             size_bytes += responses.popleft()[1]
         self._use_window(-size_bytes)
-        self._follower_has(end_offset, log_start_offset)
-        if was_full:
-            self.log_grew()
+        return True
 
     def pause(self) -> None:
         self._is_paused = True
@@ -165,18 +138,8 @@ class ReplicaTarget:
         self._is_paused = self._is_compared = False
         self._use_window(-self._unacknowledged_bytes)
 
-    def _follower_has(self, end_offset: int, log_start_offset: int) -> None:
-        follower = self._session.follower
-        self.partition.replica_fetched(
-            follower.node_id,
-            end_offset,
-            log_start_offset=log_start_offset,
-            broker_epoch=follower.broker_epoch,
-            session=self._session,
-        )
-
     def _use_window(self, size_bytes: int) -> None:
-        self._session.use_window(size_bytes)
+        self._window.used_bytes += size_bytes
         used_bytes = self._unacknowledged_bytes = self._unacknowledged_bytes + size_bytes
         if used_bytes:
             self.may_send = used_bytes < PARTITION_WINDOW_RESPONSES * self.request.partition_max_bytes
@@ -185,26 +148,26 @@ class ReplicaTarget:
 
     # --- responses -----------------------------------------------------------------------------------------------
 
-    def read(self, max_bytes: int, *, at_least_one_batch: bool) -> PartitionData | None:
+    def read(self, max_bytes: int, at_least_one_batch: bool) -> PartitionData | None:
         """Return the partition's part of the response, or None if there is nothing new. Raises NotCached."""
         partition, request, offset = self.partition, self.request, self.next_offset
+        role, log = partition.leading, partition.log
         data = PartitionData(partition_index=request.partition, high_watermark=-1, records=b"")
         try:
             error = partition.check_leader(request.current_leader_epoch)
-            if error or self._has_stale_role:
+            if error or role is None or self._has_stale_role:
                 raise KafkaError(error or ErrorCode.NOT_LEADER_OR_FOLLOWER)
-            data.log_start_offset = partition.log.log_start_offset
-            data.high_watermark = partition.high_watermark
+            data.log_start_offset, data.high_watermark = log.log_start_offset, role.committed.progress
             if not self._is_compared:
                 data.diverging_epoch = replica_divergence(partition, request.last_fetched_epoch, offset)
                 self._is_compared = data.diverging_epoch.end_offset == -1
-            if self._is_compared:
+            if self._is_compared and offset != log.appender.journalled_end_offset:
                 data.records = self._read_log(min(max_bytes, request.partition_max_bytes), at_least_one_batch)
         except KafkaError as failure:
             data.error_code = failure.code
             if failure.code is ErrorCode.OFFSET_OUT_OF_RANGE and _is_tiered(partition, offset):
                 data.error_code = ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE
-        if data.records and self._session.has_window:
+        if data.records and self._window.is_offered:
             self._unacknowledged = self._unacknowledged or deque()
             self._unacknowledged.append((offset, len(data.records)))
             self._use_window(len(data.records))
@@ -219,8 +182,7 @@ class ReplicaTarget:
         """Read at `next_offset`, and move it to the end of the result."""
         log, offset, read = self.partition.log, self.next_offset, self.partition.read_as_replica
         end_offset = log.appender.journalled_end_offset
-        newest = b"" if offset == end_offset else log.read_newest(offset, end_offset, max_bytes)
-        if newest is not None:
+        if (newest := log.read_newest(offset, end_offset, max_bytes)) is not None:
             self.next_offset = end_offset
             return newest
         cold = self.cold = self.cold or ColdRead()

@@ -74,11 +74,22 @@ class LogConfig:
     remote_copy_lag_bytes: int = -1
     local_retention_ms: int = -2
     local_retention_bytes: int = -2
+    leader_replication_throttled_replicas: tuple[str, ...] = ()
+    follower_replication_throttled_replicas: tuple[str, ...] = ()
 
     @classmethod
     def from_topic_configs(cls, configs: Mapping[str, Any]) -> LogConfig:
         """Create from the values of all topic configs, by their Kafka names. The log uses some of them."""
         return cls(**{field.name: configs[field.name.replace("_", ".")] for field in fields(cls)})
+
+    def throttles(self, partition: int, node_id: int) -> list[bool]:
+        """Whether the replication throttles cover this replica: that of a leader, and that of a follower."""
+        return ["*" in named or (partition, node_id) in named for named in self._throttled_replicas]
+
+    @cached_property
+    def _throttled_replicas(self) -> list[set[str | tuple[int, ...]]]:
+        lists = self.leader_replication_throttled_replicas, self.follower_replication_throttled_replicas
+        return [{tuple(map(int, item.split(":"))) if ":" in item else item for item in items} for items in lists]
 
     @cached_property
     def is_tiered(self) -> bool:

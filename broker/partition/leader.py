@@ -278,7 +278,6 @@ class LeaderRole:
         node_id: int,
         fetch_offset: int,
         log_start_offset: int,
-        *,
         broker_epoch: int,
         session: FollowerSession,
         now_ms: int,

@@ -207,8 +207,7 @@ class Fetcher:
         # A lagging partition is not stalled while another one is catching up, whose records may fill the responses.
         if log.log_end_offset >= followed.progress.leader_high_watermark or is_catching_up:
             return ""
-        is_throttled = self._throttle is not None and self._throttle.covers(log.topic, log.partition)
-        return "" if is_throttled else "the leader has more records, but sends none"
+        return "" if followed.partition.is_follower_throttled else "the leader has more records, but sends none"
 
     # --- for the partitions, see `FollowedHost` ------------------------------------------------------------------
 
@@ -289,7 +288,7 @@ class Fetcher:
             return
         for followed in list(self._to_fetch):
             log = followed.partition.log
-            may_wait = not followed.role.has_all and throttle.covers(log.topic, log.partition)
+            may_wait = not followed.role.has_all and followed.partition.is_follower_throttled
             if may_wait and not throttle.is_in_sync(log.topic, log.partition):
                 del self._to_fetch[followed]
                 self._held_back[followed] = None

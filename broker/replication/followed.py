@@ -31,7 +31,6 @@ from millstream.broker.partition import (
     truncate_to_leader,
 )
 from millstream.broker.replication.throttle import ReplicationThrottle
-from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.records import read_batch_header
@@ -118,7 +117,6 @@ class Followed:
         "_restarting",
         "_retry",
         "_services",
-        "key",
         "last_request",
         "partition",
         "progress",
@@ -135,7 +133,6 @@ class Followed:
         self._services = services
         self.partition = partition
         self.role: FollowerRole = role
-        self.key: TopicIdPartition = (partition.topic_id, partition.index)
         self._fetch_offset = -1
         # Where the log must end when the leader's next records arrive.
         self._next_offset = -1
@@ -201,7 +198,7 @@ class Followed:
         partition = self.partition
         is_receiving = self.valid_from != NEVER and partition.following is self.role
         end_offset = partition.durable_end_offset if is_receiving else PAUSE
-        return *self.key, end_offset, partition.durable_start_offset(), partition.readers.waiting_count > 0
+        return *partition.key, end_offset, partition.durable_start_offset(), partition.readers.waiting_count > 0
 
     def fetch_again(self) -> None:
         """Send a new fetch offset, unless the partition waits for its disk, the object store or a retry."""
@@ -362,7 +359,7 @@ class Followed:
             directory_sync.when_synced(log, self.fetch_again)
             return
         self._services.append(self.partition, records)
-        if throttle is not None and throttle.covers(log.topic, log.partition):
+        if throttle is not None and self.partition.is_follower_throttled:
             throttle.record(len(records))
         self._host.begin_storing(self)
         self._next_offset = log.log_end_offset

@@ -2,7 +2,7 @@
 
 An operator names replicas in topic configs and sets a rate in broker configs, so that a reassignment does not slow down
 clients. Only replicas that are not in sync are throttled, because producers wait for in-sync replicas. The bytes of all
-named replicas count, in sync or not.
+named replicas count, in sync or not. A partition learns whether it is named when its config changes.
 
 The rate is the average over the last `replication.quota.window.num` windows of `replication.quota.window.size.seconds`.
 It is checked before records are read, so one fetch may exceed it. Fetches then pause until the average is low enough.
@@ -12,16 +12,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
-from functools import lru_cache
+from operator import attrgetter
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.platform.clock import Clock
 
-LEADER_REPLICAS = "leader.replication.throttled.replicas"
-FOLLOWER_REPLICAS = "follower.replication.throttled.replicas"
-EVERY_REPLICA = "*"
 UNLIMITED = 2**63 - 1
 # Pause of a throttled fetch: long enough to avoid a busy loop, short enough to reach the rate.
 PAUSE_S_MIN, PAUSE_S_MAX = 0.02, 1.0
@@ -66,16 +62,10 @@ class Rate:
             self._total -= self._samples.popleft()[1]
 
 
-@dataclass(frozen=True, slots=True)
-class ThrottleSettings:
-    """The settings of one throttle: the name of the topic config that lists its replicas, and a getter for its rate."""
-
-    replicas: str
-    rate: Callable[[BrokerConfig], int]
-
-
-LEADER = ThrottleSettings(LEADER_REPLICAS, lambda config: config.leader_replication_throttled_rate)
-FOLLOWER = ThrottleSettings(FOLLOWER_REPLICAS, lambda config: config.follower_replication_throttled_rate)
+# Returns the rate of one throttle.
+ThrottleSettings = Callable[[BrokerConfig], int]
+LEADER: ThrottleSettings = attrgetter("leader_replication_throttled_rate")
+FOLLOWER: ThrottleSettings = attrgetter("follower_replication_throttled_rate")
 
 
 class ReplicationThrottle:
@@ -93,7 +83,7 @@ class ReplicationThrottle:
         publisher: MetadataPublisher,
         clock: Clock,
     ) -> None:
-        self._settings = settings
+        self._rate_of = settings
         self._node_id = started.node_id
         self._config = config
         self._publisher = publisher
@@ -102,14 +92,6 @@ class ReplicationThrottle:
             started.replication_quota_window_num, started.replication_quota_window_size_seconds * 1000
         )
 
-    def covers(self, topic: str, partition: int) -> bool:
-        """Whether this broker's replica of the partition is listed in the topic's `*.throttled.replicas` config."""
-        named = self._publisher.image.topic_configs(topic).get(self._settings.replicas)
-        if not named:
-            return False
-        replicas = _replicas_of(named)
-        return replicas is None or (partition, self._node_id) in replicas
-
     def is_in_sync(self, topic: str, partition: int) -> bool:
         """Whether this broker's replica is in sync, according to its image."""
         found = self._publisher.image.partition(topic, partition)
@@ -117,7 +99,7 @@ class ReplicationThrottle:
 
     @property
     def is_exceeded(self) -> bool:
-        rate = self._settings.rate(self._config())
+        rate = self._rate_of(self._config())
         return rate < UNLIMITED and self._measured.bytes_per_second(self._clock.monotonic_ms()) > rate
 
     def record(self, size_bytes: int) -> None:
@@ -127,16 +109,6 @@ class ReplicationThrottle:
     @property
     def pause_s(self) -> float:
         """How long to pause throttled fetches."""
-        rate = self._settings.rate(self._config())
+        rate = self._rate_of(self._config())
         wait_s = self._measured.ms_until_at_most(rate, self._clock.monotonic_ms()) / 1000
         return min(max(wait_s, PAUSE_S_MIN), PAUSE_S_MAX)
-
-
-@lru_cache(maxsize=1024)
-def _replicas_of(named: str) -> frozenset[tuple[int, int]] | None:
-    """Return (partition, broker) of each named replica, or None for all replicas. The config value is already
-    validated."""
-    if named.strip() == EVERY_REPLICA:
-        return None
-    pairs = (item.split(":") for item in named.split(",") if item.strip())
-    return frozenset((int(partition), int(broker)) for partition, broker in pairs)

@@ -47,7 +47,12 @@ def alter_configs(cluster: SimulatedCluster, resource_type: int, resource_name: 
 
 def throttle(cluster: SimulatedCluster, settings: ThrottleSettings, rate: int, replicas: str = "*") -> None:
     alter_configs(cluster, BROKER_RESOURCE, "", **{RATES[settings]: str(rate)})
-    alter_configs(cluster, TOPIC_RESOURCE, TOPIC, **{settings.replicas: replicas})
+    alter_configs(
+        cluster,
+        TOPIC_RESOURCE,
+        TOPIC,
+        **{f"{'leader' if settings is LEADER else 'follower'}.replication.throttled.replicas": replicas},
+    )
 
 
 @pytest.fixture

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 from support.clocks import ManualMachine
-from support.processes.images import after, cluster_of
+from support.processes.images import cluster_of
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.metadata import RESOURCE_TOPIC, ConfigRecord, MetadataPublisher
+from millstream.broker.metadata import MetadataPublisher
+from millstream.broker.partition import LogConfigs
 from millstream.broker.platform.clock import SystemClock
 from millstream.broker.replication import FOLLOWER, LEADER, ReplicationThrottle, ThrottleSettings
 from millstream.broker.replication.throttle import PAUSE_S_MAX, PAUSE_S_MIN, Rate
@@ -41,38 +42,35 @@ def test_time_until_the_rate_is_low_enough() -> None:
     assert rate.bytes_per_second(now_ms=3000) == 1000
 
 
-def throttle_of(settings: ThrottleSettings, replicas: str | None, node_id: int = 2) -> ReplicationThrottle:
+def throttle_of(settings: ThrottleSettings, node_id: int = 2) -> ReplicationThrottle:
     image = cluster_of(3, partitions=[((1, 2), (1, 2), 1), ((1, 2), (1,), 1)])
-    if replicas is not None:
-        image = after(image, [ConfigRecord(RESOURCE_TOPIC, "orders", settings.replicas, replicas)])
     config = BrokerConfig.from_properties({"node.id": str(node_id), "follower.replication.throttled.rate": "0"})
     return ReplicationThrottle(
         settings, config, config=lambda: config, publisher=MetadataPublisher(image), clock=SystemClock()
     )
 
 
-@pytest.mark.parametrize("settings", [LEADER, FOLLOWER])
+@pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.parametrize(
     ("replicas", "covered"),
     [(None, []), ("", []), ("*", [0, 1]), ("1:2", [1]), ("0:1,1:3", []), (" 0:2 , 1:2 ", [0, 1])],
 )
-def test_throttle_covers_the_replicas_in_the_topic_config(
-    settings: ThrottleSettings, replicas: str | None, covered: list[int]
-) -> None:
-    throttle = throttle_of(settings, replicas)
-    assert [index for index in (0, 1) if throttle.covers("orders", index)] == covered
-    assert not throttle.covers("payments", 0)
+def test_throttle_covers_the_replicas_in_the_topic_config(role, replicas, covered):
+    overrides = {} if replicas is None else {f"{role}.replication.throttled.replicas": replicas}
+    config = LogConfigs(config=lambda: BrokerConfig.from_properties({}), overrides_of=lambda _: overrides).of("orders")
+    for index in (0, 1):
+        assert config.throttles(index, 2) == [index in covered and role == each for each in ("leader", "follower")]
 
 
 def test_replica_is_in_sync_when_the_image_says_so() -> None:
-    throttle = throttle_of(FOLLOWER, "*")
+    throttle = throttle_of(FOLLOWER)
     assert throttle.is_in_sync("orders", 0)
     assert not throttle.is_in_sync("orders", 1)
     assert not throttle.is_in_sync("payments", 0)
 
 
 def test_rate_of_zero_is_exceeded_by_the_first_byte() -> None:
-    throttle = throttle_of(FOLLOWER, "*")
+    throttle = throttle_of(FOLLOWER)
     assert not throttle.is_exceeded
     throttle.record(1)
     assert throttle.is_exceeded
@@ -80,7 +78,7 @@ def test_rate_of_zero_is_exceeded_by_the_first_byte() -> None:
 
 
 def test_throttle_is_never_exceeded_without_a_rate() -> None:
-    throttle = throttle_of(LEADER, "*")
+    throttle = throttle_of(LEADER)
     throttle.record(1 << 60)
     assert not throttle.is_exceeded
 
