@@ -255,7 +255,7 @@ class PartitionTable:
         was_mirrored = bool(partition.mirror)
         partition.mirrored_by(self._image.mirror_of(partition.topic_id, partition.index))
         if bool(partition.mirror) != was_mirrored:
-            self._announce_role(partition)  # a follower then moves to another fetcher, see replication/lanes.py
+            self._announce_role(partition)  # a follower then moves to another fetcher
 
     def reload_configs(self, topic: str) -> Steps[None]:
         partitions = list(self.of_topic(topic).values())

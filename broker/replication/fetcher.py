@@ -15,17 +15,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import Any, Protocol
+from typing import Protocol
 
+from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.metadata import name_some
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.partition import Partition
 from millstream.broker.replication.fetch_session_handler import FetchBounds, FetchSessionHandler
-from millstream.broker.replication.followed import BACKOFF_S_MIN, Followed, FollowerServices
+from millstream.broker.replication.followed import BACKOFF_S_MIN, PAUSED, FetchQueues, Followed, FollowerServices
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import FetchRequest, FetchResponse, PartitionData
@@ -85,7 +86,6 @@ class Fetcher:
         # Partitions that moved to another fetcher while a request with this number was under way.
         self._moved: dict[TopicIdPartition, int] = {}
         self._throttle = services.throttle
-        self._tasks: dict[asyncio.Task[None], None] = {}
         self._held_back: dict[Followed, None] = {}
         self._pause: asyncio.TimerHandle | None = None
         self.leader_id = leader_id
@@ -94,10 +94,7 @@ class Fetcher:
         self._limits = limits
         self._loop = services.loop
         self._followed: dict[TopicIdPartition, Followed] = {}
-        self._to_fetch: dict[Followed, None] = {}
-        self._to_acknowledge: dict[Followed, None] = {}
-        self.storing: set[Followed] = set()
-        self._session = new_session()
+        self._queues = FetchQueues(new_session(), self.send_soon, self.send_next, lambda: limits().backoff_s_max)
         self._requests_in_flight: dict[asyncio.Future[FetchResponse], None] = {}
         self._requests = 0
         # The numbers of the last request that was sent, and of the last one that the leader has applied.
@@ -106,8 +103,6 @@ class Fetcher:
         self._shown = (0, 0)
         # Whether the leader owes a response. A failed connection does not end that.
         self.awaits_leader = False
-        # The problems of partitions that the next `log_problems` reports.
-        self._to_log: dict[str, list[str]] = {}
         self._is_send_scheduled = False
         self._problem = ""
         self._is_stopped = False
@@ -119,34 +114,28 @@ class Fetcher:
 
     def add(self, partition: Partition, former: Followed | None = None) -> None:
         """Fetch a partition that follows this leader. `former` is what `remove` of another fetcher has returned."""
-        key = (partition.topic_id, partition.index)
-        self.remove(key, forget=False)
-        followed = self._followed[key] = Followed(partition, self, self._services, former)
-        followed.fetch_when_stored()
+        self.remove(partition.key, forget=False)
+        followed = self._followed[partition.key] = Followed(partition, self._queues, self._services, former)
+        followed.fetch_again()
 
     def remove(self, key: TopicIdPartition, *, forget: bool = True) -> Followed | None:
         followed = self._followed.pop(key, None)
         if followed is None:
             return None
         followed.close()
-        self._to_fetch.pop(followed, None)
-        self._to_acknowledge.pop(followed, None)
         self._held_back.pop(followed, None)
-        if followed in self.storing:
-            self.storing.discard(followed)
-            self.send_soon()
         if forget:
-            if followed.is_current and self._answered < followed.last_request:
+            if followed.partition.following is followed.role and self._answered < followed.last_request:
                 self._moved[key] = followed.last_request
             # Tell the leader at once. If it cannot reach a controller, this ends its lease (leases.py).
-            self._session.forget(key)
-            self.send_soon()
+            self._queues.session.forget(key)
+        self.send_soon()
         return followed
 
     def fetch_again(self, key: TopicIdPartition) -> None:
         """Repeat a partition's fetch offset: an older one from its former fetcher may have reached the leader later."""
         followed = self._followed.get(key)
-        if followed is not None:
+        if followed is not None and followed not in self._queues.storing:  # otherwise an acknowledgement follows
             followed.fetch_again()
 
     async def stop(self) -> None:
@@ -155,10 +144,11 @@ class Fetcher:
             self._pause.cancel()
         for key in list(self._followed):
             self.remove(key)
+        self._queues.send_soon = self._queues.send_next = ignore
         self._peer.close()
         for exchange in self._requests_in_flight:
             exchange.cancel()
-        await asyncio.gather(*self._requests_in_flight, *self._tasks, return_exceptions=True)
+        await asyncio.gather(*self._requests_in_flight, *self._queues.tasks, return_exceptions=True)
 
     @property
     def received_bytes(self) -> int:
@@ -169,13 +159,13 @@ class Fetcher:
         answers would take this follower for gone, and stop sending (leases.py)."""
         (answered, received_bytes), self._shown = self._shown, (self._answered, self.received_bytes)
         is_receiving = answered == self._answered and received_bytes < self.received_bytes
-        if is_receiving and self.has_window and self._session.is_open and 0 < self._requests < WINDOW_REQUESTS_MAX:
+        if is_receiving and self._queues.session.has_window and 0 < self._requests < WINDOW_REQUESTS_MAX:
             self._hold_back()
             self._send()
 
     def log_problems(self) -> None:
         """Log one line for each new problem, however many partitions have it."""
-        problems, self._to_log = self._to_log, {}
+        problems, self._queues.to_log = self._queues.to_log, {}
         for problem, names in islice(problems.items(), PROBLEMS_LOGGED_MAX):
             logger.info("%s: %s", name_some(names), problem)
 
@@ -209,40 +199,6 @@ class Fetcher:
             return ""
         return "" if followed.partition.is_follower_throttled else "the leader has more records, but sends none"
 
-    # --- for the partitions, see `FollowedHost` ------------------------------------------------------------------
-
-    @property
-    def has_window(self) -> bool:
-        return self._session.has_window
-
-    @property
-    def backoff_s_max(self) -> float:
-        return self._limits().backoff_s_max
-
-    def begin_storing(self, followed: Followed) -> None:
-        self.storing.add(followed)
-
-    def end_storing(self, followed: Followed) -> None:
-        self.storing.discard(followed)
-
-    def queue_fetch(self, followed: Followed) -> None:
-        self._to_fetch[followed] = None
-
-    def unqueue_fetch(self, followed: Followed) -> None:
-        self._to_fetch.pop(followed, None)
-
-    def queue_acknowledgement(self, followed: Followed) -> None:
-        self._to_acknowledge[followed] = None
-
-    def start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = self._loop.create_task(work)
-        self._tasks[task] = None
-        task.add_done_callback(self._tasks.pop)
-        return task
-
-    def log_later(self, followed: Followed, problem: str) -> None:
-        self._to_log.setdefault(problem, []).append(str(followed.partition))
-
     # --- requests ------------------------------------------------------------------------------------------------
 
     def send_soon(self) -> None:
@@ -254,25 +210,25 @@ class Fetcher:
     def send_next(self) -> None:
         """Send the next request, unless one is waiting at the leader and there is nothing to add to it."""
         self._is_send_scheduled = False
-        session = self._session
-        if self._is_stopped or (self.storing and not session.has_window):
+        queues, session = self._queues, self._queues.session
+        if self._is_stopped or (queues.storing and not session.has_window):
             return
-        self._hold_back()
-        has_news = self._to_fetch or self._to_acknowledge or session.has_forgotten
-        if not (has_news or self._followed or self._moved or self.awaits_leader):
+        if queues.to_fetch:
+            self._hold_back()
+        has_changes = queues.to_fetch or queues.to_acknowledge or session.has_forgotten
+        if not (has_changes or self._followed or self._moved or self.awaits_leader):
             return
         requests_max = WINDOW_REQUESTS_MAX if session.has_window else REQUESTS_MAX
-        if not self._requests or (has_news and self._requests < requests_max and session.is_open):
+        if not self._requests or (has_changes and self._requests < requests_max and session.is_open):
             self._send()
 
     def _send(self) -> None:
-        limits, session = self._limits(), self._session
+        limits, queues, session = self._limits(), self._queues, self._queues.session
         number = self._sent = self._sent + 1
-        acknowledgements = [followed.acknowledge_in(number) for followed in self._to_acknowledge]
-        for followed in self._to_fetch:
-            followed.fetch_in(number)
-        request = session.request([followed.partition for followed in self._to_fetch], acknowledgements, limits.bounds)
-        self._to_fetch, self._to_acknowledge = {}, {}
+        to_fetch, to_acknowledge = queues.to_fetch, queues.to_acknowledge
+        queues.to_fetch, queues.to_acknowledge = {}, {}
+        acknowledgements = [followed.acknowledge_in(number) for followed in to_acknowledge]
+        request = session.request([followed.fetch_in(number) for followed in to_fetch], acknowledgements, limits.bounds)
         self._requests += 1
         if self._followed:
             self.awaits_leader = True
@@ -284,13 +240,13 @@ class Fetcher:
         """Leave throttled partitions out of the request while the replication rate is exceeded. In-sync replicas are
         never throttled."""
         throttle = self._throttle
-        if throttle is None or not self._to_fetch or not throttle.is_exceeded:
+        if throttle is None or not throttle.is_exceeded:
             return
-        for followed in list(self._to_fetch):
+        for followed in list(self._queues.to_fetch):
             log = followed.partition.log
             may_wait = not followed.role.has_all and followed.partition.is_follower_throttled
             if may_wait and not throttle.is_in_sync(log.topic, log.partition):
-                del self._to_fetch[followed]
+                followed.enter(PAUSED)
                 self._held_back[followed] = None
         if self._held_back and self._pause is None:
             self._pause = self._loop.call_later(throttle.pause_s, self._resume_held_back)
@@ -307,7 +263,7 @@ class Fetcher:
         del self._requests_in_flight[exchange]
         if exchange.cancelled():
             return
-        if session is not self._session:
+        if session is not self._queues.session:
             exchange.exception()  # marks an error as retrieved, so asyncio does not log it
             return
         try:
@@ -338,12 +294,11 @@ class Fetcher:
     def _begin_session(self, problem: str) -> None:
         """Start a new session that fetches every partition again."""
         self._log_problem(problem)
-        self._session, self._requests, self._to_acknowledge = self._new_session(), 0, {}
+        self._queues.session, self._requests, self._queues.to_acknowledge = self._new_session(), 0, {}
         # Wait a little, because the next request may fail immediately, too.
         self._is_send_scheduled = True
         self._loop.call_later(BACKOFF_S_MIN, self.send_next)
         for followed in self._followed.values():
-            followed.interrupt()
             followed.fetch_again()
 
     def _log_problem(self, problem: str) -> None:
@@ -359,19 +314,23 @@ class Fetcher:
         for topic in response.responses:
             for data in topic.partitions:
                 followed = self._followed.get((topic.topic_id, data.partition_index))
-                if followed is None or number < followed.valid_from or not followed.is_current:
+                if (
+                    followed is None
+                    or number < followed.valid_from
+                    or followed.partition.following is not followed.role
+                ):
                     continue
                 if followed.append_or_truncate(data, truncated):
                     appended.append((followed, data))
         if truncated:
             logger.info("logs diverge from those of leader %d: %s", self.leader_id, name_some(truncated))
-        if self.storing:
+        if self._queues.storing:
             self._services.write_out()
         # Apply the leader's offsets only after the write. If that failed, the leader's high watermark may be above the
         # end of this log.
         for followed, data in appended:
             followed.apply_leader_offsets(data)
-        is_short = self._session.has_window and self._requests < SPARE_REQUESTS
+        is_short = self._queues.session.has_window and self._requests < SPARE_REQUESTS
         if is_short and any(data.records for _, data in appended):
             self._send()
         else:

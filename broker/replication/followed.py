@@ -15,9 +15,9 @@ restarts its log at the base offset of that batch, as in Kafka. It then appends 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Set
-from dataclasses import dataclass
-from typing import Any, Protocol
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from enum import Enum, auto
 
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.callbacks import ignore
@@ -30,6 +30,7 @@ from millstream.broker.partition import (
     restart_at,
     truncate_to_leader,
 )
+from millstream.broker.replication.fetch_session_handler import FetchSessionHandler
 from millstream.broker.replication.throttle import ReplicationThrottle
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import PartitionData
@@ -69,37 +70,47 @@ class FollowerServices:
     on_lag_changed: Callable[[Partition], None] = lambda partition: None
 
 
-class FollowedHost(Protocol):
-    """What a partition needs from its fetcher. `Fetcher` implements it."""
+class State(Enum):
+    """What a followed partition waits for. Only one that is FETCHING takes responses."""
 
-    @property
-    def has_window(self) -> bool: ...
+    PAUSED = auto()  # `fetch_again`: after the throttle's pause, or the sync of a new directory
+    QUEUED = auto()  # the next request, which gets its fetch offset
+    FETCHING = auto()  # records. With a window, it stays here while it stores them
+    STORING = auto()  # the disk, until the whole log is durable
+    TRUNCATING = auto()  # the same, after it has removed some or all records
+    RESTARTING = auto()  # the object store, which has the state of the records before the leader's disk
+    DELAYED = auto()  # the end of its back-off
+    CLOSED = auto()
 
-    @property
-    def backoff_s_max(self) -> float: ...
 
-    @property
-    def storing(self) -> Set[Followed]:
-        """The partitions that wait for the disk."""
+PAUSED, QUEUED, FETCHING, STORING, TRUNCATING, RESTARTING, DELAYED, CLOSED = State
+# Besides these, every state can lead to DELAYED and CLOSED.
+TRANSITIONS = {
+    PAUSED: (PAUSED, QUEUED, STORING, TRUNCATING, RESTARTING),
+    QUEUED: (PAUSED, QUEUED, STORING, FETCHING),
+    FETCHING: (PAUSED, QUEUED, STORING, TRUNCATING, RESTARTING),
+    STORING: (QUEUED,),
+    TRUNCATING: (QUEUED, PAUSED),
+    RESTARTING: (TRUNCATING,),
+    DELAYED: (QUEUED, STORING),
+}
 
-    def begin_storing(self, followed: Followed) -> None: ...
 
-    def end_storing(self, followed: Followed) -> None: ...
+@dataclass(slots=True)
+class FetchQueues:
+    """The partitions of one fetcher enter themselves here, and it makes its requests from that."""
 
-    def queue_fetch(self, followed: Followed) -> None:
-        """Put the partition's fetch offset into the next request."""
-
-    def unqueue_fetch(self, followed: Followed) -> None: ...
-
-    def queue_acknowledgement(self, followed: Followed) -> None: ...
-
-    def send_soon(self) -> None: ...
-
-    def send_next(self) -> None: ...
-
-    def start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]: ...
-
-    def log_later(self, followed: Followed, problem: str) -> None: ...
+    session: FetchSessionHandler
+    send_soon: Callable[[], None]
+    send_next: Callable[[], None]
+    backoff_s_max: Callable[[], float]
+    to_fetch: dict[Followed, None] = field(default_factory=dict)
+    to_acknowledge: dict[Followed, None] = field(default_factory=dict)
+    # Those that wait for the disk.
+    storing: set[Followed] = field(default_factory=set)
+    # The names of partitions by their problem.
+    to_log: dict[str, list[str]] = field(default_factory=dict)
+    tasks: dict[asyncio.Task[None], None] = field(default_factory=dict)
 
 
 class Followed:
@@ -109,193 +120,178 @@ class Followed:
         "_failures",
         "_fetch_offset",
         "_first_response",
-        "_host",
-        "_is_closed",
         "_last_problem",
         "_next_offset",
         "_problem",
-        "_restarting",
-        "_retry",
+        "_queues",
         "_services",
+        "_wait",
         "last_request",
         "partition",
         "progress",
         "role",
+        "state",
         "valid_from",
     )
 
     def __init__(
-        self, partition: Partition, host: FollowedHost, services: FollowerServices, former: Followed | None
+        self, partition: Partition, queues: FetchQueues, services: FollowerServices, former: Followed | None
     ) -> None:
         role = partition.following
         assert role is not None, "only followers fetch"
-        self._host = host
+        self._queues = queues
         self._services = services
         self.partition = partition
         self.role: FollowerRole = role
-        self._fetch_offset = -1
-        # Where the log must end when the leader's next records arrive.
-        self._next_offset = -1
+        self.state = PAUSED
+        # The timer of DELAYED, or the task of RESTARTING.
+        self._wait: asyncio.TimerHandle | asyncio.Task[None] | None = None
+        # `_next_offset` is where the log must end when the leader's next records arrive.
+        self._fetch_offset = self._next_offset = -1
         # Number of the request with `_fetch_offset`. Responses from before it are ignored: they continue at another
         # offset, and the replica may have been removed and created again since.
         self.valid_from = NEVER
         # Number of the last request with a fetch offset or an acknowledgement of this partition.
         self.last_request = 0
         self._failures = 0
-        # `_problem` is the last error that was logged, so that it is not logged again. `_last_problem` is the last
-        # error, logged or not.
-        self._problem = ""
-        self._last_problem = ""
-        self._retry: asyncio.TimerHandle | None = None
+        # The last error that was logged, so that it is not logged again, and the last one of all.
+        self._problem = self._last_problem = ""
         # A fetch response whose first batch begins before the leader's log start offset. It is kept while this log
         # restarts at that batch, and is appended afterwards.
         self._first_response: PartitionData | None = None
-        # Reads the state of missing records that the leader has only in object storage, and then restarts the log.
-        self._restarting: asyncio.Task[None] | None = None
-        self._is_closed = False
         self.progress: Progress = former.progress if former is not None and former.role is role else Progress(partition)
         role.on_stored, role.on_deletion_stored = self._stored, self._deletion_stored
 
-    @property
-    def is_current(self) -> bool:
-        return self.partition.following is self.role
+    def enter(self, state: State) -> None:
+        """End what belongs to the present state, and take the place of the new one in the queues."""
+        former, queues = self.state, self._queues
+        if former is CLOSED:
+            return
+        assert state in (DELAYED, CLOSED) or state in TRANSITIONS[former], f"{self.partition}: {former} to {state}"
+        if self._wait is not None:
+            self._wait.cancel()
+        self.state, self.valid_from, self._wait, self._first_response = state, NEVER, None, None
+        if former is FETCHING and queues.session.has_window:
+            queues.to_acknowledge[self] = None  # asks the leader to send no more
+            queues.send_soon()
+        if state is QUEUED:
+            queues.to_fetch[self] = None
+            queues.send_soon()
+        else:
+            queues.to_fetch.pop(self, None)
+        if state in (STORING, TRUNCATING):
+            queues.storing.add(self)
+        else:
+            queues.storing.discard(self)
 
-    @property
-    def is_storing(self) -> bool:
-        return self in self._host.storing
-
-    @property
-    def is_restarting(self) -> bool:
-        return self._restarting is not None and not self._restarting.done()
+    def close(self) -> None:
+        self.enter(CLOSED)
+        self._queues.to_acknowledge.pop(self, None)
+        self.role.on_stored = self.role.on_deletion_stored = ignore
 
     def why_waiting(self, answered: int) -> str:
         """Why this partition cannot continue, or "". `answered` is the last request that the leader has applied."""
         # Report the last failure only while its retry is pending. `_failures` alone is not enough: it stays above 0
         # after a successful retry if the response left out the partition, as it does when there are no new records.
-        if self._failures and (self._retry is not None or self.valid_from > answered):
+        if self._failures and self.valid_from > answered:
             return self._last_problem
-        if self.is_storing:
+        if self in self._queues.storing:
             return "the disk does not finish a write"
-        return "the object store does not answer" if self.is_restarting else ""
-
-    def close(self) -> None:
-        self._is_closed, self.role.on_stored, self.role.on_deletion_stored = True, ignore, ignore
-        if self._retry is not None:
-            self._retry.cancel()
-        if self._restarting is not None:
-            self._restarting.cancel()
+        return "the object store does not answer" if self.state is RESTARTING else ""
 
     # --- requests ------------------------------------------------------------------------------------------------
 
-    def fetch_in(self, number: int) -> None:
+    def fetch_in(self, number: int) -> Partition:
         """The request with this number has the end of the log as its fetch offset."""
+        self.enter(FETCHING)
         self._fetch_offset = self._next_offset = self.partition.log.log_end_offset
         self.valid_from = self.last_request = number
+        return self.partition
 
     def acknowledge_in(self, number: int) -> Acknowledgement:
         """Returns the acknowledgement for the request with this number."""
         self.last_request = number
         partition = self.partition
-        is_receiving = self.valid_from != NEVER and partition.following is self.role
+        is_receiving = self.state is FETCHING and partition.following is self.role
         end_offset = partition.durable_end_offset if is_receiving else PAUSE
-        return *partition.key, end_offset, partition.durable_start_offset(), partition.readers.waiting_count > 0
+        has_consumers = partition.readers.waiting_count > 0
+        return partition.topic_id, partition.index, end_offset, partition.durable_start_offset(), has_consumers
 
     def fetch_again(self) -> None:
-        """Send a new fetch offset, unless the partition waits for its disk, the object store or a retry."""
-        if not (self._is_closed or self.is_storing or self.is_restarting) and self._retry is None:
-            self.fetch_when_stored()
+        """Send a new fetch offset, unless the partition's state ends with one anyway."""
+        if self.state in (PAUSED, QUEUED, FETCHING):
+            self._fetch_when_stored()
 
-    def fetch_when_stored(self) -> None:
-        """Send a new fetch offset as soon as the whole log is durable."""
-        self.interrupt()
-        if self.partition.is_stored:
-            self._host.queue_fetch(self)
-            self._host.send_soon()
-        else:
-            self._host.begin_storing(self)
+    def _fetch_when_stored(self) -> None:
+        self.enter(QUEUED if self.partition.is_stored else STORING)
 
-    def interrupt(self) -> None:
-        """Ignore the responses about this partition until its next fetch offset, and ask the leader to send none."""
-        if self.valid_from != NEVER and self._host.has_window:
-            self._host.queue_acknowledgement(self)
-            self._host.send_soon()
-        self.valid_from = NEVER
-
-    def _acknowledge(self) -> None:
-        """Tell the leader the durable end and the start of the log with the next request."""
-        if self.valid_from != NEVER and self._host.has_window:
-            self._host.queue_acknowledgement(self)
+    def _deletion_stored(self) -> None:
+        """Report the new log start offset. A DeleteRecords request at the leader waits for it."""
+        if self.state is FETCHING and self._queues.session.has_window:
+            self._queues.to_acknowledge[self] = None
+            self._queues.send_soon()
         else:
             self.fetch_again()
 
     # --- responses -----------------------------------------------------------------------------------------------
 
     def append_or_truncate(self, data: PartitionData, truncated: list[str]) -> bool:
-        """Handle the records, divergence or error in a response. Returns False if there was an error or a
-        divergence. `truncated` gets the description of a truncation."""
-        diverges = data.diverging_epoch.epoch != -1 or data.diverging_epoch.end_offset != -1
-        end_offset = self.partition.log.log_end_offset
+        """Handle the records, divergence or error in a response. Returns whether its offsets may be applied.
+
+        `truncated` gets the description of a truncation."""
+        partition, records = self.partition, data.records
+        end_offset = partition.pending.end_offset
+        base_offset = int.from_bytes(records[:8], signed=True) if records else end_offset
+        if end_offset != self._next_offset or base_offset > end_offset != self._fetch_offset:
+            self._fetch_when_stored()  # the disk has refused earlier records, or there is a gap
+            return False
         try:
-            base_offset = read_batch_header(data.records).base_offset if data.records else end_offset
-            if end_offset != self._next_offset or base_offset > end_offset != self._fetch_offset:
-                self.fetch_when_stored()  # the disk has refused earlier records, or there is a gap
+            diverges = data.diverging_epoch.epoch != -1 or data.diverging_epoch.end_offset != -1
+            has_hole = 0 <= data.log_start_offset < partition.log.log_start_offset and self._has_hole(data)
+            if not (data.error_code or has_hole or diverges or base_offset < end_offset):
+                if records:
+                    self._append(records)
+                if self._failures and self not in self._queues.storing:  # the disk may still refuse the records
+                    self._failures, self._problem = 0, ""
+                return True
+            self._next_offset = -1
+            if self in self._queues.storing:
+                # The journal must get these records before a truncation. The next fetch reports the problem again.
+                self.enter(STORING)
                 return False
-            overlaps = base_offset < end_offset
-            has_hole = 0 <= data.log_start_offset < self.partition.log.log_start_offset and self._has_hole(data)
-            if data.error_code or diverges or overlaps or has_hole:
-                self.interrupt()
-                self._next_offset = -1
-                if self.is_storing:
-                    # The journal must get these records before it can get a truncation. The next fetch reports the
-                    # problem again if it still applies.
-                    return False
-                self._fetch_offset = end_offset
+            self._fetch_offset = end_offset
             if data.error_code:
                 self._refused(data)
-                return False
-            if has_hole:
+            elif has_hole:
                 self._begin_again(data)
-                return False
-            if diverges:
-                offset = truncate_to_leader(
-                    self.partition,
-                    data.diverging_epoch.epoch,
-                    data.diverging_epoch.end_offset,
-                    leader_high_watermark=data.high_watermark,
-                )
-                truncated.append(f"{self.partition} (truncating from offset {end_offset} to {offset})")
-                self._host.begin_storing(self)
-                return False
-            if overlaps:
+            elif diverges:
+                at = data.diverging_epoch
+                kept = truncate_to_leader(partition, at.epoch, at.end_offset, leader_high_watermark=data.high_watermark)
+                truncated.append(f"{partition} (truncating from offset {end_offset} to {kept})")
+                self.enter(TRUNCATING)
+            else:
                 self._overlaps(data)
-                return False
-            if data.records:
-                self._append(data.records)
         except (KafkaError, StorageError) as error:
             is_damaged = isinstance(error, KafkaError) and error.code is ErrorCode.CORRUPT_MESSAGE
             if is_damaged and self._services.on_damage is not None:
-                self._services.on_damage(self.partition, self.role.leader_id)
-            if data.records:  # the disk may be full, and retention frees only what the leader has deleted
-                self.partition.delete_below(min(data.log_start_offset, self.partition.high_watermark))
+                self._services.on_damage(partition, self.role.leader_id)
+            if records:  # the disk may be full, and retention frees only what the leader has deleted
+                partition.delete_below(min(data.log_start_offset, partition.high_watermark))
             self._back_off(str(error))
-            return False
         except Exception:
             self._back_off("an internal error")  # otherwise the fetcher's next session would fail in the same way
             raise
-        if not self.is_storing:  # otherwise the disk may still refuse the records
-            self._failures, self._problem = 0, ""
-        return True
+        return False
 
     def apply_leader_offsets(self, data: PartitionData) -> None:
-        if not self.is_current:
+        partition, end_offset = self.partition, self.partition.pending.end_offset
+        if partition.following is not self.role:
             return
-        partition, log = self.partition, self.partition.log
-        end_offset = log.log_end_offset
-        if log.written_end_offset < end_offset:
+        if partition.log.appender.written_end_offset < end_offset:
             self._services.loop.call_soon(self._apply_after_write, data)
             return
         try:
-            partition.apply_leader_offsets(high_watermark=data.high_watermark, log_start_offset=data.log_start_offset)
+            partition.apply_leader_offsets(data.high_watermark, data.log_start_offset)
             self.progress.leader_high_watermark = data.high_watermark
         except (KafkaError, StorageError) as error:
             self._back_off(str(error))
@@ -304,17 +300,11 @@ class Followed:
             self.role.has_all = not self.role.has_all
             self._services.loop.call_soon(self._services.on_lag_changed, partition)
 
-    def _deletion_stored(self) -> None:
-        """Report the new log start offset. A DeleteRecords request at the leader waits for it."""
-        if not self.is_storing:
-            self._acknowledge()
-            self._host.send_soon()
-
     def _apply_after_write(self, data: PartitionData) -> None:
         """Called in each event-loop iteration while a long write continues."""
-        if not self._is_closed:
+        if self.state is not CLOSED:
             self.apply_leader_offsets(data)
-            self._host.send_next()
+            self._queues.send_next()
 
     def _has_hole(self, data: PartitionData) -> bool:
         """Whether the leader may have replaced records that this replica has deleted, and the object store lacks.
@@ -333,10 +323,10 @@ class Followed:
         """Restart the log where that of the leader begins. Raises KafkaError and StorageError."""
         require_accepted(self.partition, data.log_start_offset, data.high_watermark)
         if self.partition.whole.remote.segments and (find := self._services.earlier_records) is not None:
-            self._restarting = self._host.start_task(self._restart(data.log_start_offset, find))
+            self._restart_later(data.log_start_offset, find)
         else:
             restart_at(self.partition, data.log_start_offset)
-            self._host.begin_storing(self)
+            self.enter(TRUNCATING)
 
     def _overlaps(self, data: PartitionData) -> None:
         """Handle a response whose first batch begins before the end of this log. Raises KafkaError and StorageError."""
@@ -348,60 +338,58 @@ class Followed:
                 f"leader {self.role.leader_id} sent a batch with offsets {first.base_offset} to {first.last_offset}",
             )
         restart_at(self.partition, first.base_offset)
+        self.enter(TRUNCATING)
         self._first_response = data
-        self._host.begin_storing(self)
 
     def _append(self, records: bytes | memoryview) -> None:
-        log, directory_sync, throttle = self.partition.log, self._services.directory_sync, self._services.throttle
-        if log.new_files.paths and directory_sync is not None and directory_sync.is_pending(log):
+        partition, log, services = self.partition, self.partition.log, self._services
+        if log.new_files.paths and services.directory_sync is not None and services.directory_sync.is_pending(log):
             # The write would sync the new directory on the event loop, and a slow disk would stop the whole node.
-            self.interrupt()
-            directory_sync.when_synced(log, self.fetch_again)
+            self.enter(PAUSED)
+            services.directory_sync.when_synced(log, self.fetch_again)
             return
-        self._services.append(self.partition, records)
-        if throttle is not None and self.partition.is_follower_throttled:
-            throttle.record(len(records))
-        self._host.begin_storing(self)
-        self._next_offset = log.log_end_offset
-        if not self._host.has_window:
-            self.interrupt()
+        services.append(partition, records)
+        if partition.is_follower_throttled and services.throttle is not None:
+            services.throttle.record(len(records))
+        self._next_offset = partition.pending.end_offset
+        if self.state is FETCHING and self._queues.session.has_window:
+            self._queues.storing.add(self)
+        else:
+            self.enter(STORING)
 
     def _stored(self) -> None:
         """Called when a part of the log became durable, was truncated, or could not be written."""
-        if not self.is_storing:
+        queues, is_stored, end_offset = self._queues, self.partition.is_stored, self.partition.pending.end_offset
+        if self not in queues.storing:
             return
-        partition = self.partition
-        if partition.is_stored:
+        if is_stored:
             if self._first_response is not None:
                 self._services.loop.call_soon(self._append_first)  # do not append within the journal's callback
                 return
-            self._host.end_storing(self)
-        end_offset = partition.log.log_end_offset
-        if end_offset < self._next_offset or (end_offset == self._fetch_offset and partition.is_stored):
+            queues.storing.remove(self)
+        if end_offset < self._next_offset or (end_offset == self._fetch_offset and is_stored):
             self._back_off("the disk refused the fetched records")
         else:
             self._failures, self._problem = 0, ""
-            self._acknowledge()
-        if self._host.storing:
-            self._host.send_soon()  # the same commit may cover other partitions
+            if self.state is FETCHING:
+                queues.to_acknowledge[self] = None
+            elif is_stored:
+                self.enter(QUEUED)
+        if queues.storing:
+            queues.send_soon()  # the same commit may cover other partitions
         else:
-            self._host.send_next()
+            queues.send_next()
 
     def _append_first(self) -> None:
-        """Append `_first_response`, now that the log has been emptied and restarted at its first batch.
-
-        The response was kept because it cannot be fetched again: that batch begins before the leader's log start
-        offset."""
-        data, self._first_response = self._first_response, None
-        if data is None or not self.is_storing:
+        """Append `_first_response`. It cannot be fetched again, because it begins before the leader's log does."""
+        if (data := self._first_response) is None:
             return
-        self._host.end_storing(self)
-        self._host.unqueue_fetch(self)
+        self.enter(PAUSED)
         self._fetch_offset = self._next_offset = self.partition.log.log_end_offset
-        if self.is_current and self.append_or_truncate(data, truncated=[]):
+        if self.partition.following is self.role and self.append_or_truncate(data, truncated=[]):
             self._services.write_out()
             self.apply_leader_offsets(data)
-        self._host.send_next()
+        self._queues.send_next()
 
     def _refused(self, data: PartitionData) -> None:
         code = ErrorCode(data.error_code)
@@ -412,46 +400,42 @@ class Followed:
                 # The leader has lost its records instead of deleting them, so this follower may have to keep its own.
                 require_accepted(self.partition, data.log_start_offset, data.high_watermark)
             restart_at(self.partition, data.log_start_offset)
-            self._host.begin_storing(self)
-            return
-        if code is ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE and (find := self._services.earlier_records) is not None:
-            self._restarting = self._host.start_task(self._restart(data.log_start_offset, find))
-            return
-        self._back_off(f"leader {self.role.leader_id} returned {code.name}")
+            self.enter(TRUNCATING)
+        elif code is ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE and (find := self._services.earlier_records) is not None:
+            self._restart_later(data.log_start_offset, find)
+        else:
+            self._back_off(f"leader {self.role.leader_id} returned {code.name}")
+
+    def _restart_later(self, leader_start: int, find: FindEarlierRecords) -> None:
+        self.enter(RESTARTING)
+        task = self._wait = self._services.loop.create_task(self._restart(leader_start, find))
+        self._queues.tasks[task] = None
+        task.add_done_callback(self._queues.tasks.pop)
 
     async def _restart(self, leader_start: int, find: FindEarlierRecords) -> None:
-        """Restart the log where the leader's disk begins, without catching up on earlier records (KIP-405).
-
-        The leader has the records before `leader_start` only in object storage."""
+        """Restart the log where the leader's disk begins. Earlier records are only in object storage (KIP-405)."""
         try:
             earlier = await find(self.partition, leader_start)
-            self._restarting = None
-            if self.is_current:
+            if self.state is RESTARTING and self.partition.following is self.role:
                 restart_at(self.partition, leader_start if earlier is None else earlier.end_offset, earlier)
-                self._host.begin_storing(self)
+                self.enter(TRUNCATING)
         except (KafkaError, StorageError) as error:
             self._back_off(str(error))
+        except Exception:
+            self._back_off("an internal error")
+            raise
 
     def _back_off(self, problem: str) -> None:
         """Fetch this partition again after a delay, which grows with each failure."""
-        self.interrupt()
-        self._host.end_storing(self)
+        self.enter(DELAYED)
         self._fetch_offset = self._next_offset = -1
-        self._first_response = None
-        self._host.unqueue_fetch(self)
         self._failures += 1
         self._last_problem = problem
         if problem != self._problem and self._failures >= FAILURES_BEFORE_LOGGING:
             self._problem = problem
-            self._host.log_later(self, problem)
-        delay_s = growing_pause_s(self._failures, BACKOFF_S_MIN, self._host.backoff_s_max)
-        if self._retry is not None:
-            self._retry.cancel()
-        self._retry = self._services.loop.call_later(delay_s, self._pause_ended)
-
-    def _pause_ended(self) -> None:
-        self._retry = None
-        self.fetch_again()
+            self._queues.to_log.setdefault(problem, []).append(str(self.partition))
+        delay_s = growing_pause_s(self._failures, BACKOFF_S_MIN, self._queues.backoff_s_max())
+        self._wait = self._services.loop.call_later(delay_s, self._fetch_when_stored)
 
 
 class Progress:

@@ -18,9 +18,9 @@ from millstream.broker.partition import (
 )
 from millstream.broker.replication.fetch_session_handler import FetchSessionHandler
 from millstream.broker.replication.fetcher import Fetcher, Peer
+from millstream.broker.replication.fetcher_assignment import BulkAppends, FetcherAssignment, FetcherKind
 from millstream.broker.replication.followed import FindEarlierRecords, FollowerServices, OnDamage
 from millstream.broker.replication.isr_proposals import Controller, IsrProposals
-from millstream.broker.replication.lanes import BulkAppends, Lane, Lanes
 from millstream.broker.replication.throttle import ReplicationThrottle
 from millstream.protocol import TopicIdPartition
 from millstream.wal import StorageError
@@ -72,8 +72,8 @@ class Replication:
         self._on_damage = on_damage
         self._node_id = partitions.node_id
         self._bulk_appends = BulkAppends(partitions, loop)
-        self._lanes = Lanes(config, self._bulk_appends, self._is_in_sync)
-        # The fetchers by leader id and lane name. A lane is a group of partitions that share a fetcher, see lanes.py.
+        self._assignment = FetcherAssignment(config, self._bulk_appends, self._is_in_sync)
+        # The fetchers by leader id and name.
         self._fetchers: dict[tuple[int, str], Fetcher] = {}
         self._fetcher_of: dict[TopicIdPartition, Fetcher] = {}
         self._isr_proposals = IsrProposals(
@@ -124,21 +124,21 @@ class Replication:
     # --- fetchers ------------------------------------------------------------------------------------------------
 
     def _role_changed(self, partition: Partition) -> None:
-        key = (partition.topic_id, partition.index)
+        key = partition.key
         role = partition.following
-        fetcher = None if role is None else self._fetcher(role.leader_id, self._lanes.of(partition))
+        fetcher = None if role is None else self._fetcher(role.leader_id, self._assignment.of(partition))
         former = self._fetcher_of.pop(key, None)
         followed = None if former is None or former is fetcher else former.remove(key)
         if fetcher is not None:
             self._fetcher_of[key] = fetcher
             fetcher.add(partition, followed)
 
-    def _check_lane(self, partition: Partition) -> None:
+    def _check_fetcher(self, partition: Partition) -> None:
         """Move a followed partition to another fetcher if it has caught up or fallen behind."""
         role = partition.following
         if role is not None and not self._is_stopped:
-            fetcher = self._fetchers.get((role.leader_id, self._lanes.of(partition).name))
-            if fetcher is not self._fetcher_of.get((partition.topic_id, partition.index)):
+            fetcher = self._fetchers.get((role.leader_id, self._assignment.of(partition).name))
+            if fetcher is not self._fetcher_of.get(partition.key):
                 self._role_changed(partition)
 
     def _fetch_again(self, key: TopicIdPartition) -> None:
@@ -149,25 +149,25 @@ class Replication:
         topic = self._publisher.image.topics_by_id.get(partition.topic_id)
         return topic is not None and self._node_id in topic.partitions[partition.index].isr
 
-    def _fetcher(self, leader_id: int, lane: Lane) -> Fetcher:
-        fetcher = self._fetchers.get((leader_id, lane.name))
+    def _fetcher(self, leader_id: int, kind: FetcherKind) -> Fetcher:
+        fetcher = self._fetchers.get((leader_id, kind.name))
         if fetcher is None:
             services = FollowerServices(
                 self._loop,
                 write_out=self._partitions.write_some,
-                append=lane.append,
+                append=kind.append,
                 throttle=self._throttle,
                 earlier_records=self._earlier_records,
                 directory_sync=self._partitions.directory_sync,
                 on_damage=self._on_damage,
-                on_lag_changed=self._check_lane,
+                on_lag_changed=self._check_fetcher,
             )
-            fetcher = self._fetchers[leader_id, lane.name] = Fetcher(
+            fetcher = self._fetchers[leader_id, kind.name] = Fetcher(
                 leader_id,
-                self._connect(leader_id, f"broker-{self._node_id}-fetcher-{lane.name}"),
+                self._connect(leader_id, f"broker-{self._node_id}-fetcher-{kind.name}"),
                 services,
                 new_session=self._new_session,
-                limits=lane.limits,
+                limits=kind.limits,
                 on_forgotten=self._fetch_again,
             )
         return fetcher
@@ -190,12 +190,12 @@ class Replication:
                         fetcher.leader_fenced()
         for change in delta.partition_changes:
             partition = self._partitions.find_by_id(change.topic.topic_id, change.partition.partition)
-            # With another leader epoch, the partition gets a new role, and its lane with that.
+            # With another leader epoch, the partition gets a new role, and its fetcher with that.
             if partition is None or partition.leader_epoch != change.partition.leader_epoch:
                 continue
             if partition.following is not None and self._node_id not in change.partition.isr:
                 partition.following.has_all = False  # the last response may be old
-            self._check_lane(partition)
+            self._check_fetcher(partition)
             yield
 
     def _stop_fetching_from(self, node_id: int) -> None:

@@ -21,7 +21,7 @@ from millstream.broker.metadata.records import FeatureLevelRecord
 from millstream.broker.partition import BulkRecords, Partition
 from millstream.broker.platform.volume_budget import Work
 from millstream.broker.replication import FetchBounds, Fetcher, FetcherLimits, FetchSessionHandler, FollowerServices
-from millstream.broker.replication.lanes import BulkAppends, Lanes
+from millstream.broker.replication.fetcher_assignment import BulkAppends, FetcherAssignment
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
 from millstream.protocol.records import Record, build_batch
@@ -112,8 +112,8 @@ def test_replica_syncs_its_records_apart_from_commits_only_while_it_catches_up(i
         async def append() -> None:
             bulk_appends = BulkAppends(node.partitions, asyncio.get_running_loop())
             replica.follow(LEADER, replica.leader_epoch + 1)
-            lanes = Lanes(lambda: node.metadata.config, bulk_appends, lambda _: is_in_sync)
-            lanes.of(replica).append(replica, RECORDS)
+            assignment = FetcherAssignment(lambda: node.metadata.config, bulk_appends, lambda _: is_in_sync)
+            assignment.of(replica).append(replica, RECORDS)
             await until(lambda: replica.log.journalled_end_offset == 1)
 
         node.metadata.run(append())

@@ -1,4 +1,4 @@
-"""Lanes: the groups into which a follower divides the partitions of one leader. Each has its own fetcher."""
+"""Divides the partitions that follow one leader among its fetchers."""
 
 from __future__ import annotations
 
@@ -22,23 +22,19 @@ BULK_RESPONSE_BYTES_MAX = 4 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
-class Lane:
-    """A group of one leader's partitions that share a fetcher, with that fetcher's limits and append function.
-
-    `name` is the end of the fetcher's client id."""
+class FetcherKind:
+    """The limits and the append function of a fetcher. `name` is the end of its client id."""
 
     name: str
     limits: Callable[[], FetcherLimits]
     append: Append
 
 
-class Lanes:
-    """Assigns each followed partition to a lane: the group of one leader's partitions that share a fetcher.
+class FetcherAssignment:
+    """Mirrored partitions have a fetcher of their own. The others are spread over `num.replica.fetchers` fetchers.
 
-    Mirrored partitions have a lane of their own. The others are spread over `num.replica.fetchers` lanes. Those that
-    catch up have as many lanes again, so that their large responses do not delay records for which producers wait.
-
-    Only the lanes for which producers wait have a window. The others fetch again when their records are durable."""
+    Those that catch up have as many again, so that their large responses do not delay records for which producers wait.
+    Only the fetchers for which producers wait have a window. The others fetch again when their records are durable."""
 
     def __init__(
         self, config: Callable[[], BrokerConfig], bulk_appends: BulkAppends, is_in_sync: Callable[[Partition], bool]
@@ -46,17 +42,17 @@ class Lanes:
         self._is_in_sync = is_in_sync
         self._config = config
         self._known_limits: dict[bool, tuple[BrokerConfig, FetcherLimits]] = {}
-        self._bulk = Lane("copies", self._bulk_limits, partial(bulk_appends.append, Work.MIRROR))
+        self._bulk = FetcherKind("copies", self._bulk_limits, partial(bulk_appends.append, Work.MIRROR))
         self._append_catching_up = partial(bulk_appends.append, Work.CATCH_UP)
 
-    def of(self, partition: Partition) -> Lane:
+    def of(self, partition: Partition) -> FetcherKind:
         if partition.mirror:
             return self._bulk
         number = crc32(partition.topic_id + partition.index.to_bytes(4)) % self._config().num_replica_fetchers
         has_all = partition.following is not None and partition.following.has_all
         if has_all or self._is_in_sync(partition):
-            return Lane(str(number), partial(self._limits, wants_window=True), Partition.append_as_follower)
-        return Lane(f"{number}-catch-up", self._limits, self._append_catching_up)
+            return FetcherKind(str(number), partial(self._limits, wants_window=True), Partition.append_as_follower)
+        return FetcherKind(f"{number}-catch-up", self._limits, self._append_catching_up)
 
     def _limits(self, *, wants_window: bool = False) -> FetcherLimits:
         config = self._config()
