@@ -32,18 +32,24 @@ class LostSegments:
         topic_id, index = self._partition.topic_id, self._partition.index
         local_start = self._partition.log.log_start_offset
         unknown = Inventory.of(await list_partition(self._store, topic_id, index), remote_log).unknown_segments
-        found = [each for each in unknown if each.base_offset < local_start]
-        if len({(each.base_offset, each.owner) for each in found}) > len({each.base_offset for each in found}):
-            logger.error("%s takes no remote records back: several clusters uploaded the same offsets", self._partition)
-            return []
-        for each in found:
-            if each.segment_id not in self._described:
+        for each in unknown:
+            if each.base_offset < local_start and each.segment_id not in self._described:
                 try:
                     objects = SegmentObjects.of(topic_id, index, replace(each, copied_ms=now_ms))
                     self._described[each.segment_id] = await describe_objects(self._store, objects)
                 except (ObjectMissing, CorruptionError) as error:
                     logger.error("%s cannot take a remote segment back: %s", self._partition, error)
+        if is_ambiguous(self._described.values(), remote_log):
+            logger.error("%s takes no remote records back: several clusters uploaded the same offsets", self._partition)
+            return []
         return chain_of(self._described.values(), remote_log, local_start)
+
+
+def is_ambiguous(found: Iterable[RemoteSegment], remote_log: RemoteLog) -> bool:
+    """Whether segments of different clusters would continue the partition at the same offset."""
+    first = remote_log.next_offset
+    starts = {(max(each.base_offset, first), each.owner) for each in found if each.end_offset > first}
+    return len(starts) > len({offset for offset, _ in starts})
 
 
 def chain_of(found: Iterable[RemoteSegment], remote_log: RemoteLog, local_start: int) -> list[RemoteSegment]:
