@@ -74,12 +74,11 @@ def test_tiered_storage_guide_shows_the_real_output(tmp_path):
         assert page.run_through("consume") == "1\n"
 
 
-@pytest.mark.parametrize(("name", "last"), [("../guides/moving-from-kafka.md", "--to "), ("mirrors.md", "--once")])
-def test_page_on_mirrors_shows_the_real_output(tmp_path, name, last):
+def test_guide_on_moving_from_kafka_shows_the_real_output(tmp_path):
     with millstream.Cluster() as source, millstream.Cluster() as cluster:
         for topic in ("orders", "payments"):
             source.produce(topic, ["coffee", "tea"])
-        with Page(name, tmp_path, cluster.bootstrap, {"kafka:9092": source.bootstrap}) as page:
+        with guide("moving-from-kafka.md", tmp_path, cluster, {"kafka:9092": source.bootstrap}) as page:
             page.run_through("create main")
             page.repeat("status")
-            page.run_through(last)
+            page.run_through("--to ")

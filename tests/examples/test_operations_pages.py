@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import TopicPartition
-from support.manual import PAGES, Page, matches, settings_of
+from support.manual import PAGES, Page, addresses, matches, settings_of
 from support.processes import confluent
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
@@ -29,11 +29,6 @@ ORDERS = [b"first order", b"second order", b"third order"]
 needs_openssl = pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
 
 
-def addresses(cluster):
-    ports = {9092: cluster.client_ports, 9093: cluster.controller_ports}
-    return {f"kafka-{node}:{shown}": f"127.0.0.1:{port}" for shown in ports for node, port in ports[shown].items()}
-
-
 def configure(cluster, node_id, page, properties):
     """Give a node the settings of a page, with its own data directory and ports on loopback."""
     settings = settings_of(page.localized(properties))
@@ -41,8 +36,8 @@ def configure(cluster, node_id, page, properties):
     cluster.nodes[node_id].settings = settings | {"log.dirs": str(cluster.nodes[node_id].data_directory)}
 
 
-def create_orders(page, bootstrap, options="--partitions 2"):
-    page.shell(f"millstream topics create orders {options}").check_returncode()
+def create_orders(page, bootstrap):
+    page.shell("millstream topics create orders --partitions 2").check_returncode()
     write(bootstrap, ORDERS)
 
 
@@ -64,21 +59,17 @@ def stores(node, value):
     return any(value in segment.read_bytes() for segment in segments(node))
 
 
-def corrupt_second_order(node):
-    wait_until(lambda: stores(node, ORDERS[2]), "the node has all orders")
-    with segments(node)[0].open("r+b") as segment:
-        segment.seek(segment.read().index(ORDERS[1]))
-        segment.write(b"?")
-
-
 def wait_until_healthy(page):
     wait_until(lambda: page.shell("millstream cluster health").returncode == 0, "a healthy cluster")
 
 
-def test_every_page_with_commands_is_followed_here():
-    followed = set(re.findall(r'Page\("(.+?\.md)"', Path(__file__).read_text(encoding="utf-8")))
+def test_every_page_with_commands_is_followed_here_or_rehearsed():
+    tests = "".join(
+        path.read_text(encoding="utf-8") for path in (Path(__file__), Path(__file__).with_name("test_rehearsals.py"))
+    )
+    followed = set(re.findall(r'(?:Page\(|page_of\(site, )"(.+?\.md)"', tests))
     pages = {page.name for page in PAGES.glob("*.md") if "```console" in page.read_text(encoding="utf-8")}
-    assert pages - {"console.md", "mirrors.md"} == followed
+    assert pages - {"console.md"} == followed
 
 
 def test_output_may_differ_only_in_numbers_spacing_and_omissions():
@@ -176,121 +167,6 @@ def test_quotas_are_set_and_deleted(tmp_path):
         page.run_through("quotas delete")
 
         assert "alice" not in page.shell("millstream quotas list").stdout
-
-
-@pytest.mark.exhaustive
-def test_records_survive_reassignments_and_the_exchange_of_a_node(tmp_path):
-    with ClusterProcess(tmp_path) as cluster:
-        with Page("reassignment.md", tmp_path, cluster.bootstrap) as page:
-            create_orders(page, cluster.bootstrap, "--partitions 2 --replication-factor 1")
-            for words in ("--replicas 3", "--to 2,3", "partitions apply"):
-                cluster.wait_until_applied()
-                page.run_through(words)
-            page.repeat("partitions status")
-            page.shell("millstream partitions move orders --replicas 3 --execute").check_returncode()
-
-        for_clients, for_controllers = [f"127.0.0.1:{port}" for port in free_ports(2)]
-        places = addresses(cluster) | {"kafka-4:9092": for_clients, "kafka-4:9093": for_controllers}
-        page = Page("scaling.md", tmp_path, cluster.nodes[1].bootstrap, places)
-        own = settings_of(page.localized(*page.blocks("properties")))
-        own["listeners"] = own["advertised.listeners"]
-        fourth = BrokerProcess(tmp_path / "node-4", cluster.nodes[1].settings | own)
-        del fourth.settings["controller.quorum.voters"]
-        with fourth, page:
-            cluster.wait_until_applied()
-            page.run_through("balance")
-            page.repeat("quorum add")
-            page.repeat("quorum remove")
-            wait_until_healthy(page)
-            page.run_through("drain")
-            cluster.nodes[3].stop()
-            cluster.wait_until_applied()
-            page.repeat("unregister")
-            page.repeat("cluster health")
-
-            assert orders(fourth.bootstrap) == ORDERS
-            assert segments(fourth)
-
-
-@pytest.mark.exhaustive
-def test_backup_restores_a_node_and_a_deleted_topic(tmp_path):
-    node, copy = BrokerProcess(tmp_path / "node"), BrokerProcess(tmp_path / "copy")
-    places = {DATA: node.data_directory, "/backups": tmp_path, "/tmp/monday": copy.data_directory, "9192": copy.port}
-    with node, Page("backup.md", tmp_path, node.bootstrap, places) as page:
-        create_orders(page, node.bootstrap)
-        page.run_through("--check")
-        write(node.bootstrap, [b"after the backup"])
-        node.stop()
-        assert "did not make" not in page.run_through("--as-new-cluster")
-        assert orders(node.start().bootstrap) == ORDERS
-
-        page.shell("millstream topics delete orders").check_returncode()
-        with copy:
-            page.run_through("produce")
-        assert orders(node.bootstrap) == ORDERS
-
-
-@pytest.mark.exhaustive
-def test_runbook_replaces_a_disk_and_repairs_a_corrupt_batch(tmp_path):
-    cluster = ClusterProcess(tmp_path, settings={"min.insync.replicas": "2"})
-    node, [admin_port] = cluster.nodes[3], free_ports(1)
-    node.settings["admin.port"] = str(admin_port)
-    places = {"--safe-to-stop": f"--safe-to-stop --port {admin_port}"}
-    with cluster, Page("disk-failure.md", tmp_path, cluster.nodes[1].bootstrap, places) as page:
-        page.shell("millstream topics create clicks; seq 1000 | millstream produce logs").check_returncode()
-        create_orders(page, cluster.bootstrap)
-        page.run_through("--safe-to-stop")
-        node.stop()
-        shutil.rmtree(node.data_directory)
-        node.start()
-        cluster.wait_until_applied()
-        page.repeat("cluster health")
-
-        corrupt_second_order(node)
-        page.run_through("partitions check")
-
-        assert stores(node, ORDERS[1])
-
-
-@pytest.mark.exhaustive
-def test_each_step_of_disaster_recovery_keeps_the_remaining_records(tmp_path):
-    cluster = ClusterProcess(tmp_path, settings={"log.segment.bytes": "1048576"})
-    node, large = cluster.nodes[1], [bytes(900_000), b"x" * 900_000]
-    places = {DATA: node.data_directory, "/backups": tmp_path}
-    with cluster, Page("disaster-recovery.md", tmp_path, node.bootstrap, places) as page:
-        create_orders(page, node.bootstrap, "--replica-assignment 1")
-        wait_until_healthy(page)
-        node.stop()
-        shutil.rmtree(node.data_directory)
-        node.start()
-        page.repeat("--unclean")
-        write(node.bootstrap, ORDERS + large)
-        assert orders(node.bootstrap) == ORDERS + large
-
-        node.restart()
-        wait_until_healthy(page)
-        corrupt_second_order(node)
-        page.run_through("--give-up")
-        assert orders(node.bootstrap) == [ORDERS[0], ORDERS[2], *large]
-
-        node.stop()
-        segments(node)[0].unlink()
-        page.run_through("sed")
-        node.start()
-        wait_until_healthy(page)
-        assert orders(node.bootstrap) == large[1:]
-
-        for each in cluster.nodes.values():
-            each.kill()
-        assert "did not make" not in page.run_through("--as-new-cluster")
-        node.settings["controller.quorum.voters"] = f"1@127.0.0.1:{cluster.controller_ports[1]}"
-        assert orders(node.start().bootstrap) == large[1:]
-
-        node.stop()
-        shutil.rmtree(node.data_directory / "metadata")
-        page.run_through("--check")
-        page.run_through("recover")
-        assert orders(node.start().bootstrap) == large[1:]
 
 
 @pytest.mark.exhaustive

@@ -81,6 +81,11 @@ class Page:
         assert error_type or not self._steps, f"not run: {self._steps}"
 
 
+def addresses(cluster):
+    ports = {9092: cluster.client_ports, 9093: cluster.controller_ports}
+    return {f"kafka-{node}:{shown}": f"127.0.0.1:{port}" for shown in ports for node, port in ports[shown].items()}
+
+
 def matches(shown: str, output: str) -> bool:
     pattern = ".*".join(re.escape(_comparable(part)) for part in shown.split("…"))
     return re.fullmatch(pattern, _comparable(output)) is not None
@@ -91,4 +96,6 @@ def settings_of(properties: str) -> dict[str, str]:
 
 
 def _comparable(text: str) -> str:
-    return re.sub(r"(?<=luster )[\w-]{22}|\d+([.,]\d+)*( (B|[KMG]B|partitions?)\b)?", "0", " ".join(text.split()))
+    return re.sub(
+        r"(?<=luster )[\w-]{22}|\d+([.,]\d+)*( (B|[KMG]B|(partition|topic|record)s?)\b)?", "0", " ".join(text.split())
+    )
