@@ -64,7 +64,7 @@ def test_registry_guide_shows_the_real_output(tmp_path):
 def test_tiered_storage_guide_shows_the_real_output(tmp_path):
     text = (PAGES / "../guides/tiered-storage.md").read_text(encoding="utf-8").replace("/tmp/tiered", str(tmp_path))
     with (
-        millstream.Cluster(settings=dict(re.findall(r"--set (\S+?)=(\S+)", text))) as cluster,
+        millstream.Cluster(settings=dict(re.findall(r"--set (\S+?)=(\S+)", text.split("```")[1]))) as cluster,
         guide("tiered-storage.md", tmp_path, cluster) as page,
     ):
         page.run_through("produce")

@@ -15,7 +15,9 @@ from support.tiering.copied_log import copy_segments
 from support.tiering.memory_store import MemoryStore
 
 from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
+from millstream.broker.extensions.tiering.failures import Failures
 from millstream.broker.extensions.tiering.maintenance import RemoteLogMaintenance
+from millstream.broker.extensions.tiering.ownership import Ownership
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership
 from millstream.broker.extensions.tiering.remote_reader import RemoteReader
 from millstream.broker.extensions.tiering.uploader import Uploader
@@ -105,7 +107,12 @@ def test_upload_is_chosen_with_the_timestamp_of_its_segment(node, lag_ms) -> Non
         Leadership(node.partition, node.partition.leader_epoch),
         store=node.store,
         requests=None,
-        uploader=Uploader(node.store, None, config=lambda: node.metadata.config, clock=clock, rng=Random(1)),
+        uploader=Uploader(
+            node.store, None, config=lambda: node.metadata.config, clock=clock, rng=Random(1), owner=lambda: 1
+        ),
+        ownership=Ownership(node.store, None, publisher=node.metadata.publisher, config=lambda: node.metadata.config),
+        read_failures=Failures(1),
+        is_recovered=False,
         remote_log=lambda: EMPTY_REMOTE_LOG,
         clock=clock,
         check_interval_ms=1,
