@@ -46,7 +46,10 @@ SOURCES = (*(f"broker/{each}/*.py" for each in (*PACKAGES, "log/producers")), "b
 TESTS = (
     *(f"tests/broker/{each}" for each in (*PACKAGES, "handlers/produce")),
     "tests/broker/fetching/test_replica_*.py",
-    *(f"tests/broker/log/test_{each}.py" for each in ("*producer*", "transaction_*", "read_committed", "append_plain")),
+    *(
+        f"tests/broker/log/test_{each}*.py"
+        for each in ("*producer", "transaction", "read_committed", "append_plain", "earlier_records")
+    ),
 )
 # A test hangs if it takes this much longer than without the mistake: in CPU time, or in real time.
 EXTRA_CPU_S = 3.0

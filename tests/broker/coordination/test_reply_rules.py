@@ -5,8 +5,10 @@ from __future__ import annotations
 import errno
 
 import pytest
+from support.log.batches import batch
 
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages import transactions
 
 
 @pytest.fixture
@@ -84,3 +86,65 @@ def test_offset_that_the_disk_refused_is_neither_acknowledged_nor_remembered(off
 
     offsets.node.run(0.6)
     assert orders.fetch_offset().response.committed_offset == 10
+
+
+def test_coordinator_does_not_load_a_log_with_a_damaged_record(offsets, orders):
+    offsets.change(replicas=[1], isr=[1])
+    orders.commit_offset(10)
+    orders.commit_offset(20)
+    disk, path = offsets.node.disk, offsets.segment_path()
+    disk.damage(path, disk.size(path) - 3, b"xy")
+
+    offsets.change(leader=1)
+
+    assert orders.fetch_offset().error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert "cannot load the coordinator" in offsets.node.world.faults.pop()
+
+
+def test_transaction_has_no_effect_on_a_partition_before_its_state_is_committed(scripted_node):
+    node = scripted_node()
+    states, orders = node.create("__transaction_state", isr=[1, 2]), node.create("orders", replicas=[1])
+    follower = states.follower(2)
+    begun = node.send(transactions.InitProducerIdRequest(transactional_id="id", transaction_timeout_ms=60_000), 2)
+    follower.acknowledge(len(states.stored()))
+    producer = {"producer_id": begun.response.producer_id, "producer_epoch": begun.response.producer_epoch}
+    topics = [transactions.AddPartitionsToTxnTopic(name="orders", partitions=[0])]
+    fields = {"transactional_id": "id", "topics": topics, **producer}
+    node.send(transactions.AddPartitionsToTxnRequest(**{f"v3_and_below_{key}": fields[key] for key in fields}), 3)
+
+    produced = orders.produce(batch(b"a", transactional=True, base_sequence=0, **producer), transactional_id="id")
+
+    assert orders.stored() == []
+    follower.acknowledge(len(states.stored()))
+    assert produced.error is ErrorCode.NONE
+
+    ended = node.send(transactions.EndTxnRequest(transactional_id="id", committed=True, **producer), 3)
+
+    assert ended.is_waiting and orders.consume(read_committed=True) == []
+    follower.acknowledge(len(states.stored()))
+    assert ended.error is ErrorCode.NONE and orders.consume(read_committed=True) == [b"a"]
+
+    states.change(leader=2)
+    late = node.send(transactions.EndTxnRequest(transactional_id="id", committed=True, **producer), 3)
+    assert late.error is ErrorCode.NOT_COORDINATOR
+
+
+def test_client_cannot_write_into_the_log_of_a_coordinator(scripted_node):
+    offsets = scripted_node().create("__consumer_offsets", replicas=[1])
+    offsets.node.create("orders").commit_offset(10)
+    stored = offsets.stored()
+
+    assert offsets.produce(batch(b"a")).error is ErrorCode.INVALID_TOPIC_EXCEPTION
+    assert offsets.stored() == stored
+
+
+def test_each_uncommitted_offset_times_out_with_an_error(offsets, orders):
+    first = orders.commit_offset(10)
+    offsets.node.run(1)
+    second = orders.commit_offset(20)
+
+    offsets.node.run(4.7)
+
+    assert first.error is ErrorCode.COORDINATOR_NOT_AVAILABLE and second.is_waiting
+    offsets.node.run(1)
+    assert second.error is ErrorCode.COORDINATOR_NOT_AVAILABLE

@@ -6,6 +6,7 @@ import errno
 
 import pytest
 from support.log.batches import batch
+from support.scripted.peers import copied
 
 from millstream.protocol.errors import ErrorCode
 
@@ -84,6 +85,7 @@ def test_nothing_is_acknowledged_or_appended_after_a_failed_fsync(scripted_node,
     assert failed.error is later.error is ErrorCode.KAFKA_STORAGE_ERROR
     assert not orders.fetch().response.records
     assert b"b" not in orders.stored()
+    assert orders.delete_records(-1).error is ErrorCode.KAFKA_STORAGE_ERROR
 
 
 def test_acknowledged_records_and_deletions_are_restored_from_the_journal(scripted_node):
@@ -134,3 +136,40 @@ def test_only_the_record_that_reaches_flush_messages_waits_for_an_fsync(scripted
         assert orders.produce(batch(b"a", b"b")).error is ErrorCode.NONE
         assert orders.produce(batch(b"c")).is_waiting
         node.release_syncs()
+
+
+def test_record_is_not_acknowledged_while_the_journal_has_no_space_for_it(scripted_node):
+    orders = single_replica(scripted_node())
+    fault = orders.node.disk.fail("write", errno.ENOSPC, path_part="journal", times=-1)
+
+    produced = orders.produce(batch(b"a"), acks=1)
+    orders.node.run(1)
+
+    assert produced.error is ErrorCode.KAFKA_STORAGE_ERROR and orders.consume() == []
+    fault.times = 0
+    orders.node.run(2)
+    assert orders.produce(batch(b"b")).error is ErrorCode.NONE
+
+
+def test_follower_with_a_flush_interval_syncs_the_records_that_follow_a_truncation(scripted_node):
+    orders = scripted_node({"flush": "interval", "log.flush.interval.ms": "9000"}).create("orders", leader=2)
+    orders.leader.respond(copied(0, b"a") + copied(1, b"b"))
+    orders.leader.respond(diverges_at=(0, 1), high_watermark=2)
+    orders.leader.respond(copied(1, b"x"))
+    assert orders.leader.acknowledged == 2
+
+    orders.node.kill()
+    orders.node.start()
+
+    assert orders.stored() == [b"a", b"x"]
+
+
+@pytest.mark.parametrize("synced", ["data", "data/orders-0"])
+def test_first_record_is_acknowledged_only_when_its_directory_is_durable(scripted_node, synced):
+    node = scripted_node()
+    node.disk.trace.clear()
+
+    assert single_replica(node).produce(batch(b"a")).error is ErrorCode.NONE
+
+    trace = node.disk.trace
+    assert ("sync_directory", synced) in trace[trace.index(("make_directory", "data/orders-0")) :]

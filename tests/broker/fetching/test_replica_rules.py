@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from simulation.tiered_topics import CONFIGS, TIERED_SETTINGS
 from support.log.batches import batch
 
 from millstream.protocol.errors import ErrorCode
@@ -138,3 +139,15 @@ def test_former_leader_sends_no_records(orders):
     assert follower.error is ErrorCode.FENCED_LEADER_EPOCH
     follower.fetch(0)
     assert (follower.error, follower.received) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [b"a", b"b"])
+
+
+def test_follower_learns_that_earlier_records_are_in_the_object_store_and_not_deleted(scripted_node):
+    node = scripted_node(TIERED_SETTINGS)
+    configs = CONFIGS | {"internal.segment.bytes": 100, "local.retention.bytes": 1}
+    orders = node.create("orders", isr=[1], min_isr=1, configs=configs)
+    orders.produce(batch(b"a"))
+    orders.produce(batch(b"b"))
+
+    node.world.poll_until(lambda: not node.disk.exists(orders.segment_path()), within_s=90, what="local retention")
+
+    assert orders.follower(2).error is ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE

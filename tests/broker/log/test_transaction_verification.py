@@ -163,3 +163,10 @@ def test_repeated_marker_does_not_end_the_next_transaction() -> None:
         states.check_marker_with_own_epoch(PRODUCER_ID, 1)
     assert error.value.code is ErrorCode.INVALID_PRODUCER_EPOCH
     states.check_marker_with_own_epoch(PRODUCER_ID, 2)
+
+
+def test_first_batch_of_a_transaction_is_appended_first_although_it_arrived_second():
+    on_disk = LogOnDisk()
+    begin(on_disk, sequence=6)
+    verify(on_disk, sequence=5)
+    assert [append(on_disk, sequence=each) for each in (6, 5, 6)] == ["NOT_ENOUGH_REPLICAS", "NONE", "NONE"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 
 import pytest
-from support.log.batches import batch
+from support.log.batches import batch, keyed_batch
 from support.scripted.peers import copied
 
 from millstream.protocol.errors import ErrorCode
@@ -192,3 +192,65 @@ def test_only_committed_records_can_be_deleted_and_the_deletion_waits_for_all_li
     assert orders.fetch(0).error is ErrorCode.OFFSET_OUT_OF_RANGE
     third.acknowledge(1, log_start_offset=1)
     assert (deleted.response.low_watermark, orders.stored()) == (1, [b"b"])
+
+
+def test_record_of_a_deleted_topic_is_not_acknowledged_and_does_not_reach_its_namesake(orders):
+    produced = orders.produce(batch(b"a"))
+
+    orders.delete_topic()
+    namesake = orders.node.create("orders", replicas=[1])
+    namesake.produce(batch(b"b"))
+
+    assert (produced.error, namesake.consume()) == (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, [b"b"])
+
+
+def test_clients_cannot_change_a_mirrored_partition(orders):
+    orders.produce(batch(b"a"))
+    orders.follower(2, 1)
+
+    orders.mirror()
+
+    assert orders.produce(batch(b"b")).error is orders.delete_records(1).error is ErrorCode.POLICY_VIOLATION
+    assert orders.stored() == [b"a"]
+
+
+def test_acks_all_fails_when_a_sole_replica_becomes_too_few_during_the_fsync(scripted_node):
+    orders = scripted_node().create("orders", isr=[1], min_isr=1)
+    orders.node.hold_syncs()
+    produced = orders.produce(batch(b"a"))
+
+    orders.configure("min.insync.replicas", 2)
+    orders.node.release_syncs()
+
+    assert produced.error is ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND and orders.consume() == []
+
+
+def test_restarted_leader_shows_exactly_the_committed_records(scripted_node):
+    node = scripted_node({"replica.high.watermark.checkpoint.interval.ms": "100"})
+    orders = node.create("orders", isr=[1, 2])
+    orders.produce(batch(b"a"))
+    orders.produce(batch(b"b"))
+    orders.follower(2, 1)
+    orders.change(isr=[1], eligible_replicas=[])
+    node.run(0.2)
+
+    node.kill()
+    node.start()
+    orders.change(leader=1, isr=[1, 2])
+
+    assert (orders.stored(), orders.consume()) == ([b"a", b"b"], [b"a"])
+
+
+@pytest.mark.parametrize(("isr", "kept"), [([1, 2], [None]), ([1, 2, 3], [])])
+def test_tombstone_stays_while_a_replica_may_still_have_its_record(scripted_node, isr, kept):
+    configs = {"cleanup.policy": "compact", "delete.retention.ms": 0, "internal.segment.bytes": 100}
+    settings = {"log.cleaner.backoff.ms": "200", "log.flush.offset.checkpoint.interval.ms": "200"}
+    orders = scripted_node(settings).create("orders", isr=isr, configs=configs)
+
+    for end_offset, pair in enumerate([(b"key", None), (b"a", b"a"), (b"b", b"b"), (b"c", b"c")], 1):
+        orders.produce(keyed_batch([pair]))
+        for node_id in isr[1:]:
+            orders.follower(node_id, end_offset)
+        orders.node.run(0.4)
+
+    assert orders.stored() == [*kept, b"a", b"b", b"c"]

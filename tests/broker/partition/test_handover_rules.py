@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import errno
+
 import pytest
 from support.log.batches import batch
 
+from millstream.protocol import ApiKey
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages import REQUESTS
 
 
 def handing_over(node, **options):
@@ -77,3 +81,45 @@ def test_follower_that_does_not_copy_the_acknowledged_records_is_no_successor(sc
     orders.node.run(16)
 
     assert {2, 3}.intersection(orders.assigned.isr) == {3}
+
+
+@pytest.mark.parametrize(("error", "gives_up"), [(errno.EIO, True), (errno.EMFILE, False), (errno.ENOMEM, False)])
+def test_leader_gives_up_uncommitted_records_only_when_its_disk_keeps_failing_to_read_them(
+    scripted_node, error, gives_up
+):
+    orders = scripted_node().create("orders", isr=[1, 2])
+    orders.produce(batch(b"a"), acks=1)
+    orders.node.disk.fail("read", error, path_part="orders-0", times=-1)
+    follower = orders.follower(2, partition_max_bytes=1)
+    follower.fetch(0, partition_max_bytes=1)
+    assert orders.produce(batch(b"b"), acks=1).error is ErrorCode.NONE
+
+    orders.node.run(1)
+    follower.fetch(0, partition_max_bytes=1)
+
+    assert follower.received == []
+    assert (orders.produce(batch(b"c"), acks=1).error is not ErrorCode.NONE) == gives_up
+
+
+def test_one_failed_read_does_not_end_the_wait_for_the_successor(scripted_node):
+    orders = handing_over(scripted_node())
+    orders.node.disk.fail("read", errno.EIO, path_part="orders-0")
+
+    assert orders.follower(2, partition_max_bytes=1).error is ErrorCode.KAFKA_STORAGE_ERROR
+    orders.node.run(0.5)
+
+    assert not orders.node.image.brokers[1].in_controlled_shutdown
+
+
+def test_preferred_election_waits_until_the_successor_has_all_acknowledged_records(scripted_node):
+    orders = scripted_node().create("orders", replicas=[2, 1])
+    orders.produce(batch(b"a"), acks=1)
+
+    election = orders.node.send(REQUESTS[ApiKey.ELECT_LEADERS](topic_partitions=None, timeout_ms=30_000), 2)
+    orders.node.run(2)
+
+    assert election.is_waiting and orders.assigned.leader == 1
+    assert orders.produce(batch(b"b"), acks=1).is_waiting
+    orders.follower(2, 1)
+    orders.node.run(1)
+    assert not election.is_waiting

@@ -88,3 +88,9 @@ def test_follower_warns_only_when_it_deletes_more_than_its_leader_has_deleted(le
     restart_at(follower(high_watermark=0), leader_start)
     [line] = [each for each in caplog.records if each.name == restart_at.__module__]
     assert (line.levelname, "deleting all records" in line.message) == (level, level == "WARNING")
+
+
+def test_follower_does_not_replace_a_leader_that_has_all_its_records():
+    partition = follower(high_watermark=8, may_lose_records=True)
+    require_accepted(partition, 10, leader_high_watermark=8)
+    assert reports_of(partition) == 0

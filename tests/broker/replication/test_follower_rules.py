@@ -5,10 +5,12 @@ from __future__ import annotations
 import errno
 
 import pytest
+from simulation.tiered_topics import TIERED_SETTINGS
 from support.log.batches import batch
 from support.scripted.peers import copied
 
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.internal import CheckLogRequest
 
 
 @pytest.fixture
@@ -84,6 +86,18 @@ def test_follower_acknowledges_nothing_when_its_fsync_fails(orders):
     assert leader.acknowledged == 2
 
 
+def test_follower_that_has_met_an_error_acknowledges_again_only_with_a_fetch_offset(orders):
+    orders.node.hold_syncs()
+    orders.leader.respond(copied(2, b"c"))
+    orders.leader.acknowledged = None
+
+    orders.leader.respond(diverges_at=(0, 1))
+
+    assert orders.leader.acknowledged is None
+    orders.node.release_syncs()
+    assert (orders.stored(), orders.leader.fetched.fetch_offset) == ([b"a", b"b", b"c"], 3)
+
+
 # --- appends ---
 
 
@@ -123,7 +137,7 @@ def test_follower_leaves_no_gap_when_its_disk_refuses_the_first_of_two_responses
     first, second = orders.leader.prepare(copied(2, b"c"), high_watermark=3), orders.leader.prepare(copied(3, b"d"))
     orders.node.disk.fail("write", errno.ENOSPC, path_part=".log")
 
-    first()
+    first(waits=False)
     second()
 
     assert (orders.stored(), orders.leader.acknowledged) == ([b"a", b"b"], 2)
@@ -139,6 +153,28 @@ def test_follower_refuses_a_batch_that_does_not_continue_its_log(orders, records
     orders.leader.respond(records, high_watermark=3)
 
     assert (orders.stored(), orders.consume(), orders.leader.fetched.fetch_offset) == ([b"a", b"b"], [b"a"], 2)
+
+
+@pytest.mark.parametrize("isr", [[1, 2], [2]])
+def test_follower_stores_the_batches_before_a_damaged_one_and_reports_it(scripted_node, isr):
+    orders, reports = scripted_node().create("orders", leader=2, isr=isr), []
+    orders.leader.handlers[CheckLogRequest] = reports.append
+
+    orders.leader.respond(copied(0, b"a") + copied(1, b"b")[:-2] + b"x\0" + copied(2, b"c"), high_watermark=3)
+
+    assert (orders.stored(), orders.leader.acknowledged) == ([b"a"], 1)
+    assert [each.offset for each in reports] == [1]
+
+
+def test_replica_that_catches_up_fetches_again_what_its_disk_has_refused(scripted_node):
+    orders = scripted_node().create("orders", leader=2, isr=[2])
+    orders.node.disk.fail("write", errno.ENOSPC, path_part=".log")
+
+    orders.leader.respond(copied(0, b"a"), high_watermark=9)
+
+    assert (orders.leader.acknowledged, orders.fetch().response.high_watermark) == (0, 0)
+    orders.leader.respond(copied(0, b"a"), high_watermark=9)
+    assert (orders.stored(), orders.leader.acknowledged) == ([b"a"], 1)
 
 
 # --- the leader's offsets ---
@@ -278,3 +314,91 @@ def test_new_replica_does_not_mix_the_compacted_logs_of_two_leaders(scripted_nod
     orders.change(leader=3, isr=[3])
 
     assert (orders.stored(), orders.leader.acknowledged) == (kept, len(kept))
+
+
+def test_truncation_across_segments_is_complete_before_the_next_fetch(scripted_node):
+    configs = {"internal.segment.bytes": 2 * len(copied(0, b"a"))}
+    orders = scripted_node().create("orders", leader=2, configs=configs)
+    for offset in range(3):
+        orders.leader.respond(copied(offset, b"a"))
+
+    orders.leader.respond(diverges_at=(0, 1))
+
+    assert (orders.stored(), orders.leader.acknowledged) == ([b"a"], 1)
+
+
+def test_follower_whose_truncation_has_failed_acknowledges_nothing_and_leaves_the_isr(orders):
+    leader = orders.leader
+    leader.acknowledged = None
+    orders.node.disk.fail("truncate", errno.EIO, path_part=".log")
+
+    leader.respond(diverges_at=(0, 1))
+    orders.node.run(0.5)
+
+    assert (leader.acknowledged, orders.assigned.isr) == (None, (2, 3))
+
+
+@pytest.mark.parametrize(("is_unclean", "high_watermark", "kept"), [(False, 0, [b"a"]), (False, 1, []), (True, 0, [])])
+def test_without_fsyncs_a_follower_keeps_records_that_its_leader_may_have_lost(
+    scripted_node, is_unclean, high_watermark, kept
+):
+    orders = scripted_node({"flush": "os"}).create("orders", leader=2)
+    orders.leader.respond(copied(0, b"a"))
+    orders.change(leader=3, is_unclean=is_unclean)
+
+    orders.leader.respond(diverges_at=(0, 0), high_watermark=high_watermark)
+
+    assert orders.stored() == kept
+
+
+def test_replica_that_began_again_does_not_mix_the_compacted_logs_of_two_leaders(scripted_node):
+    orders = scripted_node().create("orders", leader=2, configs={"cleanup.policy": "compact"})
+    orders.change(isr=[2, 3])
+    orders.leader.respond(error_code=ErrorCode.OFFSET_OUT_OF_RANGE, log_start_offset=5, high_watermark=9)
+    orders.leader.respond(copied(5, b"a"), log_start_offset=5, high_watermark=9)
+    orders.change(leader=-1, isr=[], eligible_replicas=[])
+    assert orders.stored() == [b"a"]
+
+    orders.change(leader=3, isr=[3])
+
+    assert orders.stored() == []
+
+
+def test_follower_fetches_nothing_while_the_object_store_may_still_make_it_empty_its_log(scripted_node):
+    node = scripted_node(TIERED_SETTINGS)
+    orders = node.create(
+        "orders", replicas=[1], configs={"remote.storage.enable": "true", "internal.segment.bytes": 100}
+    )
+    orders.produce(batch(b"a"))
+    orders.produce(batch(b"b"))
+    key = (orders.topic_id, 0)
+    node.world.run_until(lambda: (log := node.image.remote_logs.get(key)) and log.end_offset, within_s=60)
+    orders.change(leader=2, replicas=[2], isr=[2])
+    orders.change(replicas=[1, 2])
+    node.world.object_store.unanswered.add("get_range")
+    moved = {"error_code": ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE, "high_watermark": 2}
+    orders.leader.fetched = None
+    orders.leader.respond(log_start_offset=2, **moved)
+    assert orders.leader.fetched.fetch_offset == 0  # its metadata lacks that segment, so it asks again
+    orders.leader.fetched = None
+
+    orders.leader.respond(log_start_offset=1, **moved)
+    node.world.network.break_connections("node-1", "node-2")
+    node.run(0.2)
+
+    assert orders.leader.fetched is None
+
+
+def test_high_watermark_is_the_start_of_a_log_that_has_begun_again(orders):
+    orders.leader.respond(error_code=ErrorCode.OFFSET_OUT_OF_RANGE, log_start_offset=5, high_watermark=9)
+
+    assert orders.fetch(5).response.high_watermark == 5
+
+
+def test_error_without_offsets_does_not_delete_records_that_may_be_committed(scripted_node):
+    orders = scripted_node().create("orders", leader=2)
+    orders.leader.respond(copied(0, b"a"))
+
+    orders.leader.respond(error_code=ErrorCode.OFFSET_OUT_OF_RANGE, log_start_offset=-1, high_watermark=-1)
+
+    assert (orders.stored(), orders.assigned.leader) == ([b"a"], 2)

@@ -129,8 +129,14 @@ def test_leader_without_a_controller_acknowledges_nothing_that_a_successor_would
     assert followed.fetch().error is ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
-@pytest.mark.parametrize("loss", ["nothing", "records", "directory"])
-def test_replica_that_has_lost_committed_records_does_not_lead(scripted_node, loss):
+def restart(node):
+    node.run(0.2)  # for a checkpoint of the high watermarks
+    node.kill()
+    node.start()
+
+
+def after_loss(scripted_node, loss):
+    """The only in-sync replica has restarted."""
     node = scripted_node({"flush": "os", "replica.high.watermark.checkpoint.interval.ms": "100"})
     orders = node.create("orders", isr=[1], min_isr=1)
     orders.produce(batch(b"a"))
@@ -140,10 +146,29 @@ def test_replica_that_has_lost_committed_records_does_not_lead(scripted_node, lo
         node.disk.open(orders.segment_path()).truncate(0)
     elif loss == "directory":
         node.disk.remove_directory("data/orders-0")
-
     node.start()
+    return orders
 
-    assert (orders.produce(batch(b"b"), acks=1).error is ErrorCode.NONE) == (loss == "nothing")
+
+@pytest.mark.parametrize("loss", ["nothing", "records", "directory"])
+def test_replica_that_has_lost_committed_records_does_not_lead_even_after_another_restart(scripted_node, loss):
+    orders = after_loss(scripted_node, loss)
+    assert (orders.fetch().error is ErrorCode.NONE) == (loss == "nothing")
+
+    restart(orders.node)
+
+    assert (orders.fetch().error is ErrorCode.NONE) == (loss == "nothing")
+
+
+def test_replica_that_is_in_sync_again_after_a_loss_remembers_its_new_high_watermark(scripted_node):
+    orders = after_loss(scripted_node, "records")
+    orders.change(leader=2, isr=[2])
+    orders.leader.respond(copied(0, b"a") + copied(1, b"b"), high_watermark=2)
+    orders.change(isr=[1, 2])
+
+    restart(orders.node)
+
+    assert orders.consume() == [b"a", b"b"]
 
 
 def test_stopping_follower_first_stores_what_its_leader_may_have_acknowledged(scripted_node):
@@ -162,3 +187,100 @@ def test_stopping_follower_first_stores_what_its_leader_may_have_acknowledged(sc
     assert leader.acknowledged == 1
     orders.node.run(1)
     assert not orders.node.is_running
+
+
+def test_high_watermark_waits_for_a_new_in_sync_replica_before_the_metadata_names_it(scripted_node):
+    orders = scripted_node(is_separate=True).create("orders", isr=[1])
+    orders.node.hold_syncs("metadata")
+    second = orders.follower(2)
+
+    produced = orders.produce(batch(b"a"))
+
+    assert orders.assigned.isr == (1, 2) and produced.is_waiting
+    second.acknowledge(1)
+    assert produced.error is ErrorCode.NONE
+
+
+def test_high_watermark_waits_for_a_proposed_replica_when_the_controller_knows_a_newer_isr(scripted_node):
+    orders = scripted_node(is_separate=True).create("orders", isr=[1], min_isr=1)
+    second = orders.follower(2, current_leader_epoch=1)
+    orders.node.hold_syncs("metadata")
+    orders.change(isr=[1, 2])  # as after an earlier attempt whose response was lost
+
+    second.fetch(0)
+
+    assert orders.produce(batch(b"a")).is_waiting
+
+
+@pytest.mark.parametrize(("min_isr", "isr"), [(1, (1,)), (2, (1, 2))])
+def test_follower_that_cannot_store_records_leaves_early_unless_it_is_needed_for_the_minimum(
+    scripted_node, min_isr, isr
+):
+    orders = scripted_node().create("orders", isr=[1, 2], min_isr=min_isr)
+    orders.produce(batch(b"a"))
+    second = orders.follower(2)
+
+    for _ in range(10):
+        second.fetch(0)
+    orders.node.run(0.6)
+
+    assert orders.assigned.isr == isr
+
+
+def test_follower_that_stores_records_stays_in_sync_however_often_it_fetches(scripted_node):
+    orders = scripted_node().create("orders", isr=[1, 2], min_isr=1)
+    second = orders.follower(2)
+
+    for _ in range(10):
+        second.fetch(0)
+    orders.node.run(0.6)
+
+    assert orders.assigned.partition_epoch == 0
+
+
+def test_high_watermark_waits_only_briefly_for_a_replica_that_is_about_to_join(scripted_node):
+    orders = scripted_node().create("orders", isr=[1], min_isr=1)
+    orders.produce(batch(b"a"))
+    second = orders.follower(2)
+    orders.produce(batch(b"b"))
+    second.acknowledge(1)
+
+    produced = orders.produce(batch(b"c"))
+
+    assert produced.is_waiting
+    orders.node.run(2.1)
+    assert produced.error is ErrorCode.NONE
+
+
+@pytest.mark.parametrize(("epoch", "error"), [(0, ErrorCode.NONE), (1, ErrorCode.NOT_LEADER_OR_FOLLOWER)])
+def test_only_fetches_of_its_own_epoch_let_a_leader_go_on_without_a_controller(scripted_node, epoch, error):
+    orders = scripted_node(is_separate=True).create("orders", replicas=[1, 2])
+    second = orders.follower(2, current_leader_epoch=epoch)
+
+    orders.node.lose_controller()
+    for _ in range(9):
+        second.poll()
+        orders.node.run(0.5)
+
+    assert orders.fetch().error is error
+
+
+def test_sole_in_sync_replica_stops_leading_after_a_pause_that_outlasts_its_session(scripted_node):
+    orders = scripted_node(is_separate=True).create("orders", isr=[1], min_isr=1)
+    orders.node.lose_controller()
+
+    orders.node.pause(4.5)
+
+    assert orders.produce(batch(b"a"), acks=1).error is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def test_older_metadata_does_not_remove_a_replica_that_the_controller_has_added_since(scripted_node):
+    orders = scripted_node(is_separate=True).create("orders", isr=[1])
+    orders.node.hold_syncs("metadata")
+    second, _ = orders.follower(2), orders.follower(3)
+    produced = orders.produce(batch(b"a"))
+    second.acknowledge(1)
+
+    orders.node.finish_one_sync("metadata")
+
+    assert orders.assigned.isr == (1, 2, 3) and produced.is_waiting

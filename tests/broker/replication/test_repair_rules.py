@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 
 import pytest
+from support.log.batches import batch
 from support.scripted.peers import copied
 
 from millstream.protocol.errors import ErrorCode
@@ -140,3 +141,50 @@ def test_background_check_finds_and_repairs_damage(scripted_node):
     orders.node.run(2)
 
     assert orders.stored() == VALUES
+
+
+def test_intact_batch_between_two_damaged_ones_is_not_given_up(scripted_node):
+    orders = scripted_node().create("orders", replicas=[1])
+    for value in (b"a", b"b", b"c", b"d", b"e"):
+        orders.produce(batch(value))
+    for offset in (1, 3):
+        orders.node.disk.damage(orders.segment_path(), (offset + 1) * len(BATCHES[0]) - 2, b"x")
+
+    assert not check(orders, gives_up=True)
+    assert orders.stored() == [b"a", b"c", b"e"]
+
+
+def test_repair_brings_no_record_back_that_was_truncated_meanwhile(scripted_node):
+    orders = damaged(scripted_node(), high_watermark=0)
+    offer(orders, BATCHES)
+    read = orders.leader.handlers[ReadReplicaRequest]
+
+    def truncate_and_read(request):
+        orders.leader.handlers[ReadReplicaRequest] = read
+        orders.leader.prepare(diverges_at=(0, 1))(waits=False)
+        return read(request)
+
+    orders.leader.handlers[ReadReplicaRequest] = truncate_and_read
+
+    check(orders)
+
+    assert orders.node.disk.content(orders.segment_path()) == BATCHES[0]
+
+
+def test_intact_batch_between_a_gap_and_a_damaged_one_is_not_given_up(scripted_node):
+    orders = scripted_node().create("orders", leader=2, configs={"cleanup.policy": "compact"})
+    orders.leader.respond(copied(0, b"a") + copied(2, b"c") + copied(3, b"d") + copied(4, b"e"), high_watermark=5)
+    orders.change(leader=1, replicas=[1], isr=[1])
+    orders.node.disk.damage(orders.segment_path(), 3 * len(BATCHES[0]) - 2, b"x")
+
+    assert not check(orders, gives_up=True)
+    assert orders.stored() == [b"a", b"c", b"e"]
+
+
+def test_batch_that_does_not_fit_is_not_taken_for_a_gap_when_the_next_one_fits(scripted_node):
+    orders = damaged(scripted_node())
+    orders.node.disk.damage(orders.segment_path(), len(BATCHES[0]) - 2, b"x")
+    offer(orders, BATCHES | {0: copied(0, b"y", epoch=1)})
+
+    assert check(orders)
+    assert orders.fetch(0).error is ErrorCode.KAFKA_STORAGE_ERROR

@@ -76,6 +76,12 @@ class ScriptedNode(ExitStack):
         self._broker.ask_to_stop()
         self.run()
 
+    def pause(self, duration_s):
+        self._broker.pause()
+        self.run(duration_s)
+        self._broker.resume()
+        self.run()
+
     def kill(self):
         self._broker.kill()
         self._broker.machine.disk_delays.release()
@@ -95,7 +101,7 @@ class ScriptedNode(ExitStack):
         return self._broker.machine.disk
 
     def hold_syncs(self, path_part="journal"):
-        """With "metadata", the node's own controller commits nothing."""
+        """With "metadata", the node applies no new metadata, and its own controller commits none."""
         self._broker.machine.disk_delays.hang(SYNCS, path_part=path_part)
 
     def release_syncs(self):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from simulation.simulated_broker import DATA_DIRECTORY, records_in
 
 from millstream.broker.metadata import RESOURCE_TOPIC, records
+from millstream.broker.metadata.mirrors import MirrorState
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages import committed_offsets as offsets
 from millstream.protocol.messages import fetch, list_offsets, produce, topics, transactions
@@ -35,11 +36,18 @@ class ScriptedPartition:
     def delete_topic(self):
         self.node.decide(records.RemoveTopicRecord(self.topic_id))
 
+    def mirror(self):
+        """Make it the copy of a topic in another cluster. The mirror is paused."""
+        self.node.decide(
+            records.MirrorRecord("mirror", "source", {"bootstrap.servers": "node-3:9092"}),
+            records.MirrorTopicRecord(self.topic_id, "mirror", bytes(range(16)), MirrorState.PAUSED),
+        )
+
     # --- replicas ---
 
-    def follower(self, node_id, offset=0, *, has_window=True, **fields):
+    def follower(self, node_id, offset=0, **fields):
         """A broker that has begun to fetch at `offset`."""
-        follower = Follower(self, node_id, has_window)
+        follower = Follower(self, node_id)
         follower.fetch(offset, **fields)
         return follower
 
@@ -65,10 +73,10 @@ class ScriptedPartition:
         )
         return self.node.send(request, 9, lambda response: response.responses[0].partition_responses[0])
 
-    def fetch(self, offset=0, *, read_committed=False, max_wait_ms=0, **fields):
+    def fetch(self, offset=0, *, read_committed=False, **fields):
         wanted = fetch.FetchPartition(fetch_offset=offset, partition_max_bytes=BYTES_MAX, **fields)
         request = fetch.FetchRequest(
-            max_wait_ms=max_wait_ms,
+            max_wait_ms=0,
             min_bytes=1,
             isolation_level=int(read_committed),
             topics=[fetch.FetchTopic(topic=self.topic, partitions=[wanted])],
@@ -92,26 +100,26 @@ class ScriptedPartition:
         wanted = topics.DeleteRecordsTopic(name=self.topic, partitions=[topics.DeleteRecordsPartition(offset=offset)])
         return self.node.send(topics.DeleteRecordsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS), 2, _first_partition)
 
-    def write_marker(self, producer_id, *, commits, producer_epoch=0, coordinator_epoch=0):
+    def write_marker(self, producer_id, *, commits):
         marker = transactions.WritableTxnMarker(
             producer_id=producer_id,
-            producer_epoch=producer_epoch,
+            producer_epoch=0,
             transaction_result=commits,
-            coordinator_epoch=coordinator_epoch,
+            coordinator_epoch=0,
             topics=[transactions.WritableTxnMarkerTopic(name=self.topic, partition_indexes=[0])],
         )
         request = transactions.WriteTxnMarkersRequest(markers=[marker])
         return self.node.send(request, 1, lambda response: _first_partition(response.markers[0]))
 
-    def commit_offset(self, offset, group="group"):
+    def commit_offset(self, offset):
         committed = offsets.OffsetCommitRequestTopic(
             name=self.topic, partitions=[offsets.OffsetCommitRequestPartition(committed_offset=offset)]
         )
-        return self.node.send(offsets.OffsetCommitRequest(group_id=group, topics=[committed]), 8, _first_partition)
+        return self.node.send(offsets.OffsetCommitRequest(group_id="group", topics=[committed]), 8, _first_partition)
 
-    def fetch_offset(self, group="group"):
+    def fetch_offset(self):
         wanted = offsets.OffsetFetchRequestTopic(name=self.topic, partition_indexes=[0])
-        request = offsets.OffsetFetchRequest(group_id=group, topics=[wanted])
+        request = offsets.OffsetFetchRequest(group_id="group", topics=[wanted])
         return self.node.send(request, 7, lambda whole: whole if whole.error_code else _first_partition(whole))
 
 

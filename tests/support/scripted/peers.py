@@ -29,12 +29,11 @@ def copied(offset, *values, epoch=0, **fields):
 class Follower:
     """One fetch session of one partition. `received` has the values, and `last` the newest data or error."""
 
-    def __init__(self, partition, node_id, has_window):
+    def __init__(self, partition, node_id):
         self._partition = partition
         self._node = partition.node
         self._client = self._node.connect()
         self._node_id = node_id
-        self._has_window = has_window
         self._leader_s = 0.0
         self.broker_epoch = self._node.broker_epochs[node_id]
         self.session_id = self.session_epoch = 0
@@ -79,8 +78,7 @@ class Follower:
             session_epoch=self.session_epoch,
             **fields,
         )
-        if self._has_window:
-            replica_window.add_to_request(request, self._leader_s, acknowledgements)
+        replica_window.add_to_request(request, self._leader_s, acknowledgements)
         self.session_epoch += 1
         self._client.send(request, FETCH_VERSION, self._receive)
         self._node.run()
@@ -90,8 +88,7 @@ class Follower:
             self.last = response
             return
         self.session_id = response.session_id
-        if self._has_window:
-            _, self._leader_s = replica_window.read_response(response)
+        _, self._leader_s = replica_window.read_response(response)
         for topic in response.responses:
             [self.last] = topic.partitions
             self.received += [record.value for record in records_in(bytes(self.last.records))]
@@ -126,9 +123,10 @@ class Leader:
             data.diverging_epoch = fetch.EpochEndOffset(epoch=diverges_at[0], end_offset=diverges_at[1])
         send = self._session.prepare([fetch.FetchableTopicResponse(topic_id=self._topic_id, partitions=[data])])
 
-        def arrive():
+        def arrive(*, waits=True):
             send()
-            self._node.run()
+            if waits:
+                self._node.run()
 
         return arrive
 
