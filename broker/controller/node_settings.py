@@ -57,16 +57,28 @@ def decide_absent_nodes(image: MetadataImage, absent: Collection[int]) -> list[C
         return []
     # A dynamic value on every running broker is such a change, too.
     dynamic = [int(image.broker_configs(each).get(MIN_ISR, 0)) for each in running]
-    records = []
-    for node_id, each in settings_by_node(image).items():
+    nodes, records = settings_by_node(image), []
+    present = [each for node_id, each in nodes.items() if node_id not in absent]
+    for node_id, each in nodes.items():
         if node_id not in absent:
             continue
-        values = {name: value for name, value in (each.configured | each.changes).items() if value is not None}
+        values = _with_changes(each, present)
         if all(dynamic) and max(dynamic) < int(values.get(MIN_ISR, 1)):
             values[MIN_ISR] = str(max(dynamic))
         if values != each.values:
             records.append(settings_record(node_id, replace(each, values=values, own_values=each.configured)))
     return records
+
+
+def _with_changes(absent: SettingsHistory, present: Collection[SettingsHistory]) -> dict[str, str]:
+    """A change counts while a running node has it. A lower minimum may come from a node that publishes nothing."""
+    changes = {
+        name: value
+        for name, value in absent.changes.items()
+        if any(each.configured.get(name) == value for each in present)
+        or (name == MIN_ISR and int(value or 1) < int(absent.configured.get(name, 1)))
+    }
+    return {name: value for name, value in (absent.configured | changes).items() if value is not None}
 
 
 def decide_departed_nodes(image: MetadataImage, voters: Collection[int]) -> list[ConfigRecord]:

@@ -185,6 +185,11 @@ def test_transaction_is_logged_once_with_the_command_that_ends_it(caplog: pytest
         assert "millstream transactions abort orders --partition 0 --start-offset 1" in message
         assert messages_after(5) == []
 
+        partition.mirrored_by("paused")
+        assert [messages_after(60), messages_after(60), list(watch.findings())] == [[], [], []]
+        partition.mirrored_by("")
+        assert [len(messages_after(60)) for _ in range(2)] == [0, 1]
+
         marker = end_transaction_marker(
             ControlType.ABORT, producer_id=PRODUCER_ID, producer_epoch=3, coordinator_epoch=0, timestamp_ms=NOW_MS
         )

@@ -66,6 +66,20 @@ def test_absence_and_other_changes_lower_nothing(site, node_id):
 
 
 @pytest.mark.exhaustive
+def test_change_on_a_node_that_was_removed_does_not_return_with_an_absence(site):
+    site.start({MIN_ISR: "1"}, controllers=1, replicas="1:2")
+    site.restart(3, {MIN_ISR: "2"})
+    site.lose(3)
+    site.run("millstream partitions drain 3 --execute")
+    site.run("millstream cluster unregister 3")
+
+    site.lose(2)
+    site.world.run_for(ABSENT_S)
+
+    assert site.accepts_writes()
+
+
+@pytest.mark.exhaustive
 def test_dynamic_values_of_all_running_brokers_count(site):
     site.start(replicas="1:3")
     site.lose(3)
