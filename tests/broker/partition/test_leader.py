@@ -189,3 +189,12 @@ def test_follower_joins_a_provisional_leader_only_with_all_acknowledged_records(
         assert role.has_handed_over and role.propose(0) is None
         role.fetched(FOLLOWER, 5, 0, broker_epoch=77, session=SessionOfFollower(), now_ms=0)
         assert role.propose(0) is not None
+
+
+def test_older_metadata_does_not_remove_a_replica_that_the_controller_has_added_since():
+    replicas = (NODE_ID, FOLLOWER, ABSENT)
+    with asyncio.Runner() as runner:
+        role = leader((NODE_ID,), runner.get_loop())
+    role.accepted(PartitionImage(0, replicas, replicas, NODE_ID, 1, partition_epoch=2), 0)
+    role.adopt(PartitionImage(0, replicas, replicas[:2], NODE_ID, 1, partition_epoch=1), 0)
+    assert role.isr == replicas

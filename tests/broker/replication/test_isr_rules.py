@@ -272,15 +272,3 @@ def test_sole_in_sync_replica_stops_leading_after_a_pause_that_outlasts_its_sess
     orders.node.pause(4.5)
 
     assert orders.produce(batch(b"a"), acks=1).error is ErrorCode.NOT_LEADER_OR_FOLLOWER
-
-
-def test_older_metadata_does_not_remove_a_replica_that_the_controller_has_added_since(scripted_node):
-    orders = scripted_node(is_separate=True).create("orders", isr=[1])
-    orders.node.hold_syncs("metadata")
-    second, _ = orders.follower(2), orders.follower(3)
-    produced = orders.produce(batch(b"a"))
-    second.acknowledge(1)
-
-    orders.node.finish_one_sync("metadata")
-
-    assert orders.assigned.isr == (1, 2, 3) and produced.is_waiting
