@@ -142,8 +142,7 @@ class LogConfig:
 
         0 if the topic configs require more checks of every batch."""
         if (
-            self.compact
-            or self.log_append_time
+            self.log_append_time
             or self.max_decompressed_message_bytes != RECORD_BYTES_MAX
             or self.target_compression is not None
             or self.message_timestamp_before_max_ms != LONG_MAX

@@ -14,7 +14,7 @@ cdef object _unpack, _HEADERS_MAX, crc32c, INT64_MIN, walk_records
     base_offset=int64_t, length=int64_t, magic=int, attributes=int, last_offset_delta=int64_t, count=int64_t,
     base_timestamp=object, max_timestamp=object, crc=object, header=Fields, _=int64_t,
 )
-cpdef tuple read_plain_batch(bytes data, int64_t start, int64_t end)
+cpdef tuple read_plain_batch(bytes data, int64_t start, int64_t end, bint needs_keys=*)
 
 cpdef Fields read_header_fields(bytes data, int64_t at)
 

@@ -42,7 +42,7 @@ _HEADERS_MAX = 16
 PlainBatch = tuple[bytes | memoryview, int, int, int, int, int, int]
 
 
-def read_plain_batch(data: bytes, start: int, end: int) -> PlainBatch | None:
+def read_plain_batch(data: bytes, start: int, end: int, needs_keys: bool = False) -> PlainBatch | None:
     """Validate the batch from `start` to `end`, including its checksum and records.
 
     Returns None if the batch is invalid or too unusual for this fast path. The caller then uses `record_structure.py`.
@@ -68,10 +68,14 @@ def read_plain_batch(data: bytes, start: int, end: int) -> PlainBatch | None:
         return None
     try:
         if attributes:
-            low, high, _ = _walk_compressed(_CODECS[attributes], memoryview(data)[start + _HEADER_BYTES : end], count)
+            low, high, keyless = _walk_compressed(
+                _CODECS[attributes], memoryview(data)[start + _HEADER_BYTES : end], count
+            )
         else:
-            low, high, _ = walk_records(data, start + _HEADER_BYTES, end, count, _HEADERS_MAX)
+            low, high, keyless = walk_records(data, start + _HEADER_BYTES, end, count, _HEADERS_MAX)
     except KafkaError:
+        return None
+    if needs_keys and keyless:
         return None
     if base_timestamp + high != max_timestamp or (low < 0 and base_timestamp + low < INT64_MIN):
         return None

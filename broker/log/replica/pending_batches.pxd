@@ -14,6 +14,7 @@ cdef class PendingBatches:
     cdef public int64_t leader_epoch, segment_bytes_left
     cdef public object end_offset, roll_timestamp
     cdef list _indexed
+    cdef bint _needs_keys
     cdef int64_t _index_interval_bytes, _merged_bytes, _plain_batch_bytes_max, _unindexed_bytes
     cdef object _indexed_timestamp, _last_offset_max, _producers, _timestamp_after_max_ms
 

@@ -41,6 +41,7 @@ class PendingBatches:
         "_indexed_timestamp",
         "_last_offset_max",
         "_merged_bytes",
+        "_needs_keys",
         "_plain_batch_bytes_max",
         "_producers",
         "_timestamp_after_max_ms",
@@ -72,7 +73,7 @@ class PendingBatches:
         self.segment_bytes_left = -1
         self.roll_timestamp = LONG_MAX
         self._last_offset_max = segment_base_offset + RELATIVE_OFFSET_MAX
-        self._plain_batch_bytes_max = config.plain_batch_bytes_max
+        self._plain_batch_bytes_max, self._needs_keys = config.plain_batch_bytes_max, config.compact
         self._timestamp_after_max_ms = config.message_timestamp_after_max_ms
         self._index_interval_bytes, self._unindexed_bytes = config.index_interval_bytes, _UNKNOWN
         self.stop_plain_appends()
@@ -125,7 +126,7 @@ class PendingBatches:
         size = end - start
         if leader_epoch != self.leader_epoch or size < PLAIN_BATCH_BYTES_MIN or size > self._plain_batch_bytes_max:
             return NOT_PLAIN
-        plain = read_plain_batch(data, start, end)
+        plain = read_plain_batch(data, start, end, self._needs_keys)
         if plain is None:
             return NOT_PLAIN
         checked, crc, timestamp, producer_id, producer_epoch, sequence, last_offset_delta = plain

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.log import batch
-from support.log.batches import NOW_MS
+from support.log.batches import NOW_MS, keyed_batch
 from support.log.logs import LogOnDisk
 from support.parsers import source_of
 
@@ -157,7 +157,6 @@ def test_fast_path_stores_large_and_small_batches_like_the_general_path(codec: C
 @pytest.mark.parametrize(
     "config",
     [
-        LogConfig(cleanup_policy=("compact",)),
         LogConfig(message_timestamp_type="LogAppendTime"),
         LogConfig(compression_type="zstd"),
         LogConfig(compression_type="uncompressed"),
@@ -172,6 +171,15 @@ def test_fast_path_is_not_used_when_the_topic_requires_more_checks(config: LogCo
     on_disk.log.update_config(config)
     append_generally(on_disk, batch(b"x", compression=Compression.NONE))
     assert append_plain(on_disk, batch(b"x")) == NOT_PLAIN
+
+
+@pytest.mark.parametrize("codec", [Compression.NONE, Compression.LZ4])
+@pytest.mark.parametrize(("key", "offset"), [(b"key", 1), (b"", 1), (None, NOT_PLAIN)])
+def test_fast_path_takes_a_batch_of_a_compacted_topic_only_if_all_records_have_keys(codec, key, offset):
+    on_disk = LogOnDisk()
+    on_disk.log.update_config(LogConfig(cleanup_policy=("compact",)))
+    append_generally(on_disk, keyed_batch([(b"key", b"x")]))
+    assert append_plain(on_disk, keyed_batch([(b"key", None), (key, b"x")], compression=codec)) == offset
 
 
 def test_fast_path_is_not_used_when_the_leader_epoch_changes() -> None:
