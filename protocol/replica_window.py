@@ -18,6 +18,7 @@ leader then continues each partition where its last response ended, and the foll
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import starmap
 from struct import Struct
 
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -35,7 +36,7 @@ _RESPONSE = Struct(">qd")
 
 
 def add_to_request(request: FetchRequest, sent_s: float, acknowledgements: Iterable[Acknowledgement]) -> None:
-    packed = b"".join([_ACKNOWLEDGEMENT.pack(*each) for each in acknowledgements])
+    packed = b"".join(starmap(_ACKNOWLEDGEMENT.pack, acknowledgements))
     request.unknown_tagged_fields = [(TAG, _REQUEST.pack(sent_s) + packed)]
 
 

@@ -140,7 +140,6 @@ class Committer:
         kind: int,
         parts: Sequence[Buffer],
         on_durable: OnDurable,
-        *,
         record_count: int = 1,
         source: RecordSource | None = None,
     ) -> None:

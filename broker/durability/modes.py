@@ -36,7 +36,6 @@ class Durability(Protocol):
         kind: int,
         parts: Sequence[Buffer],
         on_durable: OnDurable,
-        *,
         record_count: int = 1,
         source: RecordSource | None = None,
     ) -> None:
@@ -136,7 +135,6 @@ class IntervalCommitter:
         kind: int,
         parts: Sequence[Buffer],
         on_durable: OnDurable,
-        *,
         record_count: int = 1,
         source: RecordSource | None = None,
     ) -> None:
@@ -239,7 +237,6 @@ class PageCache:
         kind: int,
         parts: Sequence[Buffer],
         on_durable: OnDurable,
-        *,
         record_count: int = 1,
         source: RecordSource | None = None,
     ) -> None:

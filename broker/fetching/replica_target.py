@@ -152,7 +152,8 @@ class ReplicaTarget:
         """Return the partition's part of the response, or None if there is nothing new. Raises NotCached."""
         partition, request, offset = self.partition, self.request, self.next_offset
         role, log = partition.leading, partition.log
-        data = PartitionData(partition_index=request.partition, high_watermark=-1, records=b"")
+        data = PartitionData()  # keyword arguments would cost as much again
+        data.partition_index, data.high_watermark, data.records = request.partition, -1, b""
         try:
             error = partition.check_leader(request.current_leader_epoch)
             if error or role is None or self._has_stale_role:

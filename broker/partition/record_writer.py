@@ -65,7 +65,7 @@ class RecordWriter:
             size_bytes += len(buffer)
         count = log.appender.journalled_end_offset - start_offset or 1
         header = encode_append_header(log.topic_id, log.partition, log.leader_epochs.latest, start_offset)
-        self._host.durability.append(APPEND, [header, *buffers], on_durable, record_count=count, source=self)
+        self._host.durability.append(APPEND, [header, *buffers], on_durable, count, self)
         if log.config.has_flush_limit:
             self._apply_flush_limits(count)
         self._unwritten_bytes += size_bytes

@@ -93,10 +93,9 @@ class FetchSessionHandler:
             max_bytes=bounds.max_bytes,
             session_id=self.session_id,
             session_epoch=self._epoch,
-            forgotten_topics_data=[
-                ForgottenTopic(topic_id=topic_id, partitions=[index]) for topic_id, index in self._forgotten
-            ],
         )
+        for topic_id, index in self._forgotten:
+            request.forgotten_topics_data.append(ForgottenTopic(topic_id=topic_id, partitions=[index]))
         if self.has_window or (bounds.wants_window and not self.is_open):
             replica_window.add_to_request(request, self._leader_s, acknowledgements)
         topics: dict[bytes, FetchTopic] = {}
@@ -106,8 +105,7 @@ class FetchSessionHandler:
                 topic = topics[partition.topic_id] = FetchTopic(topic_id=partition.topic_id)
                 request.topics.append(topic)
             topic.partitions.append(position_of(partition, bounds.partition_max_bytes))
-            self._fetched.add((partition.topic_id, partition.index))
-            self._forgotten.pop((partition.topic_id, partition.index), None)
+            self._fetched.add(partition.key)
         self._forgotten.clear()
         self._epoch = 1 if self._epoch == EPOCH_MAX else self._epoch + 1
         return request

@@ -75,7 +75,7 @@ class Mutant:
 
 def records_are_acknowledged_before_they_are_durable(patch: pytest.MonkeyPatch) -> None:
     def append(
-        self: Committer, kind: int, parts: Sequence[Buffer], on_durable: Callable[[], None], **options: object
+        self: Committer, kind: int, parts: Sequence[Buffer], on_durable: Callable[[], None], *options: object
     ) -> None:
         self._waiting.append((self.journal.enqueue(kind, parts), lambda: None))
         self._loop.call_soon(on_durable)

@@ -86,12 +86,9 @@ class LogEntry(NamedTuple):
 _NOTHING = memoryview(b"")
 
 
-def encode_append_header(topic_id: bytes, partition: int, leader_epoch: int, start_offset: int = -1) -> bytes:
-    """Returns the part of an APPEND entry before the batches.
-
-    Without `start_offset`, replay uses the base offset of the first batch. That is correct for a leader, whose appends
-    leave no gaps."""
-    return _APPEND.pack(topic_id, partition, leader_epoch, start_offset)
+# (topic id, partition, leader epoch, start offset) -> the part of an APPEND entry before the batches. With a start
+# offset of -1, replay uses the base offset of the first batch.
+encode_append_header = _APPEND.pack
 
 
 def encode_truncate(topic_id: bytes, partition: int, offset: int, creation_id: int = UNKNOWN_CREATION) -> bytes:

@@ -91,6 +91,7 @@ class LogSegments(Sequence[Segment]):
         "_directory_changed",
         "_segments",
         "_taken_deleted_files",
+        "active",
         "directory",
         "disk",
         "is_swapping",
@@ -121,7 +122,7 @@ class LogSegments(Sequence[Segment]):
         self._directory_changed = False
         self._deleted_files: list[str] = []
         self._taken_deleted_files: list[str] = []  # by the last checkpoint, which may not have discarded them yet
-        assert self._segments, "a log has an active segment"
+        self.active = self._segments[-1]
 
     def __repr__(self) -> str:
         return self.directory.rpartition("/")[2]
@@ -140,10 +141,6 @@ class LogSegments(Sequence[Segment]):
 
     def __getitem__(self, index: int | slice) -> Segment | list[Segment]:
         return self._segments[index]
-
-    @property
-    def active(self) -> Segment:
-        return self._segments[-1]
 
     @property
     def size_bytes(self) -> int:
@@ -222,6 +219,7 @@ class LogSegments(Sequence[Segment]):
     def add(self, segment: Segment) -> None:
         """Add a segment with a new base offset. It becomes the active one."""
         self._segments.append(segment)
+        self.active = segment
         self._changed_segments[segment.base_offset] = segment
         self._directory_changed = True
 
@@ -294,6 +292,7 @@ class LogSegments(Sequence[Segment]):
             self.disk.remove(path)
         self.disk.create(segment.log_path)
         self._segments.append(segment)
+        self.active = segment
         self._drop(old)
         # If `offset` is below deleted segments, new segments can get the names of their files.
         for path in self.without_used(self._taken_deleted_files + self._deleted_files):
@@ -308,6 +307,7 @@ class LogSegments(Sequence[Segment]):
         # Remove the newest segment first, so that the remaining ones have no gap if the process is killed here.
         for segment in reversed(dropped):
             self._segments.remove(segment)
+            self.active = self._segments[-1]
             self._changed_segments.pop(segment.base_offset, None)
             for path in segment.paths:
                 self.disk.remove(path)
@@ -364,6 +364,7 @@ class LogSegments(Sequence[Segment]):
         self.release_files(old)
         self.replacements += 1
         self._segments[first : first + len(old)] = [new]
+        self.active = self._segments[-1]
         self.forget_reads()
         for segment in old:
             self._changed_segments.pop(segment.base_offset, None)

@@ -108,7 +108,7 @@ def test_topic_is_empty_when_created_again_with_the_same_name() -> None:
 def test_replay_skips_deleted_partitions_and_repeats_removals() -> None:
     on_disk = LogOnDisk()
     on_disk.append(batch(b"a"))
-    stranger = journal_entries.encode_append_header(b"s" * 16, 3, 0) + batch(b"x")
+    stranger = journal_entries.encode_append_header(b"s" * 16, 3, 0, -1) + batch(b"x")
     on_disk.entries.append(Entry(2, journal_entries.APPEND, memoryview(stranger)))
     on_disk.entries.append(Entry(3, journal_entries.REMOVED, memoryview(journal_entries.encode_removed(TOPIC_ID, 0))))
     logs = LogManager(on_disk.disk.kill(), DIRECTORY)
