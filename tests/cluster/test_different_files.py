@@ -30,9 +30,14 @@ def start(tmp_path):
                 "listeners": f"CONTROLLER://{controller}" if node_id == 3 else f"PLAINTEXT://{node.bootstrap}",
                 MIN_ISR: str(minimums[node_id - 1]),
             }
-            if node_id in older:
+            # The older release begins the cluster, so that it supports its metadata.version.
+            if node_id in older or node_id == 3:
                 node.source = former_version(WITHOUT_PUBLISHED_SETTINGS, tmp_path / f"former-{node_id}")
             start_in_any_role(node)
+            if node.source and node_id not in older:
+                assert node.stop() == 0
+                node.source = None
+                start_in_any_role(node)
         return cluster
 
     with ExitStack() as stack:
