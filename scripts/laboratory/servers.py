@@ -25,7 +25,6 @@ from millstream.compiled import folder_of_subpackages
 from millstream.protocol import KafkaError
 
 # The installed package.
-
 CODE = Path(folder_of_subpackages())
 READY_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 120.0
