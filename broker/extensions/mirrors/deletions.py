@@ -17,7 +17,7 @@ from millstream.broker.client.offsets import end_offsets, epoch_end, first_offse
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.metadata import name_partitions
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
-from millstream.protocol.records import read_batch_header
+from millstream.protocol.records import BatchHeader, read_batch_header
 
 # The partitions that are left after this time are reported as not checked.
 COMPARING_S_MAX = 20.0
@@ -40,6 +40,8 @@ def planned_deletions(
         both = range(max(here.start, source_starts[there]), min(here.stop, source_ends[there]))
         try:
             shared = _shared(Log(own, one), Log(source, there), both)
+            if shared and shared.stop < here.stop:  # batches are deleted whole
+                shared = range(shared.start, min(shared.stop, _batch_at(Log(own, one), shared.stop).base_offset))
         except KafkaError:
             continue
         unchecked.remove(one)
@@ -53,7 +55,7 @@ def _shared(ours: Log, theirs: Log, offsets: range) -> range:
     """The first part of `offsets`, in which both logs have the same history (KIP-101, KIP-279)."""
     end = offsets.stop
     while end > offsets.start:
-        epoch = _epoch_at(ours, end - 1)
+        epoch = _batch_at(ours, end - 1).partition_leader_epoch
         if epoch < 0:
             break
         their_epoch, their_end = epoch_end(theirs.client, theirs.partition, epoch)
@@ -63,12 +65,12 @@ def _shared(ours: Log, theirs: Log, offsets: range) -> range:
     return range(offsets.start, end)
 
 
-def _epoch_at(log: Log, offset: int) -> int:
+def _batch_at(log: Log, offset: int) -> BatchHeader:
     data = fetch_batch(log.client, log.partition, offset)
     check(data.error_code, None, about=str(log))
     if not data.records:
         raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, "the object store has not answered in time")
-    return read_batch_header(data.records).partition_leader_epoch
+    return read_batch_header(data.records)
 
 
 def _doubts(unchecked: Collection[TopicPartition]) -> Iterator[str]:
