@@ -30,7 +30,7 @@ SECTIONS = (
     (
         "Requests, traffic and controller",
         metrics,
-        "Request metrics have the label `request`. As in Kafka, `Fetch` is the sum of `FetchConsumer` and "
+        "Request metrics have the label `request`. For Kafka's `Fetch`, add up `FetchConsumer` and "
         "`FetchFollower`. Client traffic appears for each `topic`, and as a sum without it.",
     ),
     (

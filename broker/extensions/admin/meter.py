@@ -53,14 +53,6 @@ class ApiCounts:
         # Only for Produce and Fetch: the sum of the partitions in all requests.
         self.partitions = 0
 
-    def joined(self, other: ApiCounts, name: str) -> ApiCounts:
-        both = ApiCounts(name, 0)
-        both.of_version = [one + two for one, two in zip(self.of_version, other.of_version, strict=True)]
-        both.errors = self.errors + other.errors
-        both.times = self.times.joined(other.times)
-        both.partitions = self.partitions + other.partitions
-        return both
-
 
 class NodeMeter:
     def __init__(self) -> None:

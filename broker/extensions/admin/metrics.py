@@ -112,12 +112,8 @@ class MetricsPage:
         # In a thread, because it takes milliseconds to count thousands of open files.
         yield await asyncio.to_thread(lambda: "".join(process_families(self._services.config.data_directory)).encode())
 
-    def _by_request(self) -> dict[str, ApiCounts]:
-        found = {counts.name: counts for counts in self._sources.meter.counts}
-        return {**found, "Fetch": found["FetchConsumer"].joined(found["FetchFollower"], "Fetch")}
-
     def _requests(self) -> Iterator[str]:
-        called = [counts for counts in self._by_request().values() if any(counts.of_version)]
+        called = [counts for counts in self._sources.meter.counts if any(counts.of_version)]
         metrics = "kafka_network_requestmetrics_"
         yield from family(
             f"{metrics}requests_total",
@@ -150,7 +146,6 @@ class MetricsPage:
     def _traffic(self, appended: Appended, image: MetadataImage) -> Iterator[str]:
         meter = self._sources.meter
         fetched = _by_name(meter.fetched_bytes, image)
-        by_request = self._by_request()
         topics = "kafka_server_brokertopicmetrics_"
         yield from family(f"{topics}messagesin_total", "Records written by producers.", _by_topic(appended.records))
         yield from family(f"{topics}bytesin_total", "Bytes written by producers.", _by_topic(appended.bytes))
@@ -160,14 +155,17 @@ class MetricsPage:
         )
         yield from single(f"{topics}replicationbytesout_total", "Bytes copied by followers.", meter.bytes_to_followers)
         for name, request in (("produce", "Produce"), ("fetch", "Fetch")):
-            counts = by_request[request]
+            kinds = ("FetchConsumer", "FetchFollower") if request == "Fetch" else (request,)
+            counts = [each for each in meter.counts if each.name in kinds]
             yield from single(
-                f"{topics}total{name}requests_total", f"{request} requests, once for each partition.", counts.partitions
+                f"{topics}total{name}requests_total",
+                f"{request} requests, once for each partition.",
+                sum([each.partitions for each in counts]),
             )
             yield from single(
                 f"{topics}failed{name}requests_total",
                 f"Partitions for which a {request} request failed unexpectedly. A moved leader does not count.",
-                sum([self._errors(counts)[code] for code in _FAILURES[request]]),
+                sum([self._errors(each)[code] for each in counts for code in _FAILURES[request]]),
             )
 
     def _controller(self, image: MetadataImage, topics: _Topics) -> Iterator[str]:

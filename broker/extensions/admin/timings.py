@@ -23,12 +23,6 @@ class Timings:
         # Adds a duration in seconds. Binding `deque.append` directly saves a Python call in each fetch request.
         self.add = self._recent.append
 
-    def joined(self, other: Timings) -> Timings:
-        """A copy with the durations of both, for reading."""
-        both = Timings()
-        both._recent = deque([*self._recent.copy(), *other._recent.copy()])
-        return both
-
     def quantiles_ms(self) -> Iterator[tuple[float, float]]:
         """Each quantile with its value in milliseconds. Nothing if there was no event."""
         ordered = sorted(self._recent.copy())

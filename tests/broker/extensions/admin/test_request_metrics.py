@@ -29,6 +29,7 @@ pytestmark = pytest.mark.slow
 
 # What `mixed_workload` adds to the JMX metrics of Apache Kafka 4.4, for the series that Millstream has.
 # Topic changes count once here. A Kafka node with both roles counts them in each role.
+# Kafka repeats all fetches as `Fetch`, and has their errors there. That series would change users' sums of requests.
 OF_KAFKA = {
     "bytesin": 576,
     "bytesin t": 576,
@@ -39,8 +40,8 @@ OF_KAFKA = {
     "errors DeleteRecords OFFSET_OUT_OF_RANGE": 1,
     "errors DeleteTopics UNKNOWN_TOPIC_OR_PARTITION": 1,
     "errors DescribeConfigs UNKNOWN_TOPIC_OR_PARTITION": 1,
-    "errors Fetch OFFSET_OUT_OF_RANGE": 1,
-    "errors Fetch UNKNOWN_TOPIC_OR_PARTITION": 1,
+    "errors FetchConsumer OFFSET_OUT_OF_RANGE": 1,
+    "errors FetchConsumer UNKNOWN_TOPIC_OR_PARTITION": 1,
     "errors Heartbeat UNKNOWN_MEMBER_ID": 1,
     "errors ListOffsets UNKNOWN_TOPIC_OR_PARTITION": 2,
     "errors Metadata UNKNOWN_TOPIC_OR_PARTITION": 1,
@@ -59,7 +60,6 @@ OF_KAFKA = {
     "requests DeleteRecords 2": 1,
     "requests DeleteTopics 5": 1,
     "requests DescribeConfigs 4": 1,
-    "requests Fetch 12": 4,
     "requests FetchConsumer 12": 4,
     "requests Heartbeat 4": 1,
     "requests ListOffsets 7": 1,
@@ -135,5 +135,4 @@ def test_mixed_workload_is_counted_as_in_kafka():
         mixed_workload(wire)
         counted = scrape(cluster) - before
 
-    # Kafka has the errors of fetches only as a sum.
-    assert {name: count for name, count in counted.items() if not name.startswith("errors FetchConsumer")} == OF_KAFKA
+    assert counted == OF_KAFKA
