@@ -65,7 +65,8 @@ def failure_findings(partitions: PartitionTable, failures: StorageFailures) -> I
             failures.replicas(Cause.REMOVED_FILES),
             Kind.FILES_REMOVED,
             f"Files of node {node_id} were removed or replaced while it used them",
-            "Put them back if possible, and restart the node. Keep clean-up jobs away from its data directory.",
+            "Put them back if possible, and restart the node. Without a backup or another replica, put back the "
+            "`*-stray` copy that its log names. Keep clean-up jobs away from its data directory.",
         ),
         (
             failures.replicas(Cause.FAILED_LOG),

@@ -496,6 +496,14 @@ class LogManager:
             self.files.keep_closed_sizes(self.disk, self.offline)
         return path if is_own else ""
 
+    def directory_bytes(self, topic: str, partition: int) -> int:
+        """The size of a replica's files, even if it is offline. 0 if they cannot be listed."""
+        path = self._directories.path(topic, partition)
+        try:
+            return sum(self.disk.size(f"{path}/{name}") for name in self.disk.list(path))
+        except StorageError:
+            return 0
+
     def delete_set_aside(self, path: str) -> None:
         try:
             self._directories.delete_set_aside(path)

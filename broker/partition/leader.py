@@ -299,6 +299,12 @@ class LeaderRole:
             self._wait_for_joining(node_id, now_ms)
         return self.advance_high_watermark()
 
+    def stopped_fetching(self, node_id: int, session: FollowerSession) -> None:
+        """The follower cannot join the isr before its next fetch, because it may replace its log meanwhile."""
+        follower = self.followers.get(node_id)
+        if follower is not None and follower.session is session:
+            follower.session = None
+
     def _wait_for_joining(self, node_id: int, now_ms: int) -> None:
         if self._is_about_to_join(node_id, now_ms):
             self._joining |= {node_id}

@@ -8,8 +8,9 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.health.findings import Kind
+from simulation.command_line import run_command
 from simulation.test_cluster_scenarios import TOPIC
-from simulation.test_disk_remedies import assert_recovers, restart, send
+from simulation.test_disk_remedies import MIB, assert_recovers, restart, send
 from simulation.test_sick_disks import Scene
 
 pytestmark = pytest.mark.slow
@@ -122,6 +123,83 @@ def test_replicas_in_sync_keep_their_files_when_all_have_failed(scene):
 
     assert len(in_sync) >= 2 and all(scene.findings(each) == {Kind.FILES_REMOVED} for each in in_sync)
     assert all(each.machine.disk.size(f"data/{TOPIC}-0/{0:020}.log") for each in in_sync)
+
+
+def fail_follower(scene, leader, sick):
+    [index] = scene.led_by(leader)
+    sick.machine.disk.remove(f"data/{TOPIC}-{index}/partition.metadata")
+    scene.until(lambda: sick.node_id not in scene.partitions()[index].isr, 10)
+    return index
+
+
+def test_copy_does_not_join_the_isr_with_the_offset_of_the_former_log(scene):
+    sick, disk = scene.follower, scene.follower.machine.disk
+    index = fail_follower(scene, scene.controller, sick)
+    path = f"data/{TOPIC}-{index}"
+    disk.fail("make_directory", errno.ENOSPC, path_part=path, times=-1)
+    scene.until(lambda: not disk.exists(path), 30)
+    former = leftovers(sick)
+
+    scene.third.kill()
+    sick.machine.capacity_bytes = disk.names.used_bytes() + 100_000
+    assert send(scene, sick, 200_000, "single")
+    scene.world.run_for(8)
+
+    assert scene.partitions()[index].isr == (scene.controller.node_id,)
+    assert leftovers(sick) == former
+
+
+@pytest.mark.exhaustive
+def test_former_directory_stays_when_an_unclean_election_came_before_the_copy(scene):
+    sick, behind = scene.follower, scene.third
+    scene.create("pair", replicas=2)
+    options = ["--bootstrap-server", "{}:{}".format(*scene.cluster.bootstrap[scene.controller.node_id - 1])]
+    [index] = [each.partition for each in scene.partitions("pair") if scene.controller.node_id not in each.replicas]
+    assert not run_command(scene.world, [*"configs alter topic pair --set min.insync.replicas=1".split(), *options])[0]
+    behind.kill()
+    scene.until(lambda: scene.partitions("pair")[index].isr == (sick.node_id,), 15)
+    scene.world.run_for(1)
+    assert not scene.produce(sick, index, topic="pair").error_code
+    assert not scene.produce(sick, index, topic="pair").error_code
+    outlast_journal_segments(scene, sick)
+    sick.kill()
+    segment = sick.machine.disk.open(f"data/pair-{index}/{0:020}.log")
+    segment.truncate(segment.size() - 1)
+    restart(scene, sick)
+    restart(scene, behind)
+    scene.world.run_for(2)
+
+    assert not run_command(scene.world, ["partitions", "elect-leaders", f"pair:{index}", "--unclean", *options])[0]
+    scene.until(lambda: len(scene.partitions("pair")[index].isr) == 2, 40)
+    scene.world.run_for(3)
+
+    [former] = leftovers(sick)
+    assert sick.machine.disk.size(f"data/{former}/{0:020}.log")
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("fits", "is_third_down"), [(False, False), (False, True), (True, False), (True, True)])
+def test_copy_needs_room_or_else_the_former_directory_must_be_dispensable(scene, fits, is_third_down):
+    sick, disk = scene.follower, scene.follower.machine.disk
+    for _ in range(6):
+        assert not send(scene, scene.controller, MIB // 2)
+    outlast_journal_segments(scene, sick)
+    path = f"data/{TOPIC}-{fail_follower(scene, scene.controller, sick)}"
+    scene.world.run_for(5)
+    saved = leftovers(sick)
+    sick.machine.capacity_bytes = disk.names.used_bytes() + (20 if fits else 2) * MIB
+    held = disk.fail("make_directory", errno.EACCES, path_part=path, times=-1)
+    if is_third_down:
+        scene.third.kill()
+
+    scene.world.run_for(24)
+
+    assert disk.exists(path) == (is_third_down and not fits)
+    assert (leftovers(sick) != saved) == fits
+    held.times, sick.machine.capacity_bytes = 0, None
+    if is_third_down:
+        restart(scene, scene.third)
+    assert_recovers(scene, 6)
 
 
 def outlast_journal_segments(scene, broker):
