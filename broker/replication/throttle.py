@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from operator import attrgetter
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.metadata import MetadataPublisher
@@ -64,8 +63,8 @@ class Rate:
 
 # Returns the rate of one throttle.
 ThrottleSettings = Callable[[BrokerConfig], int]
-LEADER: ThrottleSettings = attrgetter("leader_replication_throttled_rate")
-FOLLOWER: ThrottleSettings = attrgetter("follower_replication_throttled_rate")
+LEADER: ThrottleSettings = lambda config: config.leader_replication_throttled_rate  # noqa: E731
+FOLLOWER: ThrottleSettings = lambda config: config.follower_replication_throttled_rate  # noqa: E731
 
 
 class ReplicationThrottle:
