@@ -1,7 +1,7 @@
 """Rolling upgrades: nodes of an earlier and of the current version in one cluster, on the same data directories.
 
 The earlier version is the last release by default. To test another one:
-MILLSTREAM_UPGRADE_FROM=v0.3.0 scripts/test tests/cluster/...
+MILLSTREAM_UPGRADE_FROM=COMMIT scripts/test tests/cluster/...
 """
 
 from __future__ import annotations
