@@ -173,7 +173,7 @@ class LogAppender:
                 earlier.first_offset,
                 earlier.last_offset,
                 record_count,
-                log_append_time_ms,
+                -1 if log_append_time_ms == -1 else earlier.timestamp,
                 self._log.log_start_offset,
                 True,
                 earlier.timestamp,

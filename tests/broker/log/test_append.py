@@ -187,6 +187,14 @@ def test_log_append_time_is_stored_and_returned() -> None:
     assert records_of(stored)[0].timestamp == NOW_MS
 
 
+@pytest.mark.parametrize(("timestamp_type", "expected"), [("LogAppendTime", NOW_MS), ("CreateTime", -1)])
+def test_repeated_batch_gets_the_append_time_of_the_stored_one(timestamp_type: str, expected: int) -> None:
+    on_disk = LogOnDisk(LogConfig(message_timestamp_type=timestamp_type))
+    sent = batch(b"a", timestamp=5, producer_id=7, producer_epoch=0, base_sequence=0)
+    results = [on_disk.append(sent, now_ms=now_ms) for now_ms in (NOW_MS, NOW_MS + 1000)]
+    assert [(each.base_offset, each.log_append_time_ms) for each in results] == [(0, expected)] * 2
+
+
 @pytest.mark.parametrize("sent", list(Compression))
 @pytest.mark.parametrize("configured", ["uncompressed", "gzip", "snappy", "lz4", "zstd"])
 def test_batch_is_recompressed_when_the_topic_has_another_codec(sent: Compression, configured: str) -> None:
