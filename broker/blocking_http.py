@@ -16,6 +16,8 @@ from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPResponse
 from typing import IO, Any
 from urllib.error import HTTPError, URLError
 
+from millstream.broker.hosts import certificate_name, may_need_final_dot, resolver_name
+
 REDIRECTS_MAX = 10
 # What a request raises. ValueError is for an address or a header that cannot be sent.
 FAILURES = (OSError, HTTPException, ValueError)
@@ -117,12 +119,32 @@ class _Connection(HTTPConnection):
         self._connected_timeout_s = connected_timeout_s
 
     def connect(self) -> None:
-        super().connect()
+        self._open_socket()
         self.sock.settimeout(self._connected_timeout_s)
+
+    def _open_socket(self) -> None:
+        self.host = resolver_name(self.host)
+        HTTPConnection.connect(self)
 
 
 class _TlsConnection(_Connection, HTTPSConnection):
-    pass
+    """Unlike its base class, it leaves out a final dot of the host when it checks the certificate."""
+
+    _context: ssl.SSLContext
+    _tunnel_host: str | None
+
+    def _open_socket(self) -> None:
+        host = self._tunnel_host or self.host
+        try:
+            self._open_encrypted(certificate_name(host))
+        except ssl.SSLError as error:
+            if not may_need_final_dot(host, error):
+                raise
+            self._open_encrypted(host)
+
+    def _open_encrypted(self, name: str) -> None:
+        super()._open_socket()
+        self.sock = self._context.wrap_socket(self.sock, server_hostname=name)
 
 
 class _Connector(urllib.request.AbstractHTTPHandler):

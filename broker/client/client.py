@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, TypeVar
 from millstream.broker.client.connection import CLIENT_ID, Address, Connection
 from millstream.broker.client.dialing import dialer
 from millstream.broker.client.errors import ClientError, InvalidArgument, TimedOut, UnknownTopic, Unreachable, check
+from millstream.broker.hosts import PORT_MAX, split_address
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, Request, Response, TopicPartition
 from millstream.protocol.messages.find_coordinator import (
@@ -332,11 +333,8 @@ def parse_addresses(text: str) -> list[tuple[str, int]]:
     result = []
     for item in [item.strip() for item in text.split(",") if item.strip()] or [""]:
         address = re.sub(r"^(?!https?:)[\w.%-]+://", "", item)
-        host, separator, port = address.rpartition(":")
-        if not separator or (":" in host and not host.endswith("]")):
-            host, port = address, "9092"
-        has_half_brackets = host.startswith("[") != host.endswith("]")
-        if not host or "/" in host or has_half_brackets or not port.isdecimal() or not 0 < int(port) < 65536:
+        host, port = split_address(address, default_port=9092) or ("", 0)
+        if not host or not 0 < port <= PORT_MAX:
             raise InvalidArgument(f"invalid address {item or text!r}: use host:port, with a port from 1 to 65535")
-        result.append((host.strip("[]"), int(port)))
+        result.append((host, port))
     return result

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from millstream.broker.client.dialing import dialer
 from millstream.broker.client.errors import ClientError, InvalidArgument, LoginRefused, NoBroker, TimedOut, Unreachable
+from millstream.broker.hosts import certificate_name, host_and_port, may_need_final_dot
 from millstream.broker.platform.keepalive import keep_alive, limit_retransmissions
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.protocol import ApiKey, ErrorCode, ProtocolError, Request, Response, decode, encode
@@ -81,7 +82,7 @@ class Connection:
         """Connect, log in, and request the broker's API versions. `timeout_s` applies to each response.
 
         `connected` is a socket that needs no login, and is used instead of a new one."""
-        self.address = f"{host}:{port}"
+        self.address = host_and_port(host, port)
         self._host = "" if connected else host
         self._client_id = client_id
         self._correlation_id = 0
@@ -205,6 +206,17 @@ def open_socket(
 
 
 def _open_transport(address: Address, timeout_s: float, security: ClientSecurity | None) -> socket.socket:
+    if security is None or security.context is None:
+        return _dial(address, timeout_s)
+    try:
+        return _encrypted(_dial(address, timeout_s), security.context, address, certificate_name(address[0]))
+    except ClientError as error:
+        if not may_need_final_dot(address[0], error):
+            raise
+    return _encrypted(_dial(address, timeout_s), security.context, address, address[0])
+
+
+def _dial(address: Address, timeout_s: float) -> socket.socket:
     try:
         connected = dialer.connect(address, min(timeout_s, CONNECT_TIMEOUT_S))
     except OSError as error:
@@ -212,14 +224,12 @@ def _open_transport(address: Address, timeout_s: float, security: ClientSecurity
     connected.settimeout(timeout_s)
     keep_alive(connected, UNACKNOWLEDGED_S_MAX)
     connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    if security is not None and security.context is not None:
-        connected = _encrypted(connected, security.context, address)
     return connected
 
 
-def _encrypted(connected: socket.socket, context: ssl.SSLContext, address: Address) -> socket.socket:
+def _encrypted(connected: socket.socket, context: ssl.SSLContext, address: Address, name: str) -> socket.socket:
     try:
-        return context.wrap_socket(connected, server_hostname=address[0])
+        return context.wrap_socket(connected, server_hostname=name)
     except OSError as error:
         reason = getattr(error, "verify_message", None) or getattr(error, "reason", None) or str(error)
         raise ClientError(
@@ -277,7 +287,7 @@ def _exchange(connected: socket.socket, request: Request, response_class: type[R
     (size,) = _SIZE.unpack(_read(connected, _SIZE.size))
     if not 4 <= size <= RESPONSE_BYTES_MAX:
         host, port, *_ = connected.getpeername()
-        raise ClientError(f"the server at {host}:{port} is not a Kafka broker")
+        raise ClientError(f"the server at {host_and_port(host, port)} is not a Kafka broker")
     data = memoryview(_read(connected, size))
     version = header.api_version
     correlation_id, position = decode_response_header(data, header.api_key, version)
@@ -348,4 +358,4 @@ def _api_of(request: Request) -> AnyApi:
 
 
 def _text(address: Address) -> str:
-    return f"{address[0]}:{address[1]}"
+    return host_and_port(*address)

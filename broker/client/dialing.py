@@ -6,7 +6,6 @@ The last addresses of a name serve while its look-up is slow or fails, and all o
 from __future__ import annotations
 
 import errno
-import ipaddress
 import os
 import selectors
 import socket
@@ -14,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import ExitStack
 
+from millstream.broker.hosts import canonical_host, is_unspecified
 from millstream.broker.platform.host_names import LOOKUP_TIMEOUT_S, NEXT_ADDRESS_S, HostNames
 from millstream.broker.platform.real_time import monotonic_s
 
@@ -58,9 +58,9 @@ class Dialer:
     def has_moved(self, host: str, ip_address: str) -> bool:
         """Whether `host` is known not to have this address any more. Starts a look-up for the next call."""
         self._names.refresh(host)
-        known = [ipaddress.ip_address(each.partition("%")[0]) for each in self._names.addresses(host)]
-        is_any = any(each.is_unspecified for each in known)  # 0.0.0.0 leads to another address of this machine
-        return bool(known) and not is_any and ipaddress.ip_address(ip_address) not in known
+        known = [canonical_host(each.partition("%")[0]) for each in self._names.addresses(host)]
+        is_any = any(map(is_unspecified, known))  # 0.0.0.0 leads to another address of this machine
+        return bool(known) and not is_any and canonical_host(ip_address) not in known
 
 
 # All clients of a process share their look-ups.

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
+from millstream.broker.hosts import host_and_port
 from millstream.protocol.messages.quorum import (
     DescribeQuorumRequest,
     DescribeQuorumRequestPartitionData,
@@ -41,7 +42,7 @@ def describe_quorum(client: Client) -> Quorum:
     (state,) = response.topics[0].partitions
     check(state.error_code, state.error_message, about="cannot describe the metadata quorum")
     listeners = {
-        node.node_id: f"{listener.name}://{listener.host}:{listener.port}"
+        node.node_id: f"{listener.name}://{host_and_port(listener.host, listener.port)}"
         for node in response.nodes
         for listener in node.listeners
     }

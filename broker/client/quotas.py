@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
-from millstream.broker.security import canonical_host
+from millstream.broker.hosts import canonical_host, parse_host
 from millstream.protocol.messages.quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasRequestEntryData,
@@ -27,7 +27,9 @@ Entity = frozenset[tuple[str, str | None]]
 
 def comparable(entity: Entity) -> Entity:
     """Normalise an entity's IP address, so that different spellings of one address compare equal."""
-    return frozenset((kind, canonical_host(name) if name and kind == "ip" else name) for kind, name in entity)
+    return frozenset(
+        (kind, canonical_host(parse_host(name)) if name and kind == "ip" else name) for kind, name in entity
+    )
 
 
 def describe_quotas(client: Client, entity: Entity = frozenset()) -> dict[Entity, dict[str, float]]:

@@ -12,6 +12,7 @@ from urllib.parse import unquote, urlsplit
 
 from millstream.broker.client.connection import CONNECT_TIMEOUT_S
 from millstream.broker.client.errors import ClientError, InvalidArgument
+from millstream.broker.hosts import host_text
 
 RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 
@@ -83,7 +84,7 @@ class _Node:
             login = f"{unquote(parts.username)}:{unquote(parts.password or '')}"
         if login:
             self._headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
-        self.address = f"{parts.scheme}://{host}" + (f":{port}" if port else "")
+        self.address = f"{parts.scheme}://{host_text(host)}" + (f":{port}" if port else "")
 
     def ask(self, method: str, path: str, body: Any) -> Any:
         status, content = self._send(method, path, body)

@@ -6,7 +6,7 @@ import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import Client, parse_addresses
 from millstream.broker.client.connection import open_socket
 from millstream.broker.client.errors import LoginRefused, check
 from millstream.broker.security import SALT_BYTES, SCRAM_MECHANISMS, salt_password
@@ -88,8 +88,8 @@ def is_password(client: Client, mechanism: str, user: str, password: str) -> boo
     security = replace(bootstrap.security, new_login=login_with(mechanism, user, password))
 
     def log_in() -> None:
-        host, _, port = client.any().address.rpartition(":")
-        open_socket((host, int(port)), bootstrap.timeout_s, security, client_id=bootstrap.client_id).close()
+        [address] = parse_addresses(client.any().address)
+        open_socket(address, bootstrap.timeout_s, security, client_id=bootstrap.client_id).close()
 
     try:
         client.retry(log_in)

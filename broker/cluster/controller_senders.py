@@ -18,7 +18,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping, Set
 
-from millstream.broker.config.listener_security import is_loopback
+from millstream.broker.hosts import is_loopback
 from millstream.broker.network import Address
 from millstream.broker.request import Session
 

@@ -16,7 +16,8 @@ import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from millstream.broker.config import ConfigError, host_and_port, parse_voters
+from millstream.broker.config import ConfigError, parse_voters
+from millstream.broker.hosts import host_and_port
 from millstream.broker.log import find_partitions
 from millstream.broker.metadata import (
     FeatureLevelRecord,

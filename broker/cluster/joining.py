@@ -22,6 +22,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from millstream.broker.cluster.wait_log import WaitLog
+from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata_log import OwnNode, needs_legacy_port
 from millstream.broker.network import Address, PeerConnector, PeerUnreachable
 from millstream.protocol.errors import ErrorCode
@@ -263,7 +264,7 @@ class QuorumJoiner:
         if answer.error_code == ErrorCode.DUPLICATE_BROKER_REGISTRATION:
             # Followers would take its pre-votes for those of a voter that is cut off, and keep replacing the leader.
             self._quorum.pause_elections(2 * LEADER_WAIT_S)
-        problem = "{}:{}: {}".format(*address, answer.error_message or ErrorCode(answer.error_code).name)
+        problem = f"{host_and_port(*address)}: {answer.error_message or ErrorCode(answer.error_code).name}"
         if answer.error_code not in _RETRIABLE and problem != self._refusal:
             self._refusal = problem
             logger.warning("a controller refused this node; it keeps trying: %s", problem)

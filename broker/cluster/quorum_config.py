@@ -8,6 +8,7 @@ from collections.abc import Collection
 
 from millstream.broker.cluster.formatting import FirstControllers, read_first_controllers
 from millstream.broker.config import BrokerConfig
+from millstream.broker.hosts import comparable_host, is_same_host
 from millstream.broker.metadata_log import QuorumSettings
 from millstream.broker.network import Address
 from millstream.raft import Configuration
@@ -38,8 +39,8 @@ def stands_alone(config: BrokerConfig, first_voters: Collection[int] = ()) -> bo
         any(
             server.port == listener.port
             and (
-                server.host == listener.host
-                or server.host in _LOCAL_HOSTS
+                is_same_host(server.host, listener.host)
+                or comparable_host(server.host) in _LOCAL_HOSTS
                 or (listener.is_wildcard and _is_this_machine(server.host))
             )
             for listener in listeners

@@ -12,8 +12,8 @@ from millstream.broker.config.describe import (
 )
 from millstream.broker.config.dynamic_broker_config import DynamicConfig
 from millstream.broker.config.kafka_compat_settings import is_secret
-from millstream.broker.config.listener_security import ListenerSecurity, check_logins, clients_need_login, is_loopback
-from millstream.broker.config.listeners import Listener, host_and_port, local_host
+from millstream.broker.config.listener_security import ListenerSecurity, check_logins, clients_need_login
+from millstream.broker.config.listeners import Listener, local_host
 from millstream.broker.config.principal_rules import PrincipalRules
 from millstream.broker.config.scopes import SCOPES, Scope
 from millstream.broker.config.security_settings import SecuritySettings, parse_super_users
@@ -49,8 +49,6 @@ __all__ = [
     "describe_cluster_default",
     "describe_topic",
     "effective_topic_configs",
-    "host_and_port",
-    "is_loopback",
     "is_secret",
     "load_config",
     "local_host",

@@ -46,7 +46,6 @@ from millstream.broker.config.listener_security import (
     check_listener_keys,
     check_logins,
     check_protections,
-    is_loopback,
     security_of,
     warn_of_ignored_settings,
     warn_of_open_listeners,
@@ -84,6 +83,7 @@ from millstream.broker.config.security_settings import (
 )
 from millstream.broker.config.tiering_settings import STORE_PREFIX, TieringSettings, check_tiering, store_options
 from millstream.broker.config.transaction_settings import TransactionSettings
+from millstream.broker.hosts import is_loopback, parse_host, resolver_name
 from millstream.protocol.config_numbers import ConfigSource
 
 Layers = Mapping[ConfigSource, Mapping[str, str]]
@@ -225,9 +225,9 @@ class BrokerConfig(
         return store_options(self.layers[ConfigSource.STATIC_BROKER])
 
     def connections_per_ip_overrides(self) -> dict[str, int]:
-        """The connection limit per IP address, from max.connections.per.ip.overrides."""
+        """The connection limit per host, from max.connections.per.ip.overrides."""
         items = [item.rpartition(":") for item in self.max_connections_per_ip_overrides.split(",") if item.strip()]
-        return {address.strip(): int(limit) for address, _, limit in items}
+        return {parse_host(address): int(limit) for address, _, limit in items}
 
     def advertised_endpoints(self, bound_ports: Mapping[str, int]) -> dict[str, tuple[str, int]]:
         """The host and port to return to clients, by listener name.
@@ -255,6 +255,8 @@ def _assemble(static: Mapping[str, str], inert: Mapping[str, str], warnings: lis
         ConfigSource.STATIC_BROKER: {**static, **inert, **_node_id_aliases(static, values["node_id"])},
     }
     _resolve_directories(values)
+    for attribute in ("admin_host", "schema_registry_host"):
+        values[attribute] = resolver_name(parse_host(values[attribute]))
     warnings = warnings + _resolve_listeners(values, static)
     _resolve_quorum(values)
     _check_node_logins(values)

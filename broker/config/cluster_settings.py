@@ -16,7 +16,8 @@ from millstream.broker.config.definition import (
     long,
     string,
 )
-from millstream.broker.config.listeners import check_host, host_and_port
+from millstream.broker.config.listeners import check_host
+from millstream.broker.hosts import PORT_MAX, host_and_port, split_address
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -145,7 +146,7 @@ class ReplicationSettings:
     )
 
 
-_ADDRESS = r"(?P<host>\[[0-9a-fA-F:.%\w]+\]|[^:/\s\[\]@]+):(?P<port>\d+)"
+_ADDRESS = r"(?P<address>[^\s@]+)"
 _SERVER = re.compile(_ADDRESS)
 _VOTER = re.compile(rf"(?P<id>\d+)@{_ADDRESS}")
 
@@ -172,12 +173,12 @@ def parse_voters(key: str, entries: Sequence[str]) -> tuple[Voter, ...]:
     voters: list[Voter] = []
     for entry in entries:
         match = _VOTER.fullmatch(entry)
-        if match is None:
+        if match is None or (address := split_address(match["address"])) is None or not address[0]:
             raise ConfigError(f"{key}: {entry} is not valid: it must be id@host:port", key=key)
         node_id = int(match["id"])
         if any(voter.node_id == node_id for voter in voters):
             raise ConfigError(f"{key} contains node {node_id} twice", key=key)
-        voters.append(Voter(node_id, _address(key, entry, match)))
+        voters.append(Voter(node_id, _address(key, entry, *address)))
     return tuple(voters)
 
 
@@ -185,15 +186,14 @@ def parse_servers(key: str, entries: Sequence[str]) -> tuple[ServerAddress, ...]
     servers = []
     for entry in entries:
         match = _SERVER.fullmatch(entry)
-        if match is None:
+        if match is None or (address := split_address(match["address"])) is None or not address[0]:
             raise ConfigError(f"{key}: {entry} is not valid: it must be host:port", key=key)
-        servers.append(_address(key, entry, match))
+        servers.append(_address(key, entry, *address))
     return tuple(servers)
 
 
-def _address(key: str, entry: str, match: re.Match[str]) -> ServerAddress:
-    port = int(match["port"])
-    if not 0 < port <= 65535:
+def _address(key: str, entry: str, host: str, port: int) -> ServerAddress:
+    if not 0 < port <= PORT_MAX:
         raise ConfigError(f"{key}: {entry} is not valid: the port must be from 1 to 65535", key=key)
-    check_host(key, match["host"])
-    return ServerAddress(match["host"].strip("[]"), port)
+    check_host(key, host)
+    return ServerAddress(host, port)

@@ -8,7 +8,6 @@ name of the listener in lower case. Settings of one mechanism contain its name, 
 from __future__ import annotations
 
 import dataclasses
-import ipaddress
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -29,11 +28,13 @@ from millstream.broker.config.kafka_compat_settings import (
 from millstream.broker.config.listeners import Listener
 from millstream.broker.config.principal_rules import KerberosRules, PrincipalRules
 from millstream.broker.config.security_settings import TLS_1_3_SUITES, SecuritySettings, suites_by_version
+from millstream.broker.hosts import is_loopback
 from millstream.protocol.config_numbers import ConfigType
 
 LISTENER_PREFIX = "listener.name."
 JAAS_CONFIG = "sasl.jaas.config"
 CLIENT_AUTH = "ssl.client.auth"
+REAUTH_MS = "connections.max.reauth.ms"
 # The lowest connections.max.reauth.ms. As in Kafka, a connection may log in again only once a second, so shorter
 # sessions would keep closing all connections.
 REAUTH_MS_MIN = 2000
@@ -45,6 +46,8 @@ MECHANISMS = {
     "OAUTHBEARER": OAUTHBEARER,
     "GSSAPI": KERBEROS,
 }
+# The mechanism that uses the settings with each prefix.
+_USED_BY = {"sasl.oauthbearer.": "oauthbearer", "sasl.kerberos.": "gssapi"}
 
 # Java providers that are chosen for speed, or come with a JVM. They protect no better than OpenSSL.
 _ORDINARY_PROVIDER = re.compile(r"(?!.*fips).*(conscrypt|openssl|corretto|openjsse|ibmjsse)", re.I)
@@ -63,7 +66,8 @@ _LIMITS = {
 class ListenerSecurity:
     """The security of one listener: how its clients log in, and whether it uses TLS.
 
-    `login_modules` has the JAAS login module of each SASL mechanism."""
+    `login_modules` has the JAAS login module of each SASL mechanism. `reauth_ms` has connections.max.reauth.ms of the
+    mechanisms that have their own."""
 
     name: str
     protocol: str
@@ -71,6 +75,7 @@ class ListenerSecurity:
     principal_rules: PrincipalRules
     kerberos_rules: KerberosRules
     login_modules: Mapping[str, LoginModule] = field(default_factory=dict)
+    reauth_ms: Mapping[str, int] = field(default_factory=dict)
 
     @property
     def uses_sasl(self) -> bool:
@@ -86,8 +91,8 @@ def security_of(name: str, protocol: str, texts: Mapping[str, str]) -> ListenerS
     prefix = f"{LISTENER_PREFIX}{name.lower()}."
     values: dict[str, Any] = {}
     for key, definition in _DEFINITIONS.items():
-        if prefix + key in texts:
-            values[definition.attribute] = dataclasses.replace(definition, name=prefix + key).parse(texts[prefix + key])
+        if own := next((prefix + each for each in (*_with_mechanism(key), key) if prefix + each in texts), None):
+            values[definition.attribute] = dataclasses.replace(definition, name=own).parse(texts[own])
         else:
             text = texts.get(key, definition.default)
             values[definition.attribute] = None if text is None else definition.parse(text)
@@ -104,12 +109,23 @@ def security_of(name: str, protocol: str, texts: Mapping[str, str]) -> ListenerS
     kerberos_rules = KerberosRules(
         "sasl.kerberos.principal.to.local.rules", settings.sasl_kerberos_principal_to_local_rules
     )
-    return ListenerSecurity(name, protocol, settings, rules, kerberos_rules, modules)
+    reauth_ms: dict[str, Any] = {
+        mechanism: dataclasses.replace(_DEFINITIONS[REAUTH_MS], name=key).parse(texts[key])
+        for mechanism in MECHANISMS
+        if (key := f"{prefix}{mechanism.lower()}.{REAUTH_MS}") in texts
+    }
+    return ListenerSecurity(name, protocol, settings, rules, kerberos_rules, modules, reauth_ms)
+
+
+def _with_mechanism(setting: str) -> list[str]:
+    """The name of a setting with the prefix of the only mechanism that uses it. Empty if it has no such mechanism."""
+    return [f"{mechanism}.{setting}" for start, mechanism in _USED_BY.items() if setting.startswith(start)]
 
 
 def check_listener_keys(texts: Mapping[str, str], names: Collection[str]) -> list[str]:
     """Refuse keys with the prefix of an unknown listener, and unknown settings of a listener. Returns warnings."""
     kafka_only: dict[str, str] = {}
+    warnings = []
     for key, text in texts.items():
         if not key.startswith(LISTENER_PREFIX):
             continue
@@ -123,13 +139,17 @@ def check_listener_keys(texts: Mapping[str, str], names: Collection[str]) -> lis
             continue
         if rest in _DEFINITIONS or (mechanism.upper() in MECHANISMS and setting == JAAS_CONFIG):
             continue
+        if mechanism in map(str.lower, MECHANISMS) and setting in _DEFINITIONS:
+            if setting != REAUTH_MS and rest not in _with_mechanism(setting):
+                warnings.append(f"{key} has no effect, because this mechanism does not use it: use {prefix}{setting}")
+            continue
         if mechanism.upper() in MECHANISMS and is_kafka_only(setting):
             rest = setting
         if not is_kafka_only(rest):
             raise unknown_name(key, [prefix + each for each in (*_DEFINITIONS, *_LIMITS)], "setting of a listener")
         if check_kafka_only({rest: text}):  # a harmless value must not replace that of another listener
             kafka_only[rest] = text
-    return check_kafka_only(kafka_only)
+    return warnings + check_kafka_only(kafka_only)
 
 
 def check_protections(security: ListenerSecurity, texts: Mapping[str, str], *, is_between_nodes: bool) -> None:
@@ -173,13 +193,13 @@ def check_logins(security: ListenerSecurity) -> None:
     """Raises ConfigError if clients could not log in on this listener."""
     if not security.uses_sasl:
         return
-    if 0 < security.settings.connections_max_reauth_ms < REAUTH_MS_MIN:
-        raise ConfigError(
-            f"connections.max.reauth.ms={security.settings.connections_max_reauth_ms} is too short for the listener "
-            f"{security.name}: a connection may only log in again once a second. Set at least {REAUTH_MS_MIN}, or 0 "
-            "for logins without a limit",
-            key="connections.max.reauth.ms",
-        )
+    for reauth_ms in (security.settings.connections_max_reauth_ms, *security.reauth_ms.values()):
+        if 0 < reauth_ms < REAUTH_MS_MIN:
+            raise ConfigError(
+                f"{REAUTH_MS}={reauth_ms} is too short for the listener {security.name}: a connection may only log in "
+                f"again once a second. Set at least {REAUTH_MS_MIN}, or 0 for logins without a limit",
+                key=REAUTH_MS,
+            )
     prefix = f"{LISTENER_PREFIX}{security.name.lower()}."
     for mechanism in security.settings.sasl_enabled_mechanisms or ("none",):
         if mechanism not in MECHANISMS:
@@ -295,11 +315,3 @@ def warn_of_open_listeners(listeners: Sequence[Listener]) -> list[str]:
 def clients_need_login(authorizer_class_name: str, listeners: Sequence[Listener]) -> bool:
     """Whether the HTTP servers of this node must ask for a password, because the listeners for clients are secured."""
     return bool(authorizer_class_name) or any(each.security_protocol != "PLAINTEXT" for each in listeners)
-
-
-def is_loopback(host: str) -> bool:
-    """Whether only this machine can reach an address."""
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host.lower() == "localhost"

@@ -13,11 +13,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from millstream.broker.config.definition import ConfigError
+from millstream.broker.hosts import PORT_MAX, host_and_port, is_same_host, is_unspecified, split_address
 
 SECURITY_PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 
+# These get one socket for IPv4 and IPv6. Other spellings of `::` only listen for IPv6, and may share their port.
 _WILDCARD_HOSTS = frozenset({"", "0.0.0.0", "::", "0:0:0:0:0:0:0:0"})
-_LISTENER = re.compile(r"(?P<name>[^:/\s]+)://(?P<host>\[[0-9a-fA-F:.%\w]*\]|[\w.%-]*):(?P<port>\d+)")
+_LISTENER = re.compile(r"(?P<name>[^:/\s]+)://(?P<address>[\w.%:\[\]-]+)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,11 +40,6 @@ class Listener:
     @property
     def is_wildcard(self) -> bool:
         return self.host in _WILDCARD_HOSTS
-
-
-def host_and_port(host: str, port: int) -> str:
-    """An address as text. IPv6 addresses get brackets."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def parse_protocol_map(entries: Sequence[str]) -> dict[str, str]:
@@ -69,11 +66,12 @@ def parse_listeners(key: str, entries: Sequence[str], protocols: Mapping[str, st
     result: list[Listener] = []
     for entry in entries:
         match = _LISTENER.fullmatch(entry)
-        if match is None or int(match["port"]) > 65535:
+        address = split_address(match["address"]) if match else None
+        if match is None or address is None or address[1] > PORT_MAX:
             raise ConfigError(
                 f"{key}: {entry} is not valid: it must be NAME://host:port with a port from 0 to 65535", key=key
             )
-        check_host(key, match["host"])
+        check_host(key, address[0])
         name = match["name"].upper()
         if name not in protocols:
             raise ConfigError(
@@ -82,7 +80,7 @@ def parse_listeners(key: str, entries: Sequence[str], protocols: Mapping[str, st
             )
         if any(other.name == name for other in result):
             raise ConfigError(f"{key} contains two listeners named {name}", key=key)
-        result.append(Listener(name, match["host"].strip("[]"), int(match["port"]), protocols[name]))
+        result.append(Listener(name, *address, protocols[name]))
     return tuple(result)
 
 
@@ -116,7 +114,7 @@ def on_every_interface(entries: str) -> str:
 
     The images apache/kafka and confluentinc/cp-kafka do the same.
     """
-    return re.sub(r"://(\[[^\]]*\]|[^:,]*):", "://0.0.0.0:", entries)
+    return re.sub(r"://[^,/]*:", "://0.0.0.0:", entries)
 
 
 def with_port(entries: str, port: int) -> str:
@@ -131,7 +129,7 @@ def with_port(entries: str, port: int) -> str:
 def require_distinct_ports(listeners: Sequence[Listener]) -> None:
     for index, listener in enumerate(listeners):
         for other in listeners[:index]:
-            same_host = listener.host == other.host or listener.is_wildcard or other.is_wildcard
+            same_host = is_same_host(listener.host, other.host) or listener.is_wildcard or other.is_wildcard
             if listener.port and listener.port == other.port and same_host:
                 raise ConfigError(f"listeners: {other} and {listener} use the same port", key="listeners")
 
@@ -164,13 +162,15 @@ def advertise(listeners: Sequence[Listener], advertised: Sequence[Listener]) -> 
                     f"{listener} listens on all interfaces and has no host in advertised.listeners: clients will "
                     f"connect to {address.host}"
                 )
+        if is_unspecified(address.host):
+            warnings.append(f"other machines cannot connect to {address}: set a host in advertised.listeners")
         result.append(address)
     return tuple(result), warnings
 
 
 def local_host(host: str) -> str:
     """The host with which people on this machine reach a bound host. Browsers cannot open 0.0.0.0."""
-    return "localhost" if host in _WILDCARD_HOSTS else host
+    return "localhost" if is_unspecified(host) else host
 
 
 def reachable_host(host: str) -> str:

@@ -17,8 +17,9 @@ from millstream.broker.config.definition import (
     setting,
     string,
 )
-from millstream.broker.config.listener_security import clients_need_login, is_loopback
+from millstream.broker.config.listener_security import clients_need_login
 from millstream.broker.config.listeners import Listener
+from millstream.broker.hosts import is_loopback
 from millstream.protocol.config_numbers import ConfigType
 
 # The most processes on one machine. Each process connects to all others, and has a copy of the metadata.
@@ -162,8 +163,9 @@ class NodeSettings:
     )
     max_connections_per_ip_overrides: str = string(
         "",
-        "Overrides of max.connections.per.ip for single addresses, such as 127.0.0.1:200,10.0.0.7:100.",
-        item_pattern=r"[0-9a-fA-F.:]+:[0-9]{1,9}",
+        "Overrides of max.connections.per.ip for single hosts, such as 127.0.0.1:200,[::1]:50,app.example:100. "
+        "Names are looked up at the start, and when the setting changes.",
+        item_pattern=r"([0-9a-fA-F.:]+(%[\w.-]+)?|\[[\w.:%-]+\]|[\w.-]+) *: *[0-9]{1,9}",
         form="a list of address:number",
         update=UpdateMode.CLUSTER_WIDE,
     )

@@ -21,7 +21,8 @@ from millstream.protocol.config_numbers import ConfigType
 class SecuritySettings:
     """Encryption with TLS and logins with SASL.
 
-    Each setting can be given for one listener: `listener.name.<name in lower case>.` in front of its name."""
+    Each setting can be given for one listener: `listener.name.<name in lower case>.` in front of its name. The
+    mechanism can follow that prefix for `connections.max.reauth.ms`, `sasl.oauthbearer.*` and `sasl.kerberos.*`."""
 
     security_inter_broker_protocol: str = string(
         "PLAINTEXT",

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from ipaddress import ip_address
 
+from millstream.broker.hosts import ip_address_of, parse_host
 from millstream.broker.metadata import ACLS_MIN_LEVEL, METADATA_VERSION, ClientQuotaRecord, MetadataImage, finalized
 from millstream.broker.security import (
     CLIENT_KEYS,
@@ -13,7 +13,6 @@ from millstream.broker.security import (
     FRACTIONAL_KEYS,
     IP_KEYS,
     QuotaEntity,
-    canonical_host,
 )
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -87,11 +86,10 @@ def read_entity(parts: Sequence[tuple[str, str | None]]) -> QuotaEntity:
 
 
 def _read_ip(text: str) -> str:
-    try:
-        ip_address(text)
-    except ValueError:
-        raise _invalid(f"'{text}' is not a valid IP address") from None
-    return canonical_host(text)
+    address = ip_address_of(parse_host(text))
+    if address is None:
+        raise _invalid(f"'{text}' is not a valid IP address")
+    return str(address)
 
 
 def check_quota(entity: QuotaEntity, key: str, value: float | None) -> None:

@@ -5,22 +5,39 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from millstream.broker.config.dynamic_broker_config import is_stored_apart
-from millstream.broker.metadata import APART_SUFFIX, RESOURCE_BROKER, RESOURCE_TOPIC, ConfigRecord, MetadataImage
+from millstream.broker.controller.features import require_level
+from millstream.broker.metadata import (
+    APART_SUFFIX,
+    HOST_OVERRIDES_MIN_LEVEL,
+    RESOURCE_BROKER,
+    RESOURCE_TOPIC,
+    ConfigRecord,
+    MetadataImage,
+)
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # (resource type, resource name, values by key). None resets a key to its default.
 ConfigChange = tuple[int, str, Mapping[str, str | None]]
 
+_OVERRIDES = "max.connections.per.ip.overrides"
+# Nodes up to 0.7.0 fail if they find another item in that setting.
+_PLAIN_OVERRIDE = re.compile(r"\s*([0-9a-fA-F.:]+:[0-9]+)?\s*")
+
 
 def decide_config_changes(image: MetadataImage, changes: Iterable[ConfigChange]) -> list[ConfigRecord]:
-    """Records for the values that differ from the current ones. Raises KafkaError UNKNOWN_TOPIC_OR_PARTITION."""
+    """Records for the values that differ from the current ones.
+
+    Raises KafkaError UNKNOWN_TOPIC_OR_PARTITION or UNSUPPORTED_VERSION."""
     records: list[ConfigRecord] = []
     for resource_type, name, values in _as_stored(changes):
         if resource_type == RESOURCE_TOPIC and name not in image.topics_by_name:
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic '{name}' does not exist")
+        if not all(map(_PLAIN_OVERRIDE.fullmatch, (values.get(_OVERRIDES) or "").split(","))):
+            require_level(image, HOST_OVERRIDES_MIN_LEVEL, f"host names and brackets in {_OVERRIDES} need")
         current = image.configs.get((resource_type, name), {})
         records += [
             ConfigRecord(resource_type, name, key, value) for key, value in values.items() if current.get(key) != value

@@ -14,10 +14,10 @@ import logging
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 
-from millstream.broker.config import host_and_port
 from millstream.broker.controller.alive_brokers import ANSWER_MAX_S, UNKNOWN_INCARNATION, Probe
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.event_loop.background import shared
+from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata import KRAFT_VERSION, MemberRecord
 from millstream.broker.metadata_log import NO_ADDRESS, MemberAddresses, RaftQuorum
 from millstream.broker.network import Address, PeerUnreachable

@@ -8,8 +8,9 @@ from millstream.broker.controller import ENTITY_TYPES, QuotaFilter, entity_parts
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
+from millstream.broker.hosts import canonical_host, parse_host
 from millstream.broker.request import RequestContext
-from millstream.broker.security import DEFAULT, Operation, Permission, QuotaEntity, Resource, canonical_host
+from millstream.broker.security import DEFAULT, Operation, Permission, QuotaEntity, Resource
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.quotas import (
     ComponentData,
@@ -87,7 +88,7 @@ def _wanted_name(component: ComponentData) -> str | None:
         raise _invalid("only an exact match has a name, and it needs one")
     if component.match is None:
         return DEFAULT if component.match_type == MATCH_DEFAULT else None
-    return canonical_host(component.match) if component.entity_type == "ip" else component.match
+    return canonical_host(parse_host(component.match)) if component.entity_type == "ip" else component.match
 
 
 def _invalid(problem: str) -> KafkaError:

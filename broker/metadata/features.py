@@ -84,6 +84,8 @@ SEGMENT_ONLY_MIN_LEVEL = 31
 CHECKED_STORAGE_MIN_LEVEL = 34
 # From this level on, the journal is trimmed although a partition has failed, and all nodes can copy it again.
 FAILED_REPLICAS_MIN_LEVEL = 35
+# From this level on, a dynamic max.connections.per.ip.overrides can have host names and brackets.
+HOST_OVERRIDES_MIN_LEVEL = 35
 
 # The lowest and highest level by feature that this version of the program supports.
 SUPPORTED: Mapping[str, FeatureRange] = {

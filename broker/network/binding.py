@@ -8,6 +8,8 @@ import os
 import socket
 from collections.abc import Callable
 
+from millstream.broker.hosts import canonical_host, host_and_port, resolver_name
+
 
 async def bind(
     name: str,
@@ -21,6 +23,7 @@ async def bind(
     """Returns a server that does not accept connections yet. If `host` is "", it is bound to all interfaces.
 
     Raises OSError with an explanation for the user."""
+    host = resolver_name(canonical_host(host))
 
     async def create_server(host: str) -> asyncio.Server:
         return await loop.create_server(
@@ -43,7 +46,7 @@ async def bind(
         return server
     except OSError as error:
         raise OSError(
-            error.errno, f"listener {name} cannot listen on {host or '0.0.0.0'}:{port}: {_problem(error)}"
+            error.errno, f"listener {name} cannot listen on {host_and_port(host or '0.0.0.0', port)}: {_problem(error)}"
         ) from error
 
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import ipaddress
 import json
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from urllib.parse import urlsplit
+
+from millstream.broker.hosts import comparable_host, ip_address_of, is_same_host
 
 
 class HttpError(Exception):
@@ -68,7 +69,9 @@ def is_expected_host(header: str, own_host: str) -> bool:
         return False
     if not name:
         return False
-    return name in ("localhost", own_host.lower()) or name.endswith(".localhost") or _address(name) is not None
+    name = comparable_host(name)
+    is_local = name == "localhost" or name.endswith(".localhost")
+    return is_local or is_same_host(name, own_host) or ip_address_of(name) is not None
 
 
 def is_same_site(host: str, origin: str | None) -> bool:
@@ -82,10 +85,3 @@ def is_same_site(host: str, origin: str | None) -> bool:
         return urlsplit(origin).netloc == host
     except ValueError:
         return False
-
-
-def _address(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    try:
-        return ipaddress.ip_address(host)
-    except ValueError:
-        return None

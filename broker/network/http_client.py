@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from functools import partial
 from typing import TYPE_CHECKING
 
 import h11
+
+from millstream.broker.hosts import certificate_name, may_need_final_dot, resolver_name
 
 if TYPE_CHECKING:
     import ssl
@@ -30,7 +33,14 @@ async def exchange(
     """Send one HTTP request, and return the status and content of the response. `headers` must include Host.
 
     Raises OSError, also if the response is too large, incomplete or not HTTP."""
-    reader, writer = await asyncio.open_connection(*address, ssl=tls)
+    host, port = address
+    connect = partial(asyncio.open_connection, resolver_name(host), port, ssl=tls)
+    try:
+        reader, writer = await connect(server_hostname=None if tls is None else certificate_name(host))
+    except OSError as error:
+        if not may_need_final_dot(host, error):
+            raise
+        reader, writer = await connect(server_hostname=host)
     try:
         protocol = h11.Connection(h11.CLIENT)
         all_headers = [*headers.items(), ("Connection", "close"), ("Content-Length", str(len(body)))]

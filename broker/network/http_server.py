@@ -14,8 +14,8 @@ from contextlib import AsyncExitStack, suppress
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
-from millstream.broker.config import host_and_port
 from millstream.broker.event_loop.load_limit import LoadLimit
+from millstream.broker.hosts import host_and_port
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, json_response
 
 if TYPE_CHECKING:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hmac import compare_digest
 from typing import ParamSpec, TypeVar
 
@@ -33,12 +33,13 @@ class LoginRules:
     """What a listener accepts as a login.
 
     `mechanisms` creates the exchange for a login, by the name of the mechanism. After `session_ms_max`, clients must
-    log in again. 0 means never."""
+    log in again. 0 means never. `session_ms_by_mechanism` overrides it."""
 
     mechanisms: Mapping[str, Callable[[], ServerExchange]]
     request_bytes_max: int
     failure_delay_ms: int
     session_ms_max: int = 0
+    session_ms_by_mechanism: Mapping[str, int] = field(default_factory=dict)
 
     def new_exchange(self, mechanism: str) -> ServerExchange:
         """Call it at the client's first token, because the users may change after its handshake. Raises LoginFailed."""
@@ -48,7 +49,8 @@ class LoginRules:
 
     def session_ms(self, exchange: ServerExchange) -> int:
         """Return the lifetime of the login that this SASL exchange completed, or 0 if it never expires."""
-        limits = [limit for limit in (self.session_ms_max, exchange.session_ms_max) if limit]
+        configured = self.session_ms_by_mechanism.get(exchange.mechanism, self.session_ms_max)
+        limits = [limit for limit in (configured, exchange.session_ms_max) if limit]
         return min(*limits, SESSION_MS_MAX) if limits else 0
 
 

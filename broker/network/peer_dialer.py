@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import cast
 
-from millstream.broker.config import host_and_port
+from millstream.broker.hosts import certificate_name, host_and_port, may_need_final_dot
 from millstream.broker.network.peer_link import Address, PeerLink, PeerUnreachable
 from millstream.broker.network.peer_versions import (
     API_VERSIONS_VERSION,
@@ -121,9 +121,17 @@ class PeerDialer:
             return await self._open_at(address, ip_address, where)
 
     async def _open_at(self, address: Address, ip_address: str, where: str) -> PeerLink:
+        try:
+            return await self._open_named(certificate_name(address[0]), address, ip_address, where)
+        except PeerUnreachable as error:
+            if not may_need_final_dot(address[0], error):
+                raise
+        return await self._open_named(address[0], address, ip_address, where)
+
+    async def _open_named(self, name: str, address: Address, ip_address: str, where: str) -> PeerLink:
         link, security = PeerLink(address, self.client_id, self.loop), self.security()
         try:
-            await self._connect(link, ip_address, security.context, where)
+            await self._connect(link, ip_address, security.context, name, where)
             await self._log_in(link, security, where)
             response = await self._request_versions(link, security, where)
             self._require_identity(response, where)
@@ -133,12 +141,14 @@ class PeerDialer:
         link.versions = PeerVersions.from_response(host_and_port(*address), response)
         return link
 
-    async def _connect(self, link: PeerLink, ip_address: str, context: ssl.SSLContext | None, where: str) -> None:
-        host, port = link.address
+    async def _connect(
+        self, link: PeerLink, ip_address: str, context: ssl.SSLContext | None, name: str, where: str
+    ) -> None:
+        _, port = link.address
         try:
             async with asyncio.timeout(self.connect_timeout_s if context is None else self.handshake_timeout_s):
                 await self.loop.create_connection(
-                    lambda: link, ip_address, port, ssl=context, server_hostname=None if context is None else host
+                    lambda: link, ip_address, port, ssl=context, server_hostname=None if context is None else name
                 )
         except TimeoutError:
             raise PeerUnreachable(f"{where} does not answer") from None

@@ -14,13 +14,14 @@ import asyncio
 import logging
 import ssl
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from itertools import chain
 
 from millstream.broker.cluster import member_addresses
-from millstream.broker.config import BrokerConfig, ConfigError, ListenerSecurity, SecuritySettings, host_and_port
+from millstream.broker.config import BrokerConfig, ConfigError, ListenerSecurity, SecuritySettings
 from millstream.broker.config.listener_security import LISTENER_PREFIX
 from millstream.broker.health.findings import Finding, Kind, Severity
+from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata import MetadataImage, MetadataPublisher
 from millstream.broker.metadata_log import NO_ADDRESS
 from millstream.broker.network import Address, PeerUnreachable
@@ -239,15 +240,21 @@ def _listens_on(config: BrokerConfig, name: str) -> bool:
 def _contexts(config: BrokerConfig, name: str, settings: SecuritySettings) -> Contexts:
     if belongs_to_brokers(config, name):
         return Contexts(settings, None, client_context(settings), ())
-    server = server_context(settings)
+    server = server_context(settings, _advertised_host(config, name))
     client = client_context(settings) if name in _dialed_names(config) else None
     return Contexts(settings, server, client, used_certificates(settings))
 
 
+def _advertised_host(config: BrokerConfig, name: str) -> str:
+    advertised = (*config.advertised_listeners, *config.advertised_controller_listeners)
+    return next((listener.host for listener in advertised if listener.name == name), "")
+
+
 def _changes(former: SecuritySettings, new: SecuritySettings) -> set[tuple[str, object]]:
     """The TLS settings that differ, with their new values."""
+    before, after = vars(former), vars(new)
     return {
-        (key, value) for key, value in asdict(new).items() if key.startswith("ssl_") and value != getattr(former, key)
+        (key, after.get(key)) for key in before | after if key.startswith("ssl_") and after.get(key) != before.get(key)
     }
 
 
@@ -270,8 +277,7 @@ def _uses(config: BrokerConfig, image: MetadataImage, name: str) -> Uses:
     if name not in _dialed_names(config):
         return Uses()
     has_other_brokers = bool(image.brokers.keys() - {config.node_id})
-    advertised = (*config.advertised_listeners, *config.advertised_controller_listeners)
-    host = next((listener.host for listener in advertised if listener.name == name), "")
+    host = _advertised_host(config, name)
     if name == config.inter_broker_listener_name:
         # Mirrors connect to their own node, too.
         return Uses(host, connects=True) if has_other_brokers or image.mirrors else Uses()

@@ -16,6 +16,7 @@ import msgspec
 from millstream.broker.cluster import ControllerChannel
 from millstream.broker.controller import Controller
 from millstream.broker.event_loop.background import Drainer
+from millstream.broker.hosts import comparable_host, host_and_port
 from millstream.broker.metadata import (
     MetadataImage,
     Place,
@@ -70,7 +71,7 @@ class CopyDetection:
     def _place(self) -> Place:
         config = self._config
         listeners = (*config.advertised_listeners, *config.advertised_controller_listeners)
-        address = ",".join(f"{each.host}:{each.port}" for each in listeners)
+        address = ",".join(host_and_port(comparable_host(each.host), each.port) for each in listeners)
         return Place(self._directory_id, *self._core.platform.locate(f"{config.data_directory}/metadata"), address)
 
     def _active_changed(self, is_active: bool) -> None:

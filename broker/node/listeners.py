@@ -11,8 +11,10 @@ from millstream.broker.config import Listener as ListenerSetting
 from millstream.broker.event_loop.background import shared
 from millstream.broker.network import Dispatcher, Listener, ListenerLimits, OpenConnections, RequestBudget
 from millstream.broker.network.binding import bind
+from millstream.broker.node.connection_overrides import ConnectionOverrides
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.security import NodeSecurity
+from millstream.broker.platform.host_names import LookUp
 
 # The most connections reserved for other nodes, so that they can still connect when clients have reached their limit.
 CONNECTIONS_FOR_NODES = 64
@@ -22,11 +24,15 @@ LEGACY_LISTENER = "METADATA"
 class NodeListeners:
     """All listeners of a node. `connections_max` is the number of file descriptors that connections may use."""
 
-    def __init__(self, config: BrokerConfig, security: NodeSecurity, *, connections_max: int) -> None:
+    def __init__(self, config: BrokerConfig, security: NodeSecurity, *, connections_max: int, look_up: LookUp) -> None:
         self._config = config
         self._security = security
         self._connections_max = connections_max
         self._open_connections = OpenConnections()
+        # Changes at run time only apply to the listeners for clients.
+        self._client_overrides, self._metadata_overrides = ConnectionOverrides(look_up), ConnectionOverrides(look_up)
+        for overrides in (self._client_overrides, self._metadata_overrides):
+            overrides.update(config.connections_per_ip_overrides())
         self.for_clients: list[Listener] = []
         self.for_metadata: list[Listener] = []
         self._started: set[Listener] = set()
@@ -36,6 +42,7 @@ class NodeListeners:
 
     async def bind(self, dispatcher: Dispatcher, metadata_dispatcher: Dispatcher) -> None:
         """Bind all ports, without accepting connections yet."""
+        await self._client_overrides.wait_for_names()
         for setting in self._config.listeners:
             security = self._config.security_of(setting.name)
             self.for_clients.append(await self._bind(setting, dispatcher, security))
@@ -101,6 +108,7 @@ class NodeListeners:
 
     def update_limits(self, config: BrokerConfig) -> None:
         """Apply connection limits that were changed at run time."""
+        self._client_overrides.update(config.connections_per_ip_overrides())
         for listener in self.for_clients:
             listener.limit_connections(self._limits_of(listener.name, config))
 
@@ -124,7 +132,7 @@ class NodeListeners:
             connection_idle_ms_max=config.connections_max_idle_ms,
             creation_rate_max=min(filter(None, rates), default=None),
             own_connections_max=config.limit_of_listener(name, "max.connections"),
-            connections_per_ip_overrides=config.connections_per_ip_overrides(),
+            connections_per_ip_overrides=(self._client_overrides if name in names else self._metadata_overrides).limits,
         )
 
 

@@ -37,6 +37,7 @@ from millstream.broker.controller import (
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handlers import serve_here
+from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import NO_ADDRESS, MemberAddresses, OwnNode, RaftQuorum, RaftTransport, uuid_text
 from millstream.broker.network import Address, PeerConnection, PeerConnector, PeerUnreachable, PeerWatch
@@ -231,10 +232,10 @@ class MetadataServices:
             )
             return
         logger.warning(
-            "a controller has accepted this node, but its messages do not arrive at %s:%d: check that it can reach "
+            "a controller has accepted this node, but its messages do not arrive at %s: check that it can reach "
             "this address (advertised.listeners), that this node's certificate names it, and that its principal is in "
             "super.users if this node has an authorizer",
-            *(self._legacy_address or self._own_address()),
+            host_and_port(*(self._legacy_address or self._own_address())),
         )
 
     def _build_controller(self) -> None:

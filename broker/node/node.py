@@ -130,7 +130,9 @@ class Node:
         self._lock = self._platform.lock_directory(config.data_directory)
         self._build_core()
         self._security = NodeSecurity(self._dynamic_config.current, self._publisher, self._core.clock)
-        self._listeners = NodeListeners(config, self._security, connections_max=self._descriptors.connections_max)
+        self._listeners = NodeListeners(
+            config, self._security, connections_max=self._descriptors.connections_max, look_up=self._platform.look_up
+        )
         try:
             self._found = await check_start(
                 config, self._platform, self._security, self._listeners, self._optional, self._on_checked

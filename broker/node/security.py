@@ -128,6 +128,7 @@ class NodeSecurity:
             request_bytes_max=settings.sasl_server_max_receive_size,
             failure_delay_ms=settings.connection_failed_authentication_delay_ms,
             session_ms_max=settings.connections_max_reauth_ms,
+            session_ms_by_mechanism=security.reauth_ms,
         )
 
     def _exchange(self, mechanism: str, security: ListenerSecurity) -> Callable[[], ServerExchange]:

@@ -14,6 +14,8 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 
+from millstream.broker.hosts import resolver_name
+
 # The shortest time from the end of one look-up of a name to the start of the next.
 LOOKUP_PAUSE_S = 0.5
 # The longest wait for the first addresses of a name. A resolver gives each of three servers two attempts of 5 s.
@@ -34,7 +36,7 @@ def look_up(host: str) -> Future[list[str]]:
 
     def ask() -> None:
         try:
-            found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+            found = socket.getaddrinfo(resolver_name(host), None, type=socket.SOCK_STREAM)
         except OSError as error:
             future.set_exception(error)
         except ValueError:

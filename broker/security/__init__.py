@@ -5,7 +5,6 @@ from millstream.broker.security.acls import (
     AclEffect,
     AclFilter,
     PatternType,
-    canonical_host,
     host_problem,
     word_of,
 )
@@ -121,7 +120,6 @@ __all__ = [
     "ServerExchange",
     "TokenBucket",
     "TokenLogins",
-    "canonical_host",
     "credential_of",
     "find_ip_quota",
     "find_quota",

@@ -8,6 +8,7 @@ from ipaddress import IPv6Address, ip_address, ip_network
 
 import msgspec
 
+from millstream.broker.hosts import canonical_host
 from millstream.broker.security.permissions import Operation, Resource
 from millstream.protocol.messages.acls import ANY, MATCH
 
@@ -51,18 +52,6 @@ class Acl(msgspec.Struct, frozen=True, array_like=True, order=True):
 def word_of(member: IntEnum) -> str:
     """The word for an operation or another part of an entry: `describe-configs` for DESCRIBE_CONFIGS."""
     return member.name.lower().replace("_", "-")
-
-
-@lru_cache(maxsize=4096)
-def canonical_host(host: str) -> str:
-    """One text for each address: `::1` and `0:0:0:0:0:0:0:1` are equal, and so are IPv4 and IPv4-mapped addresses."""
-    try:
-        address = ip_address(host)
-    except ValueError:
-        return host  # "*", or a host name, which is never equal to an address
-    if isinstance(address, IPv6Address) and address.ipv4_mapped is not None:
-        return str(address.ipv4_mapped)
-    return str(address)
 
 
 @lru_cache(maxsize=4096)

@@ -20,7 +20,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 
-from millstream.broker.security.acls import ANY_PRINCIPAL, WILDCARD, Acl, AclEffect, PatternType, canonical_host, is_at
+from millstream.broker.hosts import canonical_host
+from millstream.broker.security.acls import ANY_PRINCIPAL, WILDCARD, Acl, AclEffect, PatternType, is_at
 from millstream.broker.security.audit import AuditLog
 from millstream.broker.security.permissions import Operation, Resource
 

@@ -25,7 +25,7 @@ from millstream.broker.security.client import (
     login_with_kerberos,
 )
 from millstream.broker.security.login import ClientExchange
-from millstream.broker.security.tls import client_context, read_key_store, read_trust_store
+from millstream.broker.security.tls import client_context, read_client_key, read_trust_store
 
 __all__ = [
     "ConfigError",
@@ -131,7 +131,7 @@ def portable_settings(path: str) -> dict[str, str]:
         if key.startswith(("security.protocol", "sasl.", "ssl."))
     }
     stores = _tls_settings(settings)
-    own, trusted = read_key_store(stores), read_trust_store(stores)
+    own, trusted = read_client_key(stores), read_trust_store(stores)
     settings = {
         key: value for key, value in settings.items() if not key.startswith(("ssl.keystore.", "ssl.truststore."))
     }
@@ -161,7 +161,7 @@ def librdkafka_settings(path: str) -> dict[str, str]:
 
 def _librdkafka_tls(settings: SecuritySettings) -> dict[str, str]:
     """The stores are passed as PEM text, because librdkafka cannot read those of Java."""
-    own = read_key_store(settings)
+    own = read_client_key(settings)
     wanted = {
         "ssl.endpoint.identification.algorithm": "https" if settings.ssl_endpoint_identification_algorithm else "none",
         "ssl.ca.pem": read_trust_store(settings),

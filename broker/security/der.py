@@ -14,10 +14,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
+from ipaddress import ip_address
 
+# What this module raises for a certificate that lacks some of its parts.
+MALFORMED = (ValueError, IndexError, TypeError, StopIteration)
 _VERSION_TAG, _EXTENSIONS_TAG = 0xA0, 0xA3
 _SHORT_TIME_TAG = 0x17
-_ALTERNATIVE_NAMES, _HOST_NAME_TAG = "2.5.29.17", 0x82
+_ALTERNATIVE_NAMES, _HOST_NAME_TAG, _IP_ADDRESS_TAG = "2.5.29.17", 0x82, 0x87
+_EXTENDED_KEY_USAGE = "2.5.29.37"
 # The keywords that Java writes for the attributes of a subject, by object id. Any other attribute is written as its
 # object id, with the value in hexadecimal.
 _KEYWORDS = {
@@ -74,15 +78,32 @@ def _fields(certificate: bytes) -> list[Element]:
 
 def alternative_names_of(certificate: bytes) -> frozenset[str]:
     """The alternative names of the subject: host names as text, others as hexadecimal DER."""
+    names = _extension(certificate, _ALTERNATIVE_NAMES)
+    return frozenset(name.content.decode("latin-1") if name.tag == _HOST_NAME_TAG else name.raw.hex() for name in names)
+
+
+def hosts_of(certificate: bytes) -> list[str]:
+    """The host names and IP addresses among the alternative names."""
+    return [
+        name.content.decode("latin-1") if name.tag == _HOST_NAME_TAG else str(ip_address(name.content))
+        for name in _extension(certificate, _ALTERNATIVE_NAMES)
+        if name.tag in (_HOST_NAME_TAG, _IP_ADDRESS_TAG)
+    ]
+
+
+def usages_of(certificate: bytes) -> frozenset[str]:
+    """The object ids of the extended key usages. Empty if the certificate is not limited to some."""
+    return frozenset(object_id(each.content) for each in _extension(certificate, _EXTENDED_KEY_USAGE))
+
+
+def _extension(certificate: bytes, wanted: str) -> list[Element]:
+    """The items of an extension that is a list."""
     extensions = [field for field in _fields(certificate) if field.tag == _EXTENSIONS_TAG]
     for extension in next(extensions[0].children()).children() if extensions else ():
         identifier, *_, value = extension.children()
-        if _object_id(identifier.content) == _ALTERNATIVE_NAMES:
-            names = read_element(value.content).children()
-            return frozenset(
-                name.content.decode("latin-1") if name.tag == _HOST_NAME_TAG else name.raw.hex() for name in names
-            )
-    return frozenset()
+        if object_id(identifier.content) == wanted:
+            return list(read_element(value.content).children())
+    return []
 
 
 def validity_of(certificate: bytes) -> tuple[int, int]:
@@ -117,7 +138,7 @@ def _name(name: Element) -> str:
 
 
 def _attribute(type: Element, value: Element) -> str:
-    identifier = _object_id(type.content)
+    identifier = object_id(type.content)
     keyword, encoding = _KEYWORDS.get(identifier), _ENCODINGS.get(value.tag)
     if keyword is None or encoding is None:
         return f"{keyword or identifier}=#{value.raw.hex()}"
@@ -129,7 +150,7 @@ def _attribute(type: Element, value: Element) -> str:
     return f"{keyword}=" + "\\ " * before + escaped + "\\ " * after
 
 
-def _object_id(content: bytes) -> str:
+def object_id(content: bytes) -> str:
     numbers = [0]
     for byte in content:
         numbers[-1] = numbers[-1] << 7 | byte & 0x7F

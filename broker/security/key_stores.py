@@ -3,7 +3,7 @@
 PEM may be in one line, as in an environment variable, with any text between the certificates. OpenSSL refuses both, so
 `pem_text` rewrites such text.
 
-As in Java, one file can be both stores. A key store is a key with its own chain, without the other certificates. A
+As in Java, one file can be both stores. A key store has keys with their chains, without the other certificates. A
 trust store includes the certificate of each key, and needs no password of a key.
 
 JKS, all numbers big-endian:
@@ -22,16 +22,18 @@ import hashlib
 import hmac
 import re
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
-from millstream.broker.security.der import issuer_of, read_element, subject_of
+from millstream.broker.security.der import MALFORMED, Element, issuer_of, object_id, read_element, subject_of
 from millstream.broker.text import marked_encoding
 
 _JKS_MAGIC = bytes.fromhex("FEEDFEED")
 _DER_SEQUENCE = b"\x30"
-# What `der` raises for a certificate that lacks some of its parts.
-_MALFORMED = (ValueError, IndexError, TypeError, StopIteration)
+# RFC 7292: a part of a PKCS12 store that is not encrypted as a whole, and the entries with a key.
+_PLAIN_PART = "1.2.840.113549.1.7.1"
+_KEY_BAG, _ENCRYPTED_KEY_BAG = "1.2.840.113549.1.12.10.1.1", "1.2.840.113549.1.12.10.1.2"
 _KEY_TAG, _CERTIFICATE_TAG = 1, 2
 _DIGEST_BYTES = 20
 _WHITENER = b"Mighty Aphrodite"
@@ -55,19 +57,18 @@ class KeyStore:
     password: str | None = field(default=None, repr=False)
 
 
-def key_store_in(data: bytes, *, password: str | None, key_password: str | None) -> KeyStore:
-    """Read a key store. Its fields are empty if the file lacks them. Raises StoreError."""
+def keys_in(data: bytes, *, password: str | None, key_password: str | None) -> list[KeyStore]:
+    """Read a key store. Raises StoreError.
+
+    The key that is preferred among equals comes first: the last of a JKS store, and the first of a PKCS12 store."""
     if data.startswith(_JKS_MAGIC):
-        keys = [(key, chain) for key, chain in _read_jks(data, password) if key]
-        if not keys:
-            return KeyStore()
-        encrypted, chain = keys[-1]
-        return KeyStore(_pem("PRIVATE KEY", _decrypt_key(encrypted, key_password or password or "")), pem_of(chain))
+        return _jks_keys(_read_jks(data, password), key_password or password or "")
     if data.startswith(_DER_SEQUENCE):
         key, certificates = _read_pkcs12(data, password)
-        return KeyStore(key, pem_of(_signing_chain(certificates))) if key else KeyStore()
+        pairs = [(key, certificates[0]), *_further_pkcs12_keys(data, password, certificates)] if key else []
+        return [KeyStore(key, pem_of(_signing_chain([own, *certificates]))) for key, own in dict.fromkeys(pairs)]
     text = _read_pem(data)
-    return pem_key_store(text, text, key_password)
+    return [pem_key_store(text, text, key_password)]
 
 
 def pem_key_store(key: str, certificates: str, password: str | None) -> KeyStore:
@@ -75,7 +76,7 @@ def pem_key_store(key: str, certificates: str, password: str | None) -> KeyStore
     keys = "".join(_block(label, body) for label, body in _PEM_BLOCK.findall(key) if "CERTIFICATE" not in label)
     try:
         chain = pem_of(_named_chain(certificates_in(pem_text(key + certificates))))
-    except _MALFORMED:
+    except MALFORMED:
         chain = pem_text(certificates)  # OpenSSL decides whether they can be used
     return KeyStore(keys, chain, password)
 
@@ -191,6 +192,39 @@ def _read_pkcs12(data: bytes, password: str | None) -> tuple[str, list[bytes]]:
     return key, [store.cert.certificate.public_bytes(Encoding.DER), *others]
 
 
+def _further_pkcs12_keys(data: bytes, password: str | None, certificates: list[bytes]) -> Iterator[tuple[str, bytes]]:
+    """The keys of a store that has several, with their certificates. `cryptography` only returns the first."""
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_der_private_key
+    from cryptography.x509 import load_der_x509_certificate
+
+    bags = _key_bags(data)
+    for kind, content in bags if len(bags) > 1 else ():
+        with suppress(ValueError, TypeError, UnsupportedAlgorithm):  # such as a key with another password
+            key = load_der_private_key(content, None if kind == _KEY_BAG else (password or "").encode())
+            for certificate in certificates:
+                if load_der_x509_certificate(certificate).public_key() == key.public_key():
+                    yield key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode(), certificate
+
+
+def _key_bags(data: bytes) -> list[tuple[str, bytes]]:
+    """The type and the PKCS8 of each key in a PKCS12 store. Empty if it is not in DER, as keytool writes it."""
+
+    def typed(element: Element) -> tuple[str, Element]:
+        kind, value, *_ = element.children()
+        return object_id(kind.content), read_element(value.content)
+
+    def items(octets: Element) -> list[tuple[str, Element]]:
+        return [typed(each) for each in read_element(octets.content).children()]
+
+    try:
+        _, parts, *_ = read_element(data).children()
+        bags = [bag for kind, part in items(typed(parts)[1]) if kind == _PLAIN_PART for bag in items(part)]
+    except MALFORMED:
+        return []
+    return [(kind, bag.raw) for kind, bag in bags if kind in (_KEY_BAG, _ENCRYPTED_KEY_BAG)]
+
+
 class _JksReader:
     def __init__(self, data: bytes) -> None:
         self._data = data
@@ -236,6 +270,20 @@ def _read_jks(data: bytes, password: str | None) -> list[tuple[bytes, list[bytes
     except struct.error:
         raise StoreError("this JKS store is damaged") from None
     return entries
+
+
+def _jks_keys(entries: Sequence[tuple[bytes, list[bytes]]], password: str) -> list[KeyStore]:
+    """The keys that have this password, the last one first. Raises StoreError if all have another."""
+    keys, errors = [], []
+    for encrypted, chain in reversed(entries):
+        try:
+            if encrypted:
+                keys.append(KeyStore(_pem("PRIVATE KEY", _decrypt_key(encrypted, password)), pem_of(chain)))
+        except StoreError as error:
+            errors.append(error)
+    if errors and not keys:
+        raise errors[0]
+    return keys
 
 
 def _decrypt_key(encrypted: bytes, password: str) -> bytes:

@@ -6,18 +6,19 @@ import os
 import ssl
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from millstream.broker.config import ConfigError, SecuritySettings
 from millstream.broker.config.security_settings import suites_by_version
 from millstream.broker.security.der import subject_of, validity_of
+from millstream.broker.security.key_choice import KeyChoice, Usage
 from millstream.broker.security.key_stores import (
     KeyStore,
     StoreError,
     certificates_in,
-    key_store_in,
+    keys_in,
     pem_key_store,
     pem_text,
     trust_store_in,
@@ -37,17 +38,41 @@ _TOO_WEAK = {
 _CLIENT_AUTH = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
 
 
-def server_context(settings: SecuritySettings) -> ssl.SSLContext:
-    """The TLS context of a listener. Raises ConfigError if a file cannot be read or has no certificate."""
+@dataclass(frozen=True, kw_only=True)
+class SettingsWithKeys(SecuritySettings):
+    """The result of `with_stores_read` for a store with several keys. `ssl_keystore_key` is the best for a server."""
+
+    ssl_keys: tuple[KeyStore, ...]
+
+
+def server_context(settings: SecuritySettings, host: str = "") -> ssl.SSLContext:
+    """The TLS context of a listener. Raises ConfigError if a file cannot be read or has no certificate.
+
+    Of several keys, each client gets the one for the name that it asks for (SNI), or else for the advertised `host`."""
+    keys = _read_keys(settings)
+    if len(keys) <= 1:
+        return _server_context(settings, keys[0] if keys else None)
+    choice = KeyChoice(keys)
+    contexts = {key: _server_context(settings, key) for key in keys}
+
+    def choose(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, context: ssl.SSLContext) -> None:
+        connection.context = contexts[choice.best(Usage.SERVER, name or host, host)]
+
+    context = _server_context(settings, choice.best(Usage.SERVER, host))
+    context.sni_callback = choose
+    return context
+
+
+def _server_context(settings: SecuritySettings, key: KeyStore | None) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _set_versions(context, settings)
-    chain = _load_certificate(context, settings)
-    if not chain:
+    if key is None:
         raise ConfigError(
             "a listener with TLS needs a certificate: set ssl.keystore.location to a file with a key and its "
             "certificates (PEM, PKCS12 or JKS)",
             key="ssl.keystore.location",
         )
+    _load_certificate(context, settings, key)
     context.verify_mode = _CLIENT_AUTH[settings.ssl_client_auth.lower()]
     if context.verify_mode is not ssl.CERT_NONE:
         if not (settings.ssl_truststore_certificates or settings.ssl_truststore_location):
@@ -71,7 +96,9 @@ def following_context(current: Callable[[], ssl.SSLContext]) -> ssl.SSLContext:
             return super().wrap_bio(*arguments, **options)
 
     def choose(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, context: ssl.SSLContext) -> None:
-        connection.context = current()
+        connection.context = followed = current()
+        if followed.sni_callback is not None:
+            followed.sni_callback(cast(ssl.SSLObject, connection), name or "", followed)
 
     context = Following(ssl.PROTOCOL_TLS_SERVER)
     context.sni_callback = choose
@@ -83,7 +110,8 @@ def client_context(settings: SecuritySettings) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     _set_versions(context, settings)
     context.check_hostname = bool(settings.ssl_endpoint_identification_algorithm)
-    _load_certificate(context, settings)
+    if key := read_client_key(settings):
+        _load_certificate(context, settings, key)
     _load_trusted(context, settings)
     return context
 
@@ -112,13 +140,8 @@ def openssl_name(suite: str) -> str:
     return name.replace("POLY1305_SHA256", "POLY1305").replace("_CBC", "").replace("_", "-")
 
 
-def _load_certificate(context: ssl.SSLContext, settings: SecuritySettings) -> str:
-    """Load the key and its certificates into `context`.
-
-    Returns the certificates as PEM, the own one first. Empty if none is configured."""
-    store = read_key_store(settings)
-    if store is None:
-        return ""
+def _load_certificate(context: ssl.SSLContext, settings: SecuritySettings, store: KeyStore) -> None:
+    """Load a key and its certificates into `context`."""
     with _private_file(f"{store.key}\n{store.chain}".encode()) as path:
         try:
             context.load_cert_chain(path, password=store.password or "")
@@ -132,7 +155,6 @@ def _load_certificate(context: ssl.SSLContext, settings: SecuritySettings) -> st
             elif reason == "KEY_VALUES_MISMATCH":
                 reason = "the key belongs to another certificate"
             raise _unusable_key(settings, reason) from None
-    return store.chain
 
 
 def _unusable_key(settings: SecuritySettings, reason: str) -> ConfigError:
@@ -156,7 +178,11 @@ def _missing(store: KeyStore) -> str:
 
 def with_stores_read(settings: SecuritySettings) -> SecuritySettings:
     """The settings with the present content of their files, which later changes do not affect. Raises ConfigError."""
-    own = read_key_store(settings) or KeyStore()
+    keys = _read_keys(settings)
+    own = KeyChoice(keys).best(Usage.SERVER) if keys else KeyStore()
+    if len(keys) > 1:
+        values = {each.name: getattr(settings, each.name) for each in fields(SecuritySettings)}
+        settings = SettingsWithKeys(**values, ssl_keys=tuple(keys))
     return replace(
         settings,
         ssl_keystore_key=own.key,
@@ -165,20 +191,38 @@ def with_stores_read(settings: SecuritySettings) -> SecuritySettings:
     )
 
 
-def read_key_store(settings: SecuritySettings) -> KeyStore | None:
-    """The configured key store, or None if there is none. Raises ConfigError if the file cannot be read."""
+def read_client_key(settings: SecuritySettings) -> KeyStore | None:
+    """The key for outgoing connections, or None if there is none. Raises ConfigError if the file cannot be read."""
+    keys = _read_keys(settings)
+    return KeyChoice(keys).best(Usage.CLIENT) if keys else None
+
+
+def _read_keys(settings: SecuritySettings) -> list[KeyStore]:
+    if isinstance(settings, SettingsWithKeys):
+        return list(settings.ssl_keys)
     key, chain = settings.ssl_keystore_key, settings.ssl_keystore_certificate_chain
     location = settings.ssl_keystore_location
     if key and chain:
-        store = pem_key_store(key, chain, settings.ssl_key_password)
+        keys = [pem_key_store(key, chain, settings.ssl_key_password)]
     elif location:
-        parse = partial(key_store_in, password=settings.ssl_keystore_password, key_password=settings.ssl_key_password)
-        store = _read("ssl.keystore.location", location, parse)
+        parse = partial(keys_in, password=settings.ssl_keystore_password, key_password=settings.ssl_key_password)
+        keys = _read("ssl.keystore.location", location, parse) or [KeyStore()]
     else:
-        return None
-    if not store.key or not store.chain:
-        raise _unusable_key(settings, _missing(store))
-    return store
+        return []
+    if len(keys) > 1:
+        keys = [each for each in keys if _can_load(settings, each)] or keys[:1]
+    if not keys[0].key or not keys[0].chain:
+        raise _unusable_key(settings, _missing(keys[0]))
+    return keys
+
+
+def _can_load(settings: SecuritySettings, key: KeyStore) -> bool:
+    """Whether OpenSSL accepts a key. An old and weak one must not make the others in its store unusable."""
+    try:
+        _server_context(replace(settings, ssl_client_auth="none"), key)
+    except ConfigError:
+        return False
+    return True
 
 
 def _load_trusted(context: ssl.SSLContext, settings: SecuritySettings) -> None:
@@ -260,9 +304,10 @@ def used_certificates(settings: SecuritySettings) -> tuple[UsedCertificate, ...]
 
     Raises ConfigError if a store cannot be read.
     """
-    own, trusted = read_key_store(settings), read_trust_store(settings)
+    keys, trusted = _read_keys(settings), read_trust_store(settings)
+    chains = "".join(each.chain for each in KeyChoice(keys).in_use()) if keys else ""
     return (
-        *_certificates("" if own is None else own.chain, settings.ssl_keystore_location, is_presented=True),
+        *dict.fromkeys(_certificates(chains, settings.ssl_keystore_location, is_presented=True)),
         *_certificates(trusted, settings.ssl_truststore_location, is_presented=False),
     )
 

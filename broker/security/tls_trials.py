@@ -16,9 +16,10 @@ from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 
 from millstream.broker.config import SecuritySettings
+from millstream.broker.hosts import certificate_name
 from millstream.broker.security.der import alternative_names_of, issuer_of, subject_of
 from millstream.broker.security.key_stores import certificates_in, pem_of
-from millstream.broker.security.tls import client_context, server_context
+from millstream.broker.security.tls import SettingsWithKeys, client_context, read_client_key, server_context
 
 # Enough for TLS 1.2, and for TLS 1.3 with a repeated hello.
 HANDSHAKE_ROUNDS = 4
@@ -42,7 +43,14 @@ class Uses:
 
 def changed_identity(former: SecuritySettings, new: SecuritySettings) -> str:
     """Why the new certificate seems to be meant for another node. Empty if it has the former subject and names."""
-    before, after = _chain(former)[0], _chain(new)[0]
+    chains = (
+        [certificates_in(each.chain) for each in new.ssl_keys] if isinstance(new, SettingsWithKeys) else [_chain(new)]
+    )
+    changes = [_changed_names(_chain(former)[0], chain[0], new) for chain in chains]
+    return changes[0] if all(changes) else ""
+
+
+def _changed_names(before: bytes, after: bytes, new: SecuritySettings) -> str:
     if subject_of(after) != subject_of(before) and not new.ssl_allow_dn_changes:
         return (
             f"the new certificate is for {subject_of(after)}, and the former one for {subject_of(before)}: if this is "
@@ -74,8 +82,9 @@ def is_like_former_client(former: SecuritySettings, new: SecuritySettings) -> bo
     """Whether servers that accept a client with the former settings can be expected to accept the new ones."""
 
     def traits(settings: SecuritySettings) -> tuple[object, ...]:
+        key = read_client_key(settings)
         return (
-            [issuer_of(each) for each in _chain(settings)],
+            [issuer_of(each) for each in certificates_in(key.chain if key else "")],
             settings.ssl_truststore_certificates,
             settings.ssl_enabled_protocols,
             settings.ssl_cipher_suites,
@@ -113,7 +122,8 @@ def _failed_before(trial: Trial, failure: str, former: SecuritySettings) -> bool
 
 def _as_server(settings: SecuritySettings, host: str = "") -> str:
     lenient = replace(_trusting_itself(settings), ssl_client_auth="none")
-    return _handshake(lenient, host=host)
+    failure = _handshake(lenient, host=certificate_name(host))
+    return "" if failure and host.endswith(".") and not _handshake(lenient, host=host) else failure
 
 
 def _as_client(settings: SecuritySettings) -> str:
@@ -128,6 +138,8 @@ def _trusting_itself(settings: SecuritySettings) -> SecuritySettings:
     """The settings with a trust store that fits the key store: the intermediate authority, or else the certificate.
 
     The rest of the chain is left out. Peers may have their own copies of it, such as a renewed root."""
+    if isinstance(settings, SettingsWithKeys):
+        return replace(settings, ssl_truststore_certificates="".join(each.chain for each in settings.ssl_keys))
     own, *others = _chain(settings)
     intermediates = [each for each in others if issuer_of(each) != subject_of(each) == issuer_of(own)]
     return replace(
@@ -140,7 +152,7 @@ def _trusting_itself(settings: SecuritySettings) -> SecuritySettings:
 def _handshake(settings: SecuritySettings, *, host: str = "", checks_server: bool = True) -> str:
     """Connect a client and a server that both have these settings. Returns why that fails, or ""."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client, server = _contexts(settings)
+    client, server = _contexts(settings, host if isinstance(settings, SettingsWithKeys) else "")
     client.check_hostname = bool(host and settings.ssl_endpoint_identification_algorithm)
     client.verify_mode = ssl.CERT_REQUIRED if checks_server else ssl.CERT_NONE
     try:
@@ -161,8 +173,8 @@ def _handshake(settings: SecuritySettings, *, host: str = "", checks_server: boo
 
 
 @lru_cache(CACHED_CONTEXTS_MAX)
-def _contexts(settings: SecuritySettings) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    return client_context(settings), server_context(settings)
+def _contexts(settings: SecuritySettings, host: str) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    return client_context(settings), server_context(settings, host)
 
 
 def _chain(settings: SecuritySettings) -> list[bytes]:

@@ -20,9 +20,10 @@ from http import HTTPStatus
 from importlib import import_module
 from typing import TYPE_CHECKING, Protocol
 
-from millstream.broker.config import host_and_port, local_host
+from millstream.broker.config import local_host
 from millstream.broker.extensions.admin.console_access import needs_login, why_no_console
 from millstream.broker.extensions.admin.sources import MetricsSources
+from millstream.broker.hosts import host_and_port
 from millstream.broker.network.http import (
     HttpError,
     HttpRequest,

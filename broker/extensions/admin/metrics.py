@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import TypeVar
 
-from millstream.broker.config import host_and_port
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.admin.appended import Appended
 from millstream.broker.extensions.admin.group_lag import committed_offsets
@@ -32,6 +31,7 @@ from millstream.broker.extensions.admin.sources import MetricsSources
 from millstream.broker.extensions.admin.text_format import Sample, family, labels, single, summary
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.cluster_health import findings_of_cluster
+from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration, MetadataImage, PartitionImage
 from millstream.protocol.errors import ErrorCode
 

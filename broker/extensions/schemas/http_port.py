@@ -15,7 +15,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
 from millstream import __version__
-from millstream.broker.config import clients_need_login, host_and_port, is_loopback
+from millstream.broker.config import clients_need_login
 from millstream.broker.extensions.http_logins import HttpLogins
 from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.registry import (
@@ -28,6 +28,7 @@ from millstream.broker.extensions.schemas.routes import RegistryRequest
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handlers.api_versions import with_apis
+from millstream.broker.hosts import host_and_port, is_loopback
 from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network import Api
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, is_expected_host, is_same_site

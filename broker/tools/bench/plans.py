@@ -11,6 +11,7 @@ from typing import Any
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Address
 from millstream.broker.client.producer import new_producer_id
+from millstream.broker.hosts import host_and_port
 from millstream.broker.tools.bench.cluster import BenchError, by_leader, security_of_librdkafka
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.spec import ConnectionPlan, WorkerSpec
@@ -92,11 +93,13 @@ def set_record_limits(count: int, plans: list[ConnectionPlan], available: Mappin
 def plan_lines(topic: str, leaders: Mapping[int, Address], plans: list[ConnectionPlan]) -> list[str]:
     """The partition leaders and connections, for --verbose."""
     lines = [
-        f"{host}:{port} leads {len(partitions)} partitions of {topic}"
+        f"{host_and_port(host, port)} leads {len(partitions)} partitions of {topic}"
         for (host, port), partitions in by_leader(leaders).items()
     ]
     connections = Counter((plan.host, plan.port) for plan in plans if plan.host)
-    return lines + [f"{count} connections to {host}:{port}" for (host, port), count in connections.items()]
+    return lines + [
+        f"{count} connections to {host_and_port(host, port)}" for (host, port), count in connections.items()
+    ]
 
 
 def worker_specs(options: BenchOptions, plans: list[ConnectionPlan], kind: str | None = None) -> list[WorkerSpec]:

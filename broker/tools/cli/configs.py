@@ -13,6 +13,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import SOURCES, TYPES, Alterations, alter_configs, describe_configs, is_set
 from millstream.broker.client.errors import check
+from millstream.broker.hosts import host_and_port, parse_host
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json, parse_lists, parse_settings
 from millstream.broker.tools.cli.output import counted, say, show_result, show_rows
@@ -217,7 +218,7 @@ def example(
     if hosts is None:
         texts = local_cluster(nodes, port)
     else:
-        names = [host.strip() for host in hosts.split(",") if host.strip()]
+        names = [parse_host(host) for host in hosts.split(",") if host.strip()]
         if not names or len(set(names)) < len(names):
             raise typer.BadParameter("name a different host for each node", param_hint="--hosts")
         texts = cluster_of(names, port)
@@ -241,7 +242,7 @@ def local_cluster(node_count: int, first_port: int) -> list[str]:
 
 def cluster_of(hosts: list[str], port: int) -> list[str]:
     """The text of each node's file, with one node on each host."""
-    controllers = [f"{host}:{port + 1}" for host in hosts]
+    controllers = [host_and_port(host, port + 1) for host in hosts]
     return [
         _properties(
             node_id,
@@ -250,7 +251,7 @@ def cluster_of(hosts: list[str], port: int) -> list[str]:
             listeners=f"""\
 # On all network interfaces. Clients and other brokers connect to the advertised address.
 listeners=PLAINTEXT://:{port},CONTROLLER://:{port + 1}
-advertised.listeners=PLAINTEXT://{host}:{port}""",
+advertised.listeners=PLAINTEXT://{host_and_port(host, port)}""",
         )
         for node_id, host in enumerate(hosts, 1)
     ]

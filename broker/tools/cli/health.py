@@ -12,6 +12,8 @@ import sys
 import time
 from collections.abc import Sequence
 
+from millstream.broker.hosts import comparable_host, host_and_port, host_text, parse_host, resolver_name
+
 # The admin port that is used in docs/operations/monitoring.md, and in the Docker image.
 DEFAULT_PORT = 9644
 TIMEOUT_S = 3.0
@@ -49,14 +51,14 @@ def check(host: str, port: int, path: str = "/health/ready", wait_s: float = 0, 
 
 def _problem(host: str, port: int, path: str, *, uses_tls: bool) -> str:
     """Why the node is not healthy. Empty if it is."""
-    host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
+    host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(comparable_host(host), resolver_name(parse_host(host)))
     try:
         status, content = _get(host, port, path, uses_tls=uses_tls)
     except (OSError, ValueError, IndexError) as error:
         reason = getattr(error, "strerror", None) or error
         return (
-            f"no node responds at {host}:{port} ({reason}). Start it with `--set admin.port={port}`, or choose another "
-            "port with --port or KAFKA_ADMIN_PORT"
+            f"no node responds at {host_and_port(host, port)} ({reason}). Start it with `--set admin.port={port}`, "
+            "or choose another port with --port or KAFKA_ADMIN_PORT"
         )
     return "" if status == 200 else content.strip()
 
@@ -67,7 +69,7 @@ def _get(host: str, port: int, path: str, *, uses_tls: bool) -> tuple[int, str]:
     This is the only request that does not use blocking_http.py. The import of any HTTP parser takes longer than the
     rest of the command, and the admin port sends these responses in one piece."""
     with _connect(host, port, uses_tls=uses_tls) as connection:
-        connection.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        connection.sendall(f"GET {path} HTTP/1.1\r\nHost: {host_text(host)}\r\nConnection: close\r\n\r\n".encode())
         response = b""
         while len(response) < RESPONSE_BYTES_MAX and (received := connection.recv(RESPONSE_BYTES_MAX)):
             response += received

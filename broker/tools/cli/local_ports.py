@@ -19,12 +19,12 @@ import sys
 from collections.abc import Collection
 
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.config import BrokerConfig, ConfigError, host_and_port, local_host
+from millstream.broker.config import BrokerConfig, ConfigError, local_host
+from millstream.broker.hosts import PORT_MAX, host_and_port
 
 REGISTRY_PORT, CONSOLE_PORT, CONTROL_PORT = "schema.registry.port", "admin.port", "test.control.port"
 CONSOLE_FIRST_PORT = 9644
 CONNECT_PORT = 8083
-PORT_MAX = 65535
 
 
 class ReservedPorts:

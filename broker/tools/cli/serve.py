@@ -19,9 +19,10 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, NoReturn
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.config import BrokerConfig, host_and_port, is_loopback, load_config
+from millstream.broker.config import BrokerConfig, load_config
 from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.config.node_settings import BETWEEN_PROCESSES, PROCESSES_DIRECTORY, SETUP_FILE
+from millstream.broker.hosts import host_and_port, is_loopback
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import say, show
 from millstream.broker.tools.processes import Started

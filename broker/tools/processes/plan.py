@@ -28,6 +28,7 @@ from millstream.broker.config.node_settings import (
     PROCESSES_MAX,
     SETUP_KEYS,
 )
+from millstream.broker.hosts import host_and_port
 from millstream.broker.platform.cores import usable_cores
 from millstream.protocol.config_numbers import ConfigSource
 
@@ -174,7 +175,7 @@ def _own_controller(config: BrokerConfig) -> dict[str, str]:
     port = address.port or config.controller_listeners[0].port
     if not port:
         raise ConfigError(f"processes needs a port for {address.name} in listeners, and not 0", key="listeners")
-    return {"controller.quorum.bootstrap.servers": f"{address.host}:{port}"}
+    return {"controller.quorum.bootstrap.servers": host_and_port(address.host, port)}
 
 
 def _http_settings(config: BrokerConfig) -> dict[str, str]:
@@ -284,7 +285,7 @@ def _address(entry: str) -> tuple[str, int]:
 
 
 def _same_port(listener: Listener, index: int, port: int, other: str) -> ConfigError:
-    free = f"{listener},{listener.name}://{listener.host}:{port + 1}"
+    free = f"{listener},{listener.name}://{host_and_port(listener.host, port + 1)}"
     return ConfigError(
         f"process {index} would listen for {listener.name} on port {port}, which {other} has. Choose another port, or "
         f"name the address of each process, for example listeners={free}",

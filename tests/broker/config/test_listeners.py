@@ -6,8 +6,9 @@ import socket
 
 import pytest
 
-from millstream.broker.config import BrokerConfig, ConfigError, Listener, host_and_port, local_host
+from millstream.broker.config import BrokerConfig, ConfigError, Listener, local_host
 from millstream.broker.config.listeners import reachable_host
+from millstream.broker.hosts import host_and_port
 
 
 def config(listeners: str, advertised: str | None = None, **more: str) -> BrokerConfig:

@@ -62,11 +62,11 @@ def test_limit_of_one_listener_leaves_the_others_open(start_broker: StartBroker)
 
 
 def test_override_replaces_the_connection_limit_of_an_address(start_broker: StartBroker) -> None:
-    broker = start_broker({"max.connections.per.ip.overrides": "127.0.0.1:1"})
+    broker = start_broker({"max.connections.per.ip.overrides": "localhost:1"})
     with RawClient(broker.bootstrap) as first:
         with pytest.raises(ConnectionError):
             connect_and_request_metadata(broker.bootstrap)
-        alter(first, "max.connections.per.ip.overrides", "127.0.0.9:1, 127.0.0.1:2")
+        alter(first, "max.connections.per.ip.overrides", "127.0.0.9:1, [::ffff:127.0.0.1]:2")
         connect_and_request_metadata(broker.bootstrap)
 
 

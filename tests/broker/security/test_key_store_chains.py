@@ -4,7 +4,7 @@ import pytest
 from cryptography.hazmat.primitives.serialization import NoEncryption, pkcs12
 from support.network.certificates import Identity
 
-from millstream.broker.security.key_stores import certificates_in, key_store_in, trust_store_in
+from millstream.broker.security.key_stores import certificates_in, keys_in, trust_store_in
 
 ROOT = Identity("root", is_authority=True)
 INTERMEDIATE = Identity("intermediate", ROOT, is_authority=True)
@@ -21,7 +21,7 @@ def as_pem(own, *others):
 
 
 def chain_in(store):
-    return certificates_in(key_store_in(store, password=None, key_password=None).chain)
+    return certificates_in(keys_in(store, password=None, key_password=None)[0].chain)
 
 
 @pytest.mark.parametrize("encode", [as_pkcs12, as_pem])

@@ -25,6 +25,7 @@ class Identity:
         uses=(SERVER, CLIENT),
         days=(-1, 365),
         ip="127.0.0.1",
+        host="localhost",
     ):
         self.key = ec.generate_private_key(ec.SECP256R1())
         self.name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
@@ -36,7 +37,7 @@ class Identity:
             .add_extension(x509.BasicConstraints(is_authority, None), critical=True)
         )
         if not is_authority:
-            names = x509.SubjectAlternativeName([x509.DNSName("localhost"), x509.IPAddress(ip_address(ip))])
+            names = x509.SubjectAlternativeName([x509.DNSName(host), x509.IPAddress(ip_address(ip))])
             made = made.add_extension(names, critical=False).add_extension(x509.ExtendedKeyUsage(uses), critical=False)
         self.certificate = made.sign(issuer.key, SHA256())
         self.der = self.certificate.public_bytes(Encoding.DER)

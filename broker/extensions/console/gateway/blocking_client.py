@@ -11,6 +11,7 @@ from millstream.broker.client.connection import Address, Connection
 from millstream.broker.client.errors import ClientError, TimedOut, Unreachable
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.handlers import APIS
+from millstream.broker.hosts import host_and_port
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.protocol import Request, Response
 
@@ -53,7 +54,7 @@ class BlockingClient(Client):
         for node_id, known in self._brokers.items():
             if known == address:
                 return self._connection_to(node_id)
-        raise Unreachable(f"no active node has the address {address[0]}:{address[1]}")
+        raise Unreachable(f"no active node has the address {host_and_port(*address)}")
 
     def _connection_to(self, node_id: int) -> Connection:
         return _Connection(self._connect_to, node_id, self._loop, self._bootstrap.timeout_s)

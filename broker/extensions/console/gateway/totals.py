@@ -13,6 +13,7 @@ from millstream.broker.extensions.console.gateway.partition_logs import LogReade
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.handler_support import Services
 from millstream.broker.health.findings import Finding
+from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration
 
 # With more topics than this, the overview does not measure write rates, because that would slow it down. It shows no
@@ -117,7 +118,9 @@ def _overview(services: Services, logs: PartitionLogs, found: list[Finding], nod
 
 def _address(broker: BrokerRegistration) -> str:
     return ", ".join(
-        f"{host}:{port}" for listener, (host, port) in broker.endpoints.items() if listener != BETWEEN_PROCESSES
+        host_and_port(host, port)
+        for listener, (host, port) in broker.endpoints.items()
+        if listener != BETWEEN_PROCESSES
     )
 
 
