@@ -36,17 +36,20 @@ class KeyChoice:
 
         def rank(each: _Candidate) -> tuple[bool, ...]:
             is_valid = each.not_before_ms <= now_ms <= each.not_after_ms
-            return not each.usages or usage.value in each.usages, is_valid, *map(each.names, hosts)
+            return each.allows(usage), is_valid, *map(each.names, hosts)
 
         first = max(self._candidates, key=rank)
         renewals = [each for each in self._candidates if rank(each) == rank(first) and each.can_replace(first)]
         return max([first, *renewals], key=lambda each: each.not_after_ms).key
 
     def in_use(self) -> list[KeyStore]:
-        """The keys that are the best for some peer."""
+        """The keys that are the best for some peer. An expired server key with a successor does not count."""
         hosts = sorted({host for each in self._candidates for host in each.hosts})
         of_server = [self.best(Usage.SERVER, host) for host in ("", *hosts)]
-        return list(dict.fromkeys([*of_server, self.best(Usage.CLIENT)]))
+        key = self.best(Usage.CLIENT)
+        of_client = next(each for each in self._candidates if each.key == key)
+        is_left_over = of_client.allows(Usage.SERVER) and of_client.not_after_ms < time.time() * 1000
+        return list(dict.fromkeys(of_server if is_left_over else [*of_server, key]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +61,9 @@ class _Candidate:
     hosts: frozenset[str] = frozenset()
     not_before_ms: int = 0
     not_after_ms: int = 0
+
+    def allows(self, usage: Usage) -> bool:
+        return not self.usages or usage.value in self.usages
 
     def names(self, host: str) -> bool:
         host = comparable_host(host)

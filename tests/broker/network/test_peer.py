@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import ssl
 import struct
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 
 import pytest
+from support.network.certificates import Identity, write_key_store
 from support.processes.ports import free_ports
 
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.network import PeerConnection, PeerRefused, PeerUnreachable
+from millstream.broker.security.client import ClientSecurity
 from millstream.protocol import ErrorCode, encode
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey
 from millstream.protocol.framing import frame
@@ -61,10 +65,10 @@ class OtherNode:
         self._writers: list[asyncio.StreamWriter] = []
         self.port = 0
 
-    async def start(self) -> None:
+    async def start(self, tls: ssl.SSLContext | None = None) -> None:
         """It has the same port after each start."""
         self.port = self.port or free_ports(1)[0]
-        self._server = await asyncio.start_server(self._serve, "127.0.0.1", self.port)
+        self._server = await asyncio.start_server(self._serve, "127.0.0.1", self.port, ssl=tls)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._writers.append(writer)
@@ -372,3 +376,27 @@ def test_features_of_the_node_are_known_while_connected() -> None:
         assert nodes.peer.versions.features == {"metadata.version": (25, 26)}
 
     run_scenario(scenario)
+
+
+@pytest.mark.parametrize("certified", ["localhost", "localhost.", "other.test"])
+def test_certificate_must_name_the_peer_with_or_without_its_final_dot(certified, tmp_path):
+    own, server = Identity(host=certified), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(write_key_store(tmp_path / "node.pem", own))
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.load_verify_locations(cadata=own.pem)
+
+    async def connect():
+        other, loop = OtherNode(), asyncio.get_running_loop()
+        await other.start(server)
+        peer = PeerConnection(
+            lambda: ("localhost.", other.port), client_id="test", loop=loop, security=lambda: ClientSecurity(client)
+        )
+        try:
+            await peer.connect()
+            assert other.connections == 1
+        finally:
+            peer.close()
+            await other.stop()
+
+    with pytest.raises(PeerUnreachable, match="mismatch") if certified == "other.test" else nullcontext():
+        asyncio.run(connect())

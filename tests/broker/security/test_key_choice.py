@@ -108,3 +108,10 @@ def test_last_key_is_the_only_one_in_use_when_no_other_is_better(store_of):
     settings = store_of(locked, OTHERS["expired"], Identity("equal", ROOT, days=(-1, 900)), NODE, locked=[locked])
 
     assert [each.subject for each in used_certificates(settings) if each.is_presented] == ["CN=node"]
+
+
+@pytest.mark.parametrize(("uses", "expected"), [([SERVER, CLIENT], ["CN=new"]), ([CLIENT], ["CN=new", "CN=old"])])
+def test_expired_key_is_reported_unless_it_has_a_successor(store_of, uses, expected):
+    settings = store_of(Identity("new", ROOT, uses=[SERVER]), Identity("old", ROOT, uses=uses, days=(-9, -2)))
+
+    assert [each.subject for each in used_certificates(settings) if each.is_presented] == expected
