@@ -18,6 +18,8 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 # How long a leader tries to read uncommitted records for its followers. They would leave the isr after about 3 s.
 UNREADABLE_MS_MAX = 1000
+# Leaders share it, because even an empty set takes 200 bytes.
+_NO_NODES: frozenset[int] = frozenset()
 
 
 class LeaderHost(Protocol):
@@ -161,7 +163,7 @@ class LeaderRole:
         """Recompute which followers the high watermark waits for. The caller then calls `advance_high_watermark`."""
         self._end_isr_state(ErrorCode.NONE)
         maximal = self.maximal_isr
-        self._joining -= maximal
+        self._joining = self._joining - maximal or _NO_NODES
         self._counted = [
             follower for node_id, follower in self.followers.items() if node_id in maximal or node_id in self._joining
         ]
