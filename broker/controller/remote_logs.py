@@ -12,6 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from millstream.broker.metadata import (
     EMPTY_REMOTE_LOG,
     TIERED_STORAGE_MIN_LEVEL,
@@ -27,7 +29,9 @@ from millstream.broker.metadata import (
     RemoveRemoteSegmentsRecord,
     finalized,
     is_own,
+    is_recovered,
     new_owner_records,
+    recovered_record,
 )
 from millstream.broker.metadata.features import METADATA_VERSION
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -62,15 +66,17 @@ def decide_remote_log(image: MetadataImage, request: RemoteLogChange) -> list[Me
         return _forget_topic(image, request.topic_id)
     _check_leader(image, request)
     log = image.remote_logs.get((request.topic_id, request.partition), EMPTY_REMOTE_LOG)
-    return _DECISIONS[request.change](log, request)
+    records = _DECISIONS[request.change](log, request)
+    if request.change is RemoteChange.DISCARD and is_recovered(image, request.topic_id):
+        records.append(replace(recovered_record(request.topic_id), value=None))  # no discarded offset may return
+    return records
 
 
 def decide_newer_segment(image: MetadataImage, request: RemoteLogChange, random_bytes: bytes) -> list[ConfigRecord]:
-    """Decide on REPORT_NEWER. A cluster is a copy if its next segment exists, although it never began that upload."""
+    """Decide on REPORT_NEWER. A cluster is a copy if a later segment exists, although it never began that upload."""
     log, found = image.remote_logs.get((request.topic_id, request.partition), EMPTY_REMOTE_LOG), request.segment
     assert found is not None, "the handler checks the fields"
-    is_newer = found.base_offset == log.end_offset and log.state_of(found.segment_id) is None
-    return new_owner_records(image, random_bytes) if is_newer and is_own(image, found.owner) else []
+    return new_owner_records(image, random_bytes) if log.is_continued_by(found) and is_own(image, found.owner) else []
 
 
 def _check_leader(image: MetadataImage, request: RemoteLogChange) -> None:

@@ -12,7 +12,7 @@ from millstream.broker.partition import TieredStorage
 
 _ADVICE = "Its log has the reason. Check the store, and the address and keys in rsm.config.*."
 _MISSING = "Its log names their offsets. Put the objects back, or give up the records with `millstream records delete`."
-_UNKNOWN = "They may be another cluster's, or newer than a backup. If nobody needs them, remove those in its log."
+_UNKNOWN = "Another cluster, such as this one's original, may need them. Only if none does, remove those in its log."
 _INHERITED = "This cluster was restored or copied. Only if its original is gone for good, hand the objects over:"
 _HAND_OVER = f"millstream configs alter broker --set {DELETE_INHERITED}=true"
 

@@ -11,12 +11,12 @@ it needs no metadata.version:
 |---|---|
 | `owner` | the number of a copy. An original has none, and derives it from its cluster id |
 | a node id | the `Place` of that controller, as JSON |
-| `recovered.TOPIC_ID` | `millstream recover` made this topic, so its remote segments are not listed |
+| `recovered.TOPIC_ID` | the store may have first segments of this topic that are not listed |
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from zlib import crc32
 
 import msgspec
@@ -24,7 +24,7 @@ import msgspec
 from millstream.broker.config.tiering_settings import DELETE_INHERITED
 from millstream.broker.metadata.image import NO_CONFIGS, MetadataImage
 from millstream.broker.metadata.records import RESOURCE_BROKER, ConfigRecord
-from millstream.broker.metadata.remote_logs import NO_OWNER, OWNER_MAX
+from millstream.broker.metadata.remote_logs import EMPTY_REMOTE_LOG, NO_OWNER, OWNER_MAX
 
 OBJECT_OWNER = (RESOURCE_BROKER, "objects")
 _OWNER = "owner"
@@ -63,6 +63,7 @@ def new_owner_records(image: MetadataImage, random_bytes: bytes) -> list[ConfigR
     return [
         ConfigRecord(*OBJECT_OWNER, _OWNER, str(_number(random_bytes))),
         *[ConfigRecord(*OBJECT_OWNER, key, None) for key in _stored(image) if key.isdecimal()],
+        *map(recovered_record, _topics_awaiting_uploads(image)),
         *[
             ConfigRecord(*resource, DELETE_INHERITED, None)
             for resource, configs in image.configs.items()
@@ -86,6 +87,15 @@ def is_recovered(image: MetadataImage, topic_id: bytes) -> bool:
 
 def recovered_record(topic_id: bytes) -> ConfigRecord:
     return ConfigRecord(*OBJECT_OWNER, f"recovered.{topic_id.hex()}", "true")
+
+
+def _topics_awaiting_uploads(image: MetadataImage) -> Iterator[bytes]:
+    """The ids of tiered topics with a partition that has no remote segment. The metadata may be older than the logs."""
+    for name, topic in image.topics_by_name.items():
+        if image.topic_configs(name).get("remote.storage.enable", "").lower() == "true":
+            keys = ((topic.topic_id, each.partition) for each in topic.partitions)
+            if not all(image.remote_logs.get(key, EMPTY_REMOTE_LOG).segments for key in keys):
+                yield topic.topic_id
 
 
 def _stored(image: MetadataImage) -> Mapping[str, str]:

@@ -131,6 +131,14 @@ class RemoteLog(msgspec.Struct, frozen=True):
             return None
         return self.segments[bisect_right(self.segments, offset, key=lambda segment: segment.start_offset) - 1]
 
+    def is_continued_by(self, found: RemoteSegment) -> bool:
+        """Whether a segment in the store is unknown, and follows the known ones.
+
+        One without an owner may be any cluster's, so it must follow directly."""
+        ends = (self.end_offset, *[each.end_offset for each in self.copying])
+        follows = found.base_offset in ends if found.owner == NO_OWNER else found.base_offset >= self.end_offset
+        return follows and self.state_of(found.segment_id) is None
+
     def state_of(self, segment_id: bytes) -> RemoteState | None:
         for state, segments in enumerate((self.copying, self.segments, self.deleting)):
             if any(segment.segment_id == segment_id for segment in segments):

@@ -70,7 +70,8 @@ class CopyDetection:
     @cached_property
     def _place(self) -> Place:
         config = self._config
-        listeners = (*config.advertised_listeners, *config.advertised_controller_listeners)
+        # A lone node's controller listener often has the host name, which changes with each new container.
+        listeners = config.advertised_listeners or config.advertised_controller_listeners
         address = ",".join(host_and_port(comparable_host(each.host), each.port) for each in listeners)
         return Place(self._directory_id, *self._core.platform.locate(f"{config.data_directory}/metadata"), address)
 
@@ -78,9 +79,8 @@ class CopyDetection:
         if not is_active:
             return
         image, node_id = self._controller.image, self._config.node_id
-        former = place_of(image, node_id)
         records = []
-        if has_used_tiering(image) and (self._is_restored or (former and self._place.is_copy_of(former))):
+        if has_used_tiering(image) and (self._is_restored or self._is_copy(image)):
             logger.warning(
                 "this cluster was restored or copied, so it leaves its inherited objects in the object store"
             )
@@ -88,6 +88,19 @@ class CopyDetection:
         if records or self._is_unrecorded(image):
             with suppress(KafkaError):  # this node commits nothing else either, and the next controller compares
                 self._controller.proposals.submit([*records, place_record(node_id, self._place)])
+
+    def _is_copy(self, image: MetadataImage) -> bool:
+        """Releases up to 0.7.0 record no place. A copy of their files is newer than their uploads, at a new address."""
+        config = self._config
+        if (former := place_of(image, config.node_id)) is not None:
+            return self._place.is_copy_of(former)
+        registered = image.brokers.get(config.node_id)
+        addresses = {(each.host, each.port) for each in config.advertised_listeners if each.port}
+        if registered is None or not addresses or not addresses.isdisjoint(registered.endpoints.values()):
+            return False
+        uploads_ms = [log.segments[-1].copied_ms for log in image.remote_logs.values() if log.segments]
+        files_ms = self._core.platform.changed_ms(f"{config.data_directory}/meta.properties")
+        return bool(uploads_ms) and files_ms > max(uploads_ms)
 
     def _is_unrecorded(self, image: MetadataImage) -> bool:
         is_needed = self._config.remote_log_storage_system_enable or has_used_tiering(image)

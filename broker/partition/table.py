@@ -92,7 +92,7 @@ class PartitionTable:
         self.node_id = node_id
         self.durability = durability
         self.clock = clock
-        self._log_config_of = log_config_of
+        self.log_config_of = log_config_of
         self._lag_time_max_ms = lag_time_max_ms
         self._high_watermarks = high_watermarks
         self.files = ReplicaFiles(logs, node_id, self._high_watermarks)
@@ -238,7 +238,7 @@ class PartitionTable:
                 yield
         for topic_id in delta.changed_mirror_topics:
             for partition in list(self._by_id.get(topic_id, {}).values()):
-                partition.log.update_config(self._log_config_of(partition.topic))
+                partition.log.update_config(self.log_config_of(partition.topic))
                 self._mirror_changed(partition)
                 yield
         for topic_id, index in delta.changed_mirror_partitions:
@@ -261,7 +261,7 @@ class PartitionTable:
         partitions = list(self.of_topic(topic).values())
         if not partitions:
             return
-        config = self._log_config_of(topic)
+        config = self.log_config_of(topic)
         for partition in partitions:
             partition.log.update_config(config)
             partition.config_changed()
@@ -482,7 +482,7 @@ class PartitionTable:
 
     def _add(self, topic: TopicImage, assigned: PartitionImage) -> Partition | None:
         index, key = assigned.partition, (topic.topic_id, assigned.partition)
-        log = self._logs.open(topic, assigned, self._log_config_of(topic.name), self._image.remote_logs.get(key))
+        log = self._logs.open(topic, assigned, self.log_config_of(topic.name), self._image.remote_logs.get(key))
         if log is None:
             return None
         # Ignore the checkpointed high watermark if an operator has restored this partition's directory. The value

@@ -52,6 +52,14 @@ def locate(directory: str) -> tuple[str, str]:
     return inode, ascii(f"{os.uname().nodename}:{os.path.realpath(directory)}")
 
 
+def changed_ms(path: str) -> int:
+    """When the inode of a file was made or last changed, or 0. No copy can keep this time."""
+    try:
+        return os.stat(path).st_ctime_ns // 1_000_000
+    except OSError:
+        return 0
+
+
 class Worker(Protocol):
     """Runs a function on another thread, once after every `wake`."""
 
@@ -133,6 +141,7 @@ class Platform:
     # A random id of the running kernel. Empty if the system has none.
     read_boot_id: Callable[[], str] = read_boot_id
     locate: Callable[[str], tuple[str, str]] = locate
+    changed_ms: Callable[[str], int] = changed_ms
     # The largest size of the `DiskReserve`.
     reserve_bytes_max: int = RESERVE_BYTES_MAX
     memory: MemoryShares = field(default_factory=MemoryShares)

@@ -15,6 +15,7 @@ from support.faults.wire import Wire
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.cluster_waits import wait_for_markers
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
+from support.processes.former_version import WITHOUT_OBJECT_OWNERS, former_version
 from support.waiting import wait_until
 
 from millstream.broker.tools.cli.app import run
@@ -121,6 +122,31 @@ def test_clients_read_all_records_also_after_the_broker_was_killed(
 
 
 @pytest.mark.exhaustive
+@pytest.mark.exhaustive
+def test_objects_of_an_earlier_release_belong_to_its_files_and_not_to_their_copy(start_broker, topic, folder, tmp_path):
+    settings = {"remote.log.storage.system.enable": "true", "remote.log.manager.task.interval.ms": "20", **folder}
+    former = BrokerProcess(tmp_path / "original", settings | {"log.retention.check.interval.ms": "100"})
+    former.source = former_version(WITHOUT_OBJECT_OWNERS, tmp_path / "former")
+    former.start()
+    try:
+        create_topic(former.bootstrap, topic, configs={"remote.storage.enable": "true", "local.retention.ms": "1"})
+        deliver(producer(former.bootstrap), topic, [{"value": b"kept"}])
+        wait_until(lambda: earliest_local(former, topic), "the record is only in the store")
+    finally:
+        former.stop()
+    [uploaded] = (tmp_path / "store").rglob("*.log")
+    shutil.copytree(former.data_directory, tmp_path / "copy" / "data")
+
+    copy = start_broker(settings, name="copy")
+    assert run(["topics", "delete", topic, "-b", copy.bootstrap]) == 0
+    wait_until(lambda: "of a deleted topic" in copy.log_text(), "the copy has cleaned up")
+    assert uploaded.exists()
+
+    original = start_broker(settings, name="original")  # on a new port, too
+    assert run(["topics", "delete", topic, "-b", original.bootstrap]) == 0
+    wait_until(lambda: not uploaded.exists(), "the original has deleted its object")
+
+
 def test_recovered_topic_takes_its_remote_records_back(start_broker, topic, tmp_path, capsys):
     fast = {"remote.log.manager.task.interval.ms": "100", "log.retention.check.interval.ms": "100"}
     store = {"remote.log.storage.system.enable": "true", "rsm.config.url": f"file://{tmp_path}/bucket"}

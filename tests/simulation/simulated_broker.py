@@ -161,6 +161,7 @@ class SimulatedBroker:
                 working_ms=self.working_ms or WorkingClock(process.rng).now_ms,
                 open_object_store=partial(open_object_store, process),
                 locate=lambda directory: (self.inode, f"{machine.name}:{directory}"),
+                changed_ms=lambda path: 0,
                 read_boot_id=lambda: str(machine.boot),
             ),
         )

@@ -279,3 +279,99 @@ def test_health_reports_a_lost_object_until_its_records_are_deleted():
     run(cluster, delete_records(cluster, 1))
     assert Kind.REMOTE_OBJECTS_MISSING not in findings(cluster)
     cluster.world.close()
+
+
+def upload_in_progress(cluster, first):
+    """Returns the disks at a moment at which the metadata names a running upload, which then succeeds."""
+    node = leader_of(cluster)
+    write(cluster, first, first + 1)
+    while copies(node).end_offset < first:
+        cluster.world.run_until(lambda: copies(node).copying, within_s=60, what="an upload has begun")
+        disks = snapshot(cluster)
+        cluster.world.run_until(lambda: not copies(node).copying, within_s=60, what="it has ended")
+    return disks
+
+
+def test_machine_cloned_during_an_upload_leaves_that_upload_to_the_original():
+    cluster = start(nodes=1, replicas=1)
+    write_and_upload(cluster, 0, 2)
+    disks = upload_in_progress(cluster, 2)
+    write_and_upload(cluster, 3, 4)
+    uploaded = logs_in_store(cluster)
+
+    restore(cluster, disks, "original")
+    cluster.world.run_for(10)
+
+    assert uploaded <= cluster.world.object_store.objects.keys()
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("moment", ["before the first upload", "during an upload"])
+def test_metadata_from_a_backup_takes_the_later_uploads_back(moment):
+    cluster = start(nodes=1, replicas=1)
+    node, old = leader_of(cluster), snapshot(cluster)
+    write_and_upload(cluster, 0, 2)
+    during = upload_in_progress(cluster, 2)
+    write_and_upload(cluster, 3, 8)
+    until(cluster, "local segments are deleted", lambda: local_start(node) > 3)
+    cluster.world.run_for(2)
+    disks, backup = snapshot(cluster), during if moment == "during an upload" else old
+    disks[node].directory(DATA_DIRECTORY).visible["metadata"] = backup[node].directory(f"{DATA_DIRECTORY}/metadata")
+
+    restore(cluster, disks, "copy")
+
+    until(cluster, "the uploads are known", lambda: copies(node).end_offset >= 7)
+    assert keys(node) == numbers(0, 8)
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("reason", ["expired", "deleted"])
+def test_restored_cluster_uploads_although_the_objects_of_its_backup_are_gone(reason):
+    cluster = start(nodes=1, replicas=1)
+    node, store = leader_of(cluster), cluster.world.object_store
+    write_and_upload(cluster, 0, 3)
+    if reason == "expired":  # the records have the timestamp 0
+        alter_configs(cluster, RESOURCE_TOPIC, TOPIC, retention_ms=str(node.machine.clock.now_ms() + 5000))
+    disks, inherited = snapshot(cluster), logs_in_store(cluster)
+    if reason == "deleted":
+        write_and_upload(cluster, 3, 5)
+        run(cluster, delete_records(cluster, 3))
+    until(cluster, "the objects are gone", lambda: not store.objects.keys() & inherited)
+
+    restore(cluster, disks, "copy")
+    write_and_upload(cluster, 5, 8)
+
+    assert inherited and copies(node).end_offset >= 5
+    cluster.world.close()
+
+
+def test_restored_cluster_uploads_nothing_to_a_store_without_any_of_its_objects():
+    cluster = start(nodes=1, replicas=1)
+    store = cluster.world.object_store
+    write_and_upload(cluster, 0, 3)
+    store.objects = {}
+
+    restore(cluster, snapshot(cluster), "copy")
+    write(cluster, 3, 5)
+    cluster.world.run_for(5)
+
+    assert not store.objects
+    cluster.world.close()
+
+
+def test_copy_takes_no_records_of_its_original_for_offsets_that_it_has_discarded():
+    cluster = start(nodes=1, replicas=1)
+    node, disks = leader_of(cluster), snapshot(cluster)
+    write_and_upload(cluster, 0, 6)
+    restore(cluster, disks, "copy")
+    write_and_upload(cluster, 100, 106)
+    until(cluster, "local segments are deleted", lambda: local_start(node))
+    alter_configs(cluster, RESOURCE_TOPIC, TOPIC, remote_storage_enable="false", remote_log_delete_on_disable="true")
+    until(cluster, "its objects are deleted", lambda: not copies(node).attempts)
+    kept = keys(node)
+
+    alter_configs(cluster, RESOURCE_TOPIC, TOPIC, remote_storage_enable="true")
+    write_and_upload(cluster, 106, 107)
+
+    assert keys(node) == [*kept, b"106"]
+    cluster.world.close()

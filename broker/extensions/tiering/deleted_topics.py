@@ -88,3 +88,5 @@ class DeletedTopics:
             await self._requests.forget_topic(topic_id)
             if ids:
                 logger.warning("%d unknown objects stay in the folder %s of a deleted topic", len(ids), topic_id.hex())
+        elif checks + 1 == EMPTY_CHECKS:
+            logger.warning("the folder %s of a deleted topic keeps inherited objects until a hand-over", topic_id.hex())

@@ -10,7 +10,14 @@ from itertools import chain, islice
 from millstream.broker.extensions.tiering.failures import Failures
 from millstream.broker.extensions.tiering.inventory import Inventory, list_partition
 from millstream.broker.extensions.tiering.lost_segments import LostSegments
-from millstream.broker.extensions.tiering.object_store import ObjectStore, ObjectStoreError, object_keys, probes_of
+from millstream.broker.extensions.tiering.object_store import (
+    LOG,
+    ObjectStore,
+    ObjectStoreError,
+    object_key,
+    object_keys,
+    probes_of,
+)
 from millstream.broker.extensions.tiering.ownership import Ownership
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.extensions.tiering.segment_objects import SegmentObjects, check_objects
@@ -52,13 +59,13 @@ class RemoteLogMaintenance:
         ownership: Ownership,
         read_failures: Failures[Partition],
         remote_log: Callable[[], RemoteLog],
-        is_recovered: bool,
+        is_recovered: Callable[[], bool],
         clock: ExpiryClock,
         check_interval_ms: int,
     ) -> None:
         """`remote_log` returns the partition's remote segments as the current metadata list them.
 
-        `is_recovered`: the topic is older than the metadata."""
+        `is_recovered`: the store may have segments even if the metadata lists none."""
         self.leadership = leadership
         self._store = store
         self._requests = requests
@@ -108,7 +115,7 @@ class RemoteLogMaintenance:
             return None
         if remote_log.copying:
             self._abandoned_ms = self._after(ABANDONED_WAIT_CHECKS)
-            return partial(requests.send, leadership, RemoteChange.ABANDON_COPIES, segments=remote_log.copying)
+            return partial(self._end_upload, remote_log)
         if self._clock.monotonic_ms() >= self._next_deletion_ms and (due := self._deletable(remote_log)):
             return partial(self._delete, due)
         if not log.config.remote_storage_enable:
@@ -120,12 +127,12 @@ class RemoteLogMaintenance:
         if is_frozen and remote_log.segments and log.log_start_offset > remote_log.end_offset:
             # Without uploads, the local log has the total retention. So records after the remote ones have expired.
             return partial(requests.send, leadership, RemoteChange.MOVE_START, offset=log.log_start_offset)
+        if self._lost is not None and self._has_gap(remote_log):
+            return partial(self._take_back, self._lost, remote_log)
         expired = expired_remote_segments(log, remote_log, self._clock.expiry_ms(), self._clock.dated)
         if expired:
             return partial(requests.send, leadership, RemoteChange.START_DELETION, segments=expired)
-        if self._lost is not None and self._has_gap(remote_log):
-            return partial(self._take_back, self._lost, remote_log)
-        if (remote_log.end_offset or self._is_recovered) and self._clock.monotonic_ms() >= self._next_search_ms:
+        if (remote_log.end_offset or self._is_recovered()) and self._clock.monotonic_ms() >= self._next_search_ms:
             return self._take_inventory
         return self._choose_read(remote_log) or self._choose_upload(remote_log)
 
@@ -137,7 +144,7 @@ class RemoteLogMaintenance:
 
     def _has_gap(self, remote_log: RemoteLog) -> bool:
         partition = self.leadership.partition
-        had_segments = self._is_recovered or bool(remote_log.segments)
+        had_segments = bool(remote_log.segments) or (self._is_recovered() and not partition.mirror)
         return had_segments and is_tiered(partition) and partition.log.log_start_offset > remote_log.next_offset
 
     def _choose_read(self, remote_log: RemoteLog) -> Step | None:
@@ -169,6 +176,18 @@ class RemoteLogMaintenance:
                 if not is_deleted:
                     self._next_search_ms = min(self._next_search_ms, self._after(INVENTORY_AGAIN_CHECKS))
         await self._uploader.upload(self.leadership, remote_log, source)
+
+    async def _end_upload(self, remote_log: RemoteLog) -> None:
+        """Abandon an interrupted upload, unless it is complete and the disk no longer has its records.
+
+        Metadata from a backup names an upload as running that has ended long ago."""
+        partition, segment, change = self.leadership.partition, remote_log.copying[0], RemoteChange.ABANDON_COPIES
+        first_offset = max(segment.base_offset, segment.start_offset, remote_log.log_start_offset)
+        if is_tiered(partition) and partition.log.log_start_offset > first_offset:
+            size_bytes = await self._store.head(object_key(partition.topic_id, partition.index, segment, LOG))
+            if size_bytes == segment.size_bytes:
+                change = RemoteChange.FINISH_COPY
+        await self._requests.send(self.leadership, change, segments=[segment])
 
     async def _delete(self, segments: tuple[RemoteSegment, ...]) -> None:
         partition = self.leadership.partition

@@ -55,11 +55,16 @@ class Ownership:
         This finds copies whose place tells nothing: cloned machines, and files that an earlier release wrote."""
         logs = [each for each in self._publisher.image.remote_logs.items() if each[1].segments]
         for key, log in heapq.nlargest(COMPARED_PARTITIONS_MAX, logs, key=lambda each: each[1].segments[-1].copied_ms):
-            for found in Inventory.of(await self._list(*key), log).unknown_segments:
-                is_next = found.base_offset == log.end_offset and found.owner in (self.owner, log.segments[-1].owner)
-                if is_next and is_own(self._publisher.image, found.owner):
+            for found in await self.later_uploads(*key, log):
+                if is_own(self._publisher.image, found.owner):
                     await self._report(*key, found)
         self.is_known = True
+
+    async def later_uploads(self, topic_id: bytes, partition: int, log: RemoteLog) -> list[RemoteSegment]:
+        """The unknown segments that continue `log`, with this cluster's number or that of its last segment."""
+        owners = (self.owner, log.segments[-1].owner)
+        unknown = Inventory.of(await self._list(topic_id, partition), log).unknown_segments
+        return [each for each in unknown if each.owner in owners and log.is_continued_by(each)]
 
     async def _list(self, topic_id: bytes, partition: int) -> list[str]:
         for _ in range(LIST_ATTEMPTS):

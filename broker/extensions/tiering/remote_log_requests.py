@@ -11,7 +11,7 @@
 | DISCARD | delete all remote segments; the local records stay |
 | FORGET_TOPIC | the topic was deleted, and has no objects any more |
 | TAKE_BACK | the store has this segment, which the metadata had lost |
-| REPORT_NEWER | the store has the next segment of a partition, which the metadata does not know |
+| REPORT_NEWER | the store has a later segment of a partition, which the metadata does not know |
 | REPORT_PLACE | where a controller runs; `node/copy_detection.py` sends it |
 """
 

@@ -34,7 +34,9 @@ from millstream.broker.metadata import (
     MetadataPublisher,
     RemoteChange,
     RemoteLog,
+    RemoteSegment,
     finalized,
+    is_own,
     is_recovered,
 )
 from millstream.broker.partition import Partition, PartitionTable, WholeLog
@@ -213,6 +215,7 @@ class Tiering:
     async def _find_remote_segments(self) -> bool:
         image = self._publisher.image
         logs = [each for each in image.remote_logs.items() if each[1].segments and each[0][0] in image.topics_by_id]
+        logs = [(key, log) for key, log in logs if not self._has_expired_in_original(key[0], log.segments[-1])]
         # The latest uploads, because the original of a copy may have deleted older ones.
         newest = nlargest(REMOTE_SEGMENTS_SOUGHT, logs, key=lambda each: each[1].segments[-1].copied_ms)
         sought = [object_key(*key, remote_log.segments[-1], LOG) for key, remote_log in newest]
@@ -227,6 +230,9 @@ class Tiering:
                     "no segment is copied, or deleted from this disk, until the object store responds: %s", error
                 )
             return False
+        for (topic_id, index), remote_log in newest:
+            if await self._ownership.later_uploads(topic_id, index, remote_log):
+                return True
         if sought and self._problem != REMOTE_SEGMENTS_ARE_MISSING:
             self._problem = REMOTE_SEGMENTS_ARE_MISSING
             logger.error(
@@ -236,6 +242,14 @@ class Tiering:
                 sought[0],
             )
         return not sought
+
+    def _has_expired_in_original(self, topic_id: bytes, segment: RemoteSegment) -> bool:
+        """Whether the owner of an inherited segment may have deleted it for its age, so that its absence is no sign."""
+        image = self._publisher.image
+        if is_own(image, segment.owner):
+            return False
+        config = self._partitions.log_config_of(image.topics_by_id[topic_id].name)
+        return config.delete and 0 <= config.retention_ms < self._clock.expiry_ms() - segment.age_timestamp
 
     async def _begin(self, partition: Partition) -> None:
         led = self._led.get(partition)
@@ -248,7 +262,7 @@ class Tiering:
                 remote_log=lambda: self.remote_log_of(partition),
                 ownership=self._ownership,
                 read_failures=self._read_failures,
-                is_recovered=is_recovered(self._publisher.image, partition.topic_id),
+                is_recovered=lambda: is_recovered(self._publisher.image, partition.topic_id),
                 clock=self._clock,
                 check_interval_ms=self._config().remote_log_manager_task_interval_ms,
             )
