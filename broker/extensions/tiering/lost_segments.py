@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable
+from itertools import pairwise
 
 from msgspec.structs import replace
 
@@ -46,10 +47,19 @@ class LostSegments:
 
 
 def is_ambiguous(found: Iterable[RemoteSegment], remote_log: RemoteLog) -> bool:
-    """Whether segments of different clusters would continue the partition at the same offset."""
+    """Whether segments of different clusters compete for the same offsets.
+
+    A restored cluster only follows its original, although its first file may begin inside the original's last."""
     first = remote_log.next_offset
-    starts = {(max(each.base_offset, first), each.owner) for each in found if each.end_offset > first}
-    return len(starts) > len({offset for offset, _ in starts})
+    by_owner: dict[int, list[tuple[int, int]]] = {}
+    for each in found:
+        if each.end_offset > first:
+            by_owner.setdefault(each.owner, []).append((max(each.base_offset, first), each.end_offset))
+    for earlier, later in pairwise(sorted(sorted(ranges) for ranges in by_owner.values())):
+        (last_start, last_end), (next_start, next_end) = earlier[-1], later[0]
+        if next_start <= last_start or next_end <= last_end:
+            return True
+    return False
 
 
 def chain_of(found: Iterable[RemoteSegment], remote_log: RemoteLog, local_start: int) -> list[RemoteSegment]:

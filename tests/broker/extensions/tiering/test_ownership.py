@@ -102,3 +102,9 @@ def test_gap_stays_open_only_if_another_cluster_could_fill_it_too(start, end, is
     found = [segment(0, 10), segment(10, 20), segment(start, end, writer_of(2, 1))]
 
     assert is_ambiguous(found, known) == is_refused
+
+
+@pytest.mark.parametrize(("other", "expected"), [((1, 12), True), ((4, 9), True), ((4, 12), False), ((9, 12), False)])
+def test_segment_with_other_boundaries_competes_unless_it_only_continues(other, expected):
+    found = [segment(0, 3), segment(3, 9), segment(*other, writer_of(2, 0))]
+    assert is_ambiguous(found, RemoteLog()) is expected
