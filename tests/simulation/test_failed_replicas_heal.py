@@ -155,7 +155,9 @@ def test_former_directory_stays_when_an_unclean_election_came_before_the_copy(sc
     scene.create("pair", replicas=2)
     options = ["--bootstrap-server", "{}:{}".format(*scene.cluster.bootstrap[scene.controller.node_id - 1])]
     [index] = [each.partition for each in scene.partitions("pair") if scene.controller.node_id not in each.replicas]
-    assert not run_command(scene.world, [*"configs alter topic pair --set min.insync.replicas=1".split(), *options])[0]
+    assert not run_command(
+        scene.world, [*["configs", "alter", "topic", "pair", "--set", "min.insync.replicas=1"], *options]
+    )[0]
     behind.kill()
     scene.until(lambda: scene.partitions("pair")[index].isr == (sick.node_id,), 15)
     scene.world.run_for(1)
