@@ -41,11 +41,13 @@ from _pytest.runner import runtestprotocol
 from soaks._mistakes import KINDS, PROBE, Mistake, mistakes_in, with_probes
 
 ROOT = Path(__file__).resolve().parents[2]
+PRODUCT = ("broker/", "protocol/", "raft/", "wal/")
 PACKAGES = ("partition", "replication", "coordination", "durability")
 SOURCES = (*(f"broker/{each}/*.py" for each in (*PACKAGES, "log/producers")), "broker/fetching/replica_*.py")
 TESTS = (
     *(f"tests/broker/{each}" for each in (*PACKAGES, "handlers/produce")),
     "tests/broker/fetching/test_replica_*.py",
+    "tests/broker/log/test_cold_reads.py",
     *(
         f"tests/broker/log/test_{each}*.py"
         for each in ("*producer", "transaction", "read_committed", "append_plain", "earlier_records")
@@ -169,6 +171,15 @@ def _module_of(path: str) -> ModuleType:
     return import_module("millstream." + path.removesuffix(".py").replace("/", "."))
 
 
+def tests_of(sources: list[str]) -> set[str]:
+    """TESTS for the usual sources, and the folder of its package for any other."""
+    usual, tests = _matching(SOURCES), set[str]()
+    for path in sources:
+        folder = next(each for each in Path("tests", path).parents if each.is_dir())
+        tests.update(TESTS if path in usual else [str(folder)])
+    return tests
+
+
 def _matching(patterns: Iterable[str]) -> list[str]:
     return sorted({os.path.relpath(os.path.realpath(path)) for pattern in patterns for path in glob(pattern)})
 
@@ -179,26 +190,31 @@ def main() -> int:
     parser.add_argument("--count", type=int, default=100, help="how many mistakes to draw (default: 100)")
     parser.add_argument("--kind", nargs="+", choices=KINDS, default=KINDS, help="the kinds of mistakes to draw")
     parser.add_argument("--source", nargs="+", default=SOURCES, metavar="FILE", help="the modules that get mistakes")
-    parser.add_argument("--tests", nargs="+", default=TESTS, metavar="PATH", help="their slow tests are left out")
+    parser.add_argument("--tests", nargs="+", default=(), metavar="PATH", help="default: those of these modules")
     parser.add_argument("--only", nargs="+", default=(), metavar="NAME", help="these mistakes of an earlier run")
     options = parser.parse_args()
     os.chdir(ROOT)
     if missing := [pattern for pattern in (*options.source, *options.tests) if not glob(pattern)]:
         parser.error(f"there is no {missing[0]} in {ROOT}")
-    possible = {
-        each.name: each for path in _matching(options.source) for each in mistakes_in(path, Path(path).read_text())
-    }
+    if options.count < 1:
+        parser.error("--count must be at least 1")
+    sources = _matching(options.source)
+    if others := [path for path in sources if not (path.endswith(".py") and path.startswith(PRODUCT))]:
+        parser.error(f"{others[0]} is no module of Millstream. Name files, such as broker/partition/*.py")
+    possible = {each.name: each for path in sources for each in mistakes_in(path, Path(path).read_text())}
     if unknown := set(options.only) - possible.keys():
         parser.error(f"there is no mistake {min(unknown)}: its line may have changed")
     # The rank of a mistake depends only on its name, so a seed draws nearly the same ones after a change of the code.
     names = [name for name, each in possible.items() if each.kind in options.kind]
     names.sort(key=lambda name: random.Random(f"{options.seed} {name}").random())
     drawn = [possible[name] for name in options.only or names[: options.count]]
+    if not drawn:
+        parser.error("no such mistake can be made in these modules")
     print(f"seed {options.seed}: {len(drawn)} of {len(possible)} possible mistakes", flush=True)
     os.environ["MILLSTREAM_NO_EXTENSIONS"] = "1"
     with TemporaryDirectory() as directory:
         arguments = ["-qq", "--tb=no", "--hypothesis-seed=0", f"--basetemp={directory}/tests", "-m", "not slow"]
-        return pytest.main([*arguments, *_matching(options.tests)], plugins=[Trial(drawn)])
+        return pytest.main([*arguments, *_matching(options.tests or tests_of(sources))], plugins=[Trial(drawn)])
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from soaks import mutants
 from soaks._mistakes import KINDS, PROBE, mistakes_in, with_probes
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -53,6 +54,32 @@ def test_probes_change_nothing_and_report_every_mistake_that_would(arguments):
     assert {each.kind for each in mistakes} == set(KINDS)
     wrong = {each.name for each in mistakes if call(each.changed_source(), arguments) != right}
     assert set() < wrong <= reported < {each.name for each in mistakes}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("--count 0", "at least 1"),
+        ("--source broker/partition", "is no module"),
+        ("--source scripts/check.py", "is no module"),
+        ("--source broker/log/producers/__init__.py", "no such mistake"),
+    ],
+)
+def test_run_that_could_try_nothing_is_refused(monkeypatch, capsys, arguments, message):
+    monkeypatch.chdir(ROOT)
+    monkeypatch.setattr(sys, "argv", ["mutants", *arguments.split()])
+
+    with pytest.raises(SystemExit, match="2"):
+        mutants.main()
+
+    assert message in capsys.readouterr().err
+
+
+def test_module_is_tried_with_the_tests_of_its_own_package(monkeypatch):
+    monkeypatch.chdir(ROOT)
+
+    assert mutants.tests_of(["broker/groups/offset_store.py"]) == {"tests/broker/groups"}
+    assert mutants.tests_of(["broker/partition/leader.py"]) == set(mutants.TESTS)
 
 
 @pytest.mark.exhaustive
