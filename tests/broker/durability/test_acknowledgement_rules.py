@@ -173,3 +173,22 @@ def test_first_record_is_acknowledged_only_when_its_directory_is_durable(scripte
 
     trace = node.disk.trace
     assert ("sync_directory", synced) in trace[trace.index(("make_directory", "data/orders-0")) :]
+
+
+def test_fsync_that_overtakes_an_earlier_one_acknowledges_nothing(scripted_node):
+    node = scripted_node()
+    orders = single_replica(node)
+    node.slow_down_syncs(0.01)
+    for _ in range(20):  # the node learns that overlapping syncs pay
+        end_offset = orders.produce(batch(b"earlier")).response.base_offset + 1
+    node.hold_syncs()
+    first = orders.produce(batch(b"a"), acks=1)
+    node.slow_down_syncs(0.01)
+    node.disk.trace.clear()
+
+    second = orders.produce(batch(b"b"), acks=1)
+
+    assert [path for operation, path in node.disk.trace if operation == "datasync" and "journal" in path]
+    assert first.is_waiting and second.is_waiting and orders.consume(end_offset) == []
+    node.release_syncs()
+    assert first.error is second.error is ErrorCode.NONE

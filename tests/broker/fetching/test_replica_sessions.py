@@ -126,6 +126,16 @@ def test_fetch_returns_immediately_when_there_are_records() -> None:
     run_with_leader(scenario)
 
 
+def test_follower_gets_no_record_that_is_in_the_segment_but_not_in_the_journal() -> None:
+    async def scenario(leader: WindowLeader) -> None:
+        leader.write()
+        leader.append()
+        leader.partition.log.write_pending()
+        assert offsets(leader.fetch(0, max_wait_ms=0).result()) == [0]
+
+    run_with_leader(scenario, WindowLeader)
+
+
 def test_fetch_also_returns_records_that_are_being_appended() -> None:
     """One fetch per event-loop iteration would cost more than the records it returns."""
 
@@ -247,6 +257,7 @@ def test_acknowledgement_counts_only_for_records_that_were_sent_in_this_epoch(le
 def test_lease_counts_from_the_last_response_that_the_follower_had_received():
     async def scenario(leader):
         _, sent_s = replica_window.read_response(await leader.acknowledge())
+        asyncio.get_running_loop().now_ms += 1000
         await leader.acknowledge()
         await leader.acknowledge(sent_s=sent_s)
         assert leader.session.requested_after_s == sent_s

@@ -17,7 +17,7 @@ from support.log.cold_files import WatchedFiles, evict
 from millstream.broker.fetching import Follower, ReplicaSessions
 from millstream.broker.handlers import list_offsets
 from millstream.broker.share_partitions.log_reader import LogReader
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol import ErrorCode, KafkaError, replica_window
 from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 
 OLD, NEW = ("orders", 0), ("orders", 1)
@@ -106,6 +106,26 @@ def test_follower_gets_new_records_without_waiting_for_the_old_ones_of_another_p
         return indexes
 
     assert node.metadata.run(fetch_until_old()) == [NEW[1], OLD[1]]
+
+
+def test_follower_with_a_window_gets_each_old_record_once_and_in_order(node) -> None:
+    async def catch_up() -> list[int]:
+        sessions = ReplicaSessions(choose_id=lambda: 7, loop=node.metadata.loop, end_of_iteration=node.end_of_iteration)
+        client, offsets = Client(node, [OLD], version=18, uses_session=True), []
+        client.partition_max_bytes = 200_000
+        session = None
+        while BATCHES not in offsets:
+            request = client.request(max_wait_ms=600_000)
+            acknowledged = [(node.ids["orders"], OLD[1], last + 1, 0, False) for last in offsets[-1:]]
+            replica_window.add_to_request(request, 0.0, acknowledged)
+            session = session or sessions.open(request, Follower(OTHER_NODE, 1), "fetcher")
+            session.fetch(request, node.partitions.find_by_id).deliver_to((answer := asyncio.Future()).set_result)
+            [topic] = (await answer).responses
+            offsets += [record.offset for record in records_of(topic.partitions[0].records)]
+        return offsets
+
+    assert node.metadata.run(catch_up()) == list(range(BATCHES + 1))
+    assert node.disk.misses
 
 
 def test_follower_gets_its_other_partitions_when_no_thread_can_load_old_records(node, monkeypatch) -> None:

@@ -108,6 +108,20 @@ def test_large_snapshot_is_written_when_the_log_has_grown_by_as_many_records():
     assert snapshots(on_disk)[-1] == f"{2100:020d}.snapshot"
 
 
+def test_large_snapshot_includes_a_batch_of_the_fast_path():
+    on_disk = LogOnDisk()
+    write_many(on_disk, range(1000, 1001 + ENCODED_AT_ONCE))
+    on_disk.logs.checkpoint(0)
+    on_disk.log.producer_states.find(1000)  # as a retry does, this makes the producer active again
+    data = produced(1000, 1, count=2 * ENCODED_AT_ONCE)
+    assert on_disk.log.appender.pending.append_plain(data, 0, len(data), 1, NOW_MS) > 0
+    on_disk.write_out()
+
+    on_disk.logs.checkpoint(0)
+
+    assert snapshots(on_disk)[-1] == f"{on_disk.log.log_end_offset:020d}.snapshot"
+
+
 def test_large_snapshot_is_prepared_in_small_steps(monkeypatch):
     encoded = []
     real = ProducerStates.set_aside

@@ -123,3 +123,35 @@ def test_preferred_election_waits_until_the_successor_has_all_acknowledged_recor
     orders.follower(2, 1)
     orders.node.run(1)
     assert not election.is_waiting
+
+
+def test_waiting_producer_is_sent_away_when_its_leader_stops_without_a_successor(scripted_node):
+    node = scripted_node()
+    orders = node.create("orders")
+    node.hold_syncs()
+    produced = orders.produce(batch(b"a"))
+    node.ask_to_stop()
+    node.release_syncs()
+
+    node.world.run_until(lambda: not node.is_running, within_s=30)
+    node.run()
+
+    assert produced.error is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def test_leader_asks_to_be_replaced_only_when_a_proposed_replica_has_all_acknowledged_records(scripted_node):
+    node = scripted_node()
+    orders = node.create("orders", isr=[1, 2])
+    node.hold_syncs("metadata")
+    third = orders.follower(3)
+    assert orders.produce(batch(b"a"), acks=1).error is ErrorCode.NONE
+    orders.follower(2, 1)
+
+    node.ask_to_stop()
+    node.run(0.5)
+    node.release_syncs()
+
+    assert orders.assigned.isr == (1, 2, 3) and not node.image.brokers[1].in_controlled_shutdown
+    third.acknowledge(1)
+    node.run(0.5)
+    assert node.image.brokers[1].in_controlled_shutdown

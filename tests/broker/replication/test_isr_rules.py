@@ -6,6 +6,7 @@ import pytest
 from support.log.batches import batch
 from support.scripted.peers import copied
 
+from millstream.broker.metadata_log.quorum import UNACKNOWLEDGED_APPENDS_MAX
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages import offset_for_leader_epoch as epochs
 
@@ -272,3 +273,44 @@ def test_sole_in_sync_replica_stops_leading_after_a_pause_that_outlasts_its_sess
     orders.node.pause(4.5)
 
     assert orders.produce(batch(b"a"), acks=1).error is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def lose_lease_and_fetch_again(orders):
+    """Broker 2 returns with one record, after the node has stopped leading for lack of a controller."""
+    orders.node.run(5)
+    assert orders.fetch().error is ErrorCode.NOT_LEADER_OR_FOLLOWER
+    second = orders.follower(2, 1, current_leader_epoch=0)
+    second.poll()
+    orders.node.run(0.5)
+    second.fetch(1, current_leader_epoch=0)
+    return second
+
+
+@pytest.mark.parametrize("is_proposed", [False, True])
+def test_leader_that_regains_its_lease_still_waits_for_a_proposed_replica(scripted_node, is_proposed):
+    orders, _ = with_one_record(scripted_node(is_separate=True))
+    orders.node.lose_controller()
+    if is_proposed:
+        orders.follower(3, 1)
+    second = lose_lease_and_fetch_again(orders)
+
+    produced = orders.produce(batch(b"b"))
+    second.acknowledge(2)
+
+    assert produced.is_waiting == is_proposed
+    assert orders.consume() == ([b"a"] if is_proposed else [b"a", b"b"])
+
+
+def test_leader_does_not_resume_with_metadata_that_lacks_an_in_sync_replica(scripted_node):
+    orders, _ = with_one_record(scripted_node(is_separate=True))
+    orders.node.hold_syncs("metadata")
+    for _ in range(UNACKNOWLEDGED_APPENDS_MAX):  # the controller then sends no more metadata
+        orders.configure("retention.ms", -1)
+    orders.follower(3, 1)
+    assert orders.assigned.isr == (1, 2, 3)
+    orders.node.lose_controller()
+    orders.node.release_syncs()
+
+    lose_lease_and_fetch_again(orders)
+
+    assert orders.produce(batch(b"b")).error is ErrorCode.NOT_LEADER_OR_FOLLOWER

@@ -104,6 +104,10 @@ class ScriptedNode(ExitStack):
         """With "metadata", the node applies no new metadata, and its own controller commits none."""
         self._broker.machine.disk_delays.hang(SYNCS, path_part=path_part)
 
+    def slow_down_syncs(self, takes_s):
+        """Applies to the next syncs of the journal. One that is held stays so."""
+        self._broker.machine.disk_delays.slow_down(SYNCS, takes_s, path_part="journal")
+
     def release_syncs(self):
         self._broker.machine.disk_delays.release()
         self.run()
