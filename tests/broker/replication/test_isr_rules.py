@@ -6,7 +6,6 @@ import pytest
 from support.log.batches import batch
 from support.scripted.peers import copied
 
-from millstream.broker.metadata_log.quorum import UNACKNOWLEDGED_APPENDS_MAX
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages import offset_for_leader_epoch as epochs
 
@@ -303,13 +302,10 @@ def test_leader_that_regains_its_lease_still_waits_for_a_proposed_replica(script
 
 def test_leader_does_not_resume_with_metadata_that_lacks_an_in_sync_replica(scripted_node):
     orders, _ = with_one_record(scripted_node(is_separate=True))
-    orders.node.hold_syncs("metadata")
-    for _ in range(UNACKNOWLEDGED_APPENDS_MAX):  # the controller then sends no more metadata
-        orders.configure("retention.ms", -1)
+    orders.node.lose_metadata()
     orders.follower(3, 1)
     assert orders.assigned.isr == (1, 2, 3)
     orders.node.lose_controller()
-    orders.node.release_syncs()
 
     lose_lease_and_fetch_again(orders)
 

@@ -137,6 +137,10 @@ class ScriptedNode(ExitStack):
         assert self._controller is not self._broker
         self.world.network.cut(self._broker.machine.name, self._controller.machine.name)
 
+    def lose_metadata(self):
+        """The open connections to the controller become silent. A request on a new one is answered."""
+        self.world.network.forget_connections(self._broker.machine.name, self._controller.machine.name)
+
     # --- the controller ---
 
     @property
