@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import Detached, Encoder
 
 # The principal of clients that have neither logged in nor sent a certificate.
@@ -103,8 +104,6 @@ class RequestContext:
     api_version: int
     correlation_id: int
     session: Session
-    # An async handler calls this when only the commit of its records is left. The next such request may then start.
-    on_appended: Callable[[], None] | None = None
 
 
 class CloseConnection(Exception):
@@ -144,6 +143,9 @@ class Deferred:
 
     __slots__ = ("_deliver", "_response", "resolved")
 
+    # The encoded keys of the APIs whose requests may start on the connection while this one waits.
+    overlapping_keys: tuple[bytes, ...] = (ApiKey.PRODUCE.to_bytes(2),)
+
     def __init__(self) -> None:
         self._deliver: Callable[[object], None] | None = None
         self._response: object = None
@@ -182,5 +184,17 @@ class Deferred:
             self._deliver = deliver
 
 
-# Stands for the response to a request whose handler has called `RequestContext.on_appended`.
-APPENDED = Deferred()
+class CoordinatorResponse(Deferred):
+    """The response to a request that a coordinator decides. `build` makes it from the reply, or from a KafkaError."""
+
+    __slots__ = ("_build",)
+
+    overlapping_keys = ()
+
+    def __init__(self, build: Callable[[Any], object]) -> None:
+        super().__init__()
+        self._build = build
+
+    def reply(self, outcome: object) -> None:
+        if not self.resolved:  # a rule that has failed with a bug is answered again when its coordinator closes
+            self.resolve(self._build(outcome))

@@ -30,6 +30,7 @@ from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
 # what it belongs to, such as a transactional id.
 TimerKey: TypeAlias = tuple[str, ...]
 # A request that waits for its response. Opaque to rules: they store it and pass it back to `Decision.reply`.
+# The runtime calls it with the response or a KafkaError. That may be within a commit, so it must not run a rule.
 Reply: TypeAlias = Any
 
 R = TypeVar("R")
@@ -45,7 +46,7 @@ NO_TRANSACTION = TransactionalProducer(-1, -1)
 
 
 class DataNeeded:
-    """A reply that is not sent: the rule runs again with data that it cannot get itself, see `ask_with`.
+    """A reply that is not sent: the rule runs again with data that it cannot get itself, see `submit_with`.
 
     Subclasses say which data. Such data takes too long to compute within a rule, or comes from another node."""
 

@@ -5,7 +5,7 @@ and fills a `Decision` with records and replies. The runtime appends these recor
 this runs on the event loop's thread without an `await`, so a rule always sees the records of earlier rules.
 
 Clients only see committed state. A response waits for the commit of everything that was appended before it, even if
-its own rule appended nothing.
+its own rule appended nothing. It waits in the partition's queue, like a produce request with acks=all.
 
     LOADING ──loaded──> ACTIVE ──append or commit lost, resigned──> CLOSED
        └──────────────────────log unreadable, resigned────────────────┘
@@ -20,7 +20,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
 from collections.abc import Callable
 from enum import Enum
 from functools import partial
@@ -33,12 +32,10 @@ from millstream.broker.coordination.timers import Timers
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.log import AppendOrigin, AppendResult
 from millstream.broker.platform.clock import Clock
-from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.errors import NO_ERROR, ErrorCode, KafkaError
 from millstream.protocol.records import ControlType, end_transaction_marker
 
 logger = logging.getLogger(__name__)
-
-_COMMIT_TIMER: TimerKey = ("commit",)
 
 R = TypeVar("R")
 S = TypeVar("S", bound="Shard[Any]")
@@ -91,7 +88,9 @@ class CoordinatorPartition(Protocol):
     def high_watermark(self) -> int: ...
 
     def append(self, records: bytes, *, now_ms: int, origin: AppendOrigin) -> AppendResult: ...
-    def when_committed(self, end_offset: int, waiter: Callable[[ErrorCode], None]) -> None: ...
+    def when_committed(
+        self, end_offset: int, waiter: Callable[[ErrorCode], None], timeout_ms: int | None = None
+    ) -> None: ...
     async def delete_records_before(self, offset: int, *, timeout_ms: int) -> object: ...
 
 
@@ -131,9 +130,7 @@ class PartitionRuntime(Generic[S, R]):
         self._timers = Timers(clock, loop, self._expired)
         self._loading: asyncio.Future[int] | None = None
         # All requests without a response yet. They wait for a commit, or for a later event such as a rebalance.
-        self._unanswered: dict[asyncio.Future[Any], None] = {}
-        # Replies that wait for a commit: end offset, deadline (monotonic ms), request, response.
-        self._uncommitted: deque[tuple[int, int, asyncio.Future[Any], object]] = deque()
+        self._unanswered: dict[Reply, None] = {}
         self._appended_end = 0
         # The error of the last append. It is kept so that an error is logged once, not for every request.
         self._append_error = ErrorCode.NONE
@@ -198,32 +195,25 @@ class PartitionRuntime(Generic[S, R]):
 
     # --- running rules -----------------------------------------------------------------------------------------
 
-    def ask(self, rule: Callable[[S, Decision[R], Reply], None]) -> asyncio.Future[Any]:
-        """Run `rule` now. The result of the future is its response, or a KafkaError as a value.
+    def submit(self, rule: Callable[[S, Decision[R], Reply], None], reply: Reply) -> None:
+        """Run `rule` now. The partition must be loaded. `reply` gets the response, or a KafkaError.
 
-        A rule may raise KafkaError to reject the request, but only before it changes anything.
-        Raises COORDINATOR_LOAD_IN_PROGRESS or NOT_COORDINATOR.
-        """
-        reply = self._new_reply()
-
-        def decide(decision: Decision[R]) -> None:
-            try:
-                rule(self.shard, decision, reply)
-            except KafkaError as error:
-                assert not decision.records, "a rule must not raise after it added records"
-                decision.reply(reply, error.with_traceback(None))
-
-        self._run(decide)
-        return reply
+        A rule may raise KafkaError to reject the request, but only before it changes anything."""
+        self._unanswered[reply] = None
+        decision: Decision[R] = Decision(self._clock.now_ms())
+        try:
+            rule(self.shard, decision, reply)
+        except KafkaError as error:
+            assert not decision.records, "a rule must not raise after it added records"
+            decision.reply(reply, error.with_traceback(None))
+        if following := self._execute(decision):
+            self._run(following)
 
     def end_transaction(
-        self, producer: TransactionalProducer, control_type: ControlType, coordinator_epoch: int
-    ) -> asyncio.Future[Any]:
-        """Append a transaction marker. The result of the future is None when it is committed, or a KafkaError.
-
-        Raises COORDINATOR_LOAD_IN_PROGRESS or NOT_COORDINATOR.
-        """
-        reply = self._new_reply()
+        self, producer: TransactionalProducer, control_type: ControlType, coordinator_epoch: int, reply: Reply
+    ) -> None:
+        """Append a transaction marker to the loaded partition. `reply` gets None after the commit, or a KafkaError."""
+        self._unanswered[reply] = None
         now_ms = self._clock.now_ms()
         marker = end_transaction_marker(
             control_type,
@@ -239,21 +229,11 @@ class PartitionRuntime(Generic[S, R]):
         else:
             self.shard.replay_marker(producer, control_type)
             self._reply(reply, None)
-        return reply
 
     @property
     def is_committed(self) -> bool:
         """Whether the partition is loaded, and all of its records are committed."""
         return self.state is State.ACTIVE and self._appended_end <= self.partition.high_watermark
-
-    def _new_reply(self) -> asyncio.Future[Any]:
-        if self.state is State.LOADING:
-            raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "the coordinator is loading this partition")
-        if self.state is State.CLOSED:
-            raise KafkaError(ErrorCode.NOT_COORDINATOR, "this node is no longer the coordinator")
-        reply: asyncio.Future[Any] = self._loop.create_future()
-        self._unanswered[reply] = None
-        return reply
 
     def run_when_loaded(self, rule: Callable[[S, Decision[R]], None]) -> None:
         """Run a rule that no request waits for: now, or as soon as the partition is loaded."""
@@ -263,10 +243,7 @@ class PartitionRuntime(Generic[S, R]):
             self._run(partial(rule, self.shard))
 
     def _expired(self, key: TimerKey) -> None:
-        if key == _COMMIT_TIMER:
-            self._time_out_uncommitted()
-        else:
-            self._run(partial(self.shard.expire, key))
+        self._run(partial(self.shard.expire, key))
 
     def _run(self, rule: Callable[[Decision[R]], None]) -> None:
         """Run `rule`, and then the rules that follow from its decision."""
@@ -348,49 +325,31 @@ class PartitionRuntime(Generic[S, R]):
 
     # --- replying ----------------------------------------------------------------------------------------------
 
-    def _reply(self, to: asyncio.Future[Any], response: object) -> None:
+    def _reply(self, to: Reply, response: object) -> None:
         if self._appended_end <= self.partition.high_watermark:
             self._deliver(to, response)
-            return
-        if _COMMIT_TIMER not in self._timers:  # it is not cancelled, so one timer serves thousands of commits
-            self._timers.schedule(_COMMIT_TIMER, self._commit_timeout_ms)
-        deadline_ms = self._clock.monotonic_ms() + self._commit_timeout_ms
-        self._uncommitted.append((self._appended_end, deadline_ms, to, response))
+        elif self.state is not State.CLOSED:
+            self._when_committed(self._appended_end, partial(self._deliver, to, response), self._commit_timeout_ms)
 
-    def _deliver(self, to: asyncio.Future[Any], response: object) -> None:
-        self._unanswered.pop(to, None)
-        # The future is already done if the request was cancelled, for example because its client disconnected.
-        if not to.done():
-            to.set_result(response)
+    def _deliver(self, to: Reply, response: object, code: ErrorCode = NO_ERROR) -> None:
+        """Answer a request, unless it has been answered. `code` says how its wait for the commit has ended."""
+        if to not in self._unanswered:
+            return
+        del self._unanswered[to]
+        if code:
+            response = KafkaError(_coordinator_error(code), _WHY_UNCOMMITTED.get(code, _STOPPED))
+        to(response)
 
     def _committed(self, end_offset: int, code: ErrorCode) -> None:
-        if self.state is State.CLOSED:
+        """The runtime's own waiter, which finds out whether appended records are lost."""
+        if code is NO_ERROR or self.state is State.CLOSED:
             return
-        is_delayed = code is ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
-        if code is not ErrorCode.NONE and not is_delayed:
+        if code is not ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND:
             # The state includes records that are now lost. Only a reload from the log makes it correct again.
             self._fail(code)
-            return
-        uncommitted = self._uncommitted
-        while uncommitted and uncommitted[0][0] <= end_offset:
-            _, _, to, response = uncommitted.popleft()
-            self._deliver(
-                to, KafkaError(_coordinator_error(code), "too few replicas are in sync") if is_delayed else response
-            )
-        if is_delayed and end_offset == self._appended_end:
-            # The waiting clients got an error, but the records stay in the log and in the state. Keep waiting for their
-            # commit, because replies to later requests depend on them.
+        elif end_offset == self._appended_end:
+            # The waiting clients get an error, but the records stay in the log and in the state.
             self._when_committed(end_offset, partial(self._committed, end_offset))
-
-    def _time_out_uncommitted(self) -> None:
-        """Fail the requests that have waited too long for their commit. Their records may still be committed later."""
-        now_ms = self._clock.monotonic_ms()
-        while self._uncommitted and self._uncommitted[0][1] <= now_ms:
-            _, _, to, _ = self._uncommitted.popleft()
-            code = _coordinator_error(ErrorCode.REQUEST_TIMED_OUT)
-            self._deliver(to, KafkaError(code, "the coordinator's records were not committed in time"))
-        if self._uncommitted:
-            self._timers.schedule(_COMMIT_TIMER, self._uncommitted[0][1] - now_ms)
 
     # --- ending ------------------------------------------------------------------------------------------------
 
@@ -402,9 +361,8 @@ class PartitionRuntime(Generic[S, R]):
         self._timers.close()
         if self._loading is not None:
             self._loading.cancel()
-        self._uncommitted.clear()
         for reply in tuple(self._unanswered):
-            self._deliver(reply, KafkaError(code, "this coordinator has stopped; look up the new one"))
+            self._deliver(reply, KafkaError(code, _STOPPED))
 
     def _fail(self, code: ErrorCode) -> None:
         if code is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
@@ -412,15 +370,22 @@ class PartitionRuntime(Generic[S, R]):
         self.close(_coordinator_error(code))
         self._on_failure(self, code)
 
-    def _when_committed(self, end_offset: int, waiter: Callable[[ErrorCode], None]) -> None:
+    def _when_committed(
+        self, end_offset: int, waiter: Callable[[ErrorCode], None], timeout_ms: int | None = None
+    ) -> None:
         try:
-            self.partition.when_committed(end_offset, waiter)
+            self.partition.when_committed(end_offset, waiter, timeout_ms)
         except KafkaError as error:
             self._fail(error.code)
 
 
 # --- errors of the partition, as clients of the coordinator know them ------------------------------------------------
 
+_STOPPED = "this coordinator has stopped; look up the new one"
+_WHY_UNCOMMITTED = {
+    ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND: "too few replicas are in sync",
+    ErrorCode.REQUEST_TIMED_OUT: "the coordinator's records were not committed in time",
+}
 _MEANING = {
     # The internal topic is unavailable or has too few in-sync replicas. The client may retry with this coordinator.
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.COORDINATOR_NOT_AVAILABLE,

@@ -143,7 +143,7 @@ def batches(
     size_bytes = 0
     for record in records:
         key, value = encode(record)
-        encoded.append(Record(offset=len(encoded), timestamp=now_ms, key=key, value=value, headers=[]))
+        encoded.append(Record(len(encoded), now_ms, key, value, []))
         group.append(record)
         size_bytes += len(key) + len(value or b"")
         if may_be_split and size_bytes >= SPLIT_BATCH_BYTES:

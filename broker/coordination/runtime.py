@@ -24,7 +24,7 @@ logger = logging.getLogger(__name__)
 # partition does not keep the node busy.
 RELOAD_DELAY_MS = 500
 RELOAD_DELAY_MAX_MS = 60_000
-# The most times that `ask_with` runs a rule for one request. Three attempts are enough, unless the group keeps
+# The most times that `submit_with` runs a rule for one request. Three attempts are enough, unless the group keeps
 # changing.
 ATTEMPTS_MAX = 10
 
@@ -33,7 +33,7 @@ _CACHED_MAX = 256
 
 R = TypeVar("R")
 S = TypeVar("S", bound="Shard[Any]")
-# The extra data that `ask_with` passes to a rule, such as a computed assignment.
+# The extra data that `submit_with` passes to a rule, such as a computed assignment.
 D = TypeVar("D")
 
 
@@ -52,7 +52,7 @@ class CoordinatorRuntime(Generic[S, R]):
         commit_timeout_ms: int,
     ) -> None:
         self._make_shard = make_shard
-        self._clock = clock
+        self.clock = clock
         self._loop = loop
         self.slices = slices
         self._commit_timeout_ms = commit_timeout_ms
@@ -93,7 +93,7 @@ class CoordinatorRuntime(Generic[S, R]):
         runtime: PartitionRuntime[S, R] = PartitionRuntime(
             partition,
             self._make_shard(partition.index, self._leader_epochs[partition.index]),
-            clock=self._clock,
+            clock=self.clock,
             loop=self._loop,
             slices=self.slices,
             commit_timeout_ms=self._commit_timeout_ms,
@@ -108,7 +108,7 @@ class CoordinatorRuntime(Generic[S, R]):
             return  # `elect` is called if this node becomes the leader again
         failed = self._failed_loads[index] = 0 if runtime.was_loaded else self._failed_loads.get(index, 0) + 1
         apart_ms = min(RELOAD_DELAY_MS << min(failed, 16), RELOAD_DELAY_MAX_MS)
-        delay_ms = max(0, runtime.started_ms + apart_ms - self._clock.monotonic_ms())
+        delay_ms = max(0, runtime.started_ms + apart_ms - self.clock.monotonic_ms())
         name = f"{runtime.partition.topic}-{index}"
         logger.warning("the coordinator of %s is loaded again in %d ms (%s)", name, delay_ms, code.name)
         self._reloads[index] = self._loop.call_later(delay_ms / 1000, self._reload, runtime.partition)
@@ -119,40 +119,73 @@ class CoordinatorRuntime(Generic[S, R]):
 
     # --- running rules -----------------------------------------------------------------------------------------
 
-    async def ask(self, index: int, rule: Callable[[S, Decision[R], Reply], None]) -> Any:
-        """Run `rule` and return its response when everything that it depends on is committed.
+    def submit(self, index: int, rule: Callable[[S, Decision[R], Reply], None], reply: Reply) -> None:
+        """Run `rule` now, and call `reply` with its response when everything that it depends on is committed.
 
-        Raises KafkaError: NOT_COORDINATOR if this node does not lead the partition, COORDINATOR_LOAD_IN_PROGRESS while
-        the partition is loading, or the error of the rule.
-        """
-        response = await (await self.slices.run_short(partial(self.ask_nowait, index, rule)))
-        if isinstance(response, KafkaError):
-            raise response.copy()
-        return response
+        Otherwise `reply` gets a KafkaError: NOT_COORDINATOR if this node does not lead the partition,
+        COORDINATOR_LOAD_IN_PROGRESS while the partition is loading, or the error of the rule."""
+        try:
+            runtime = self._active(index)
+        except KafkaError as error:
+            reply(error.copy())
+        else:
+            runtime.submit(rule, reply)
 
-    async def ask_with(
+    def submit_with(
         self,
         index: int,
         data: D,
         rule: Callable[[D, S, Decision[R], Reply], None],
         obtain: Callable[[D, Any], Awaitable[D]],
-    ) -> Any:
-        """Like `ask`, for a rule that may need data which it cannot get itself, such as data from another node.
+        reply: Reply,
+        attempt: int = 1,
+    ) -> None:
+        """Like `submit`, for a rule that may need data which it cannot get itself, such as data from another node.
 
-        If the rule replies with `DataNeeded`, `obtain(data, reply)` gets the new data. The rule then runs again, with
+        If the rule replies with `DataNeeded`, `obtain(data, needed)` gets the new data. The rule then runs again, with
         that data and the current state."""
-        for _ in range(ATTEMPTS_MAX):
-            response = await self.ask(index, partial(rule, data))
+        measure = self.slices.measure
+
+        async def repeat(needed: DataNeeded) -> None:
+            try:
+                more = await obtain(data, needed)
+                await self.slices.run_short(partial(self.submit_with, index, more, rule, obtain, reply, attempt + 1))
+            except KafkaError as error:
+                reply(error.copy())
+            except Exception:
+                logger.exception("a request to the coordinator of partition %d failed", index)
+                reply(KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR))
+
+        def replied(response: object) -> None:
             if not isinstance(response, DataNeeded):
-                return response
-            data = await obtain(data, response)
-        raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "the state changes too often for this request")
+                reply(response)
+            elif attempt < ATTEMPTS_MAX:
+                self.slices.begin_task(repeat(response), measure)
+            else:
+                reply(KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "the state changes too often for this request"))
+
+        self.submit(index, partial(rule, data), replied)
+
+    async def reply_of(self, submit: Callable[[Reply], None]) -> Any:
+        """Call `submit` when the event loop has time, and wait for the reply. Raises it if it is a KafkaError."""
+        response = await (await self.slices.run_short(partial(self._future_of, submit)))
+        if isinstance(response, KafkaError):
+            raise response.copy()
+        return response
+
+    async def ask(self, index: int, rule: Callable[[S, Decision[R], Reply], None]) -> Any:
+        """Like `submit`, but returns the response or raises the KafkaError."""
+        return await self.reply_of(partial(self.submit, index, rule))
 
     def ask_nowait(self, index: int, rule: Callable[[S, Decision[R], Reply], None]) -> asyncio.Future[Any]:
-        """Like `ask`, for callers that cannot await. The error of the rule is the result of the future, as a value.
+        """Like `submit`. The result of the future is the response, or the KafkaError as a value."""
+        return self._future_of(partial(self.submit, index, rule))
 
-        Raises KafkaError if the partition is not led or not loaded, as `ask`."""
-        return self._runtime(index).ask(rule)
+    def _future_of(self, submit: Callable[[Reply], None]) -> asyncio.Future[Any]:
+        future = self._loop.create_future()
+        # The future is already done if the request was cancelled, for example because its client disconnected.
+        submit(lambda response: None if future.done() else future.set_result(response))
+        return future
 
     def end_transaction(
         self, index: int, producer: TransactionalProducer, control_type: ControlType, coordinator_epoch: int
@@ -160,11 +193,11 @@ class CoordinatorRuntime(Generic[S, R]):
         """Append a transaction marker to a partition. The result is None when it is committed, or an error.
 
         Raises KafkaError as `ask`."""
-        return self._runtime(index).end_transaction(producer, control_type, coordinator_epoch)
+        return self._future_of(partial(self._active(index).end_transaction, producer, control_type, coordinator_epoch))
 
     async def delete_records_before(self, index: int, offset: int, *, timeout_ms: int) -> None:
         """Delete records that are not needed to load a partition. Raises KafkaError."""
-        await self._runtime(index).partition.delete_records_before(offset, timeout_ms=timeout_ms)
+        await self._active(index).partition.delete_records_before(offset, timeout_ms=timeout_ms)
 
     def committed_shard(self, index: int) -> S | None:
         """The state of a partition, or None unless it is loaded and all its records are committed.
@@ -173,13 +206,15 @@ class CoordinatorRuntime(Generic[S, R]):
         runtime = self._runtimes.get(index)
         return runtime.shard if runtime is not None and runtime.is_committed else None
 
-    def _runtime(self, index: int) -> PartitionRuntime[S, R]:
+    def _active(self, index: int) -> PartitionRuntime[S, R]:
         runtime = self._runtimes.get(index)
-        if runtime is None:
-            raise KafkaError(ErrorCode.NOT_COORDINATOR, f"this node is not the coordinator of partition {index}")
-        if runtime.state is State.CLOSED and index in self._reloads:
+        if runtime is not None and runtime.state is State.ACTIVE:
+            return runtime
+        if runtime is not None and runtime.state is State.LOADING:
+            raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "the coordinator is loading this partition")
+        if index in self._reloads:
             raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "the coordinator failed and will be loaded again")
-        return runtime
+        raise KafkaError(ErrorCode.NOT_COORDINATOR, f"this node is not the coordinator of partition {index}")
 
     def run_on_all(self, rule: Callable[[S, Decision[R]], None]) -> None:
         """Run `rule` on every partition: now, or as soon as the partition is loaded."""

@@ -22,10 +22,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
+from types import coroutine
 from typing import Any, TypeAlias, TypeVar
 
 from millstream.broker.event_loop.background import short_pauses
@@ -42,6 +43,8 @@ SLICE_MS = 5
 PAUSE_FACTOR = 4
 # Longer messages are decoded in slices, because they may hold tens of thousands of elements.
 DECODED_AT_ONCE_BYTES_MAX = 64 * 1024
+# A request with at most this many elements, such as topics and partitions, is handled without a pause.
+ELEMENTS_AT_ONCE_MAX = 100
 
 
 # Runs a function, charges its time to a client's request quota, and returns the function's result.
@@ -80,6 +83,16 @@ def collect(items: Iterable[T]) -> Steps[list[T]]:
     return found
 
 
+def count_elements(topics: Iterable[Any]) -> int:
+    """The number of a request's topics and partitions. Counting stops above ELEMENTS_AT_ONCE_MAX."""
+    count = 0
+    for topic in topics:
+        count += 1 + len(topic.partitions)
+        if count > ELEMENTS_AT_ONCE_MAX:
+            break
+    return count
+
+
 class Slices:
     """Divides the event loop's time between all long work of a node."""
 
@@ -94,6 +107,8 @@ class Slices:
         self._new: deque[_Work] = deque()
         self._begun: deque[_Work] = deque()
         self._will_continue = False
+        # References to the running tasks, because asyncio keeps only weak ones.
+        self._tasks: set[asyncio.Task[None]] = set()
         # In each event-loop iteration, new work runs at once until this time, and is queued afterwards. None until the
         # first work of the iteration starts.
         self._ends_at_ms: int | None = None
@@ -112,6 +127,17 @@ class Slices:
         self._pause(_Work(steps, rest, self.measure), future)
         self._continue_soon()
         return await rest
+
+    def finish_or_run(self, steps: Steps[T], element_count: int) -> T | Coroutine[Any, Any, T]:
+        """What a handler returns for `steps`: their result if the request is short, and otherwise a coroutine."""
+        return finish(steps) if element_count <= ELEMENTS_AT_ONCE_MAX else self.run(steps)
+
+    def begin_task(self, work: Coroutine[Any, Any, None], measure: Measure | None = None) -> None:
+        """Run a part of a request as a task. Its time counts for `measure`, or for the request being measured."""
+        measure = measure or self.measure
+        task = self._loop.create_task(work if measure is None else _measured(work, measure))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     async def run_paced(self, steps: Steps[T], is_urgent: Callable[[], bool]) -> T:
         """Like `run`, for background work that yields no futures. It leaves most time to clients, until it `is_urgent`.
@@ -209,3 +235,24 @@ class Slices:
     def _resume(self, work: _Work, _: asyncio.Future[Any]) -> None:
         self._begun.append(work)
         self._continue_soon()
+
+
+async def _measured(work: Coroutine[Any, Any, None], measure: Measure) -> None:
+    await _measured_steps(work, measure)
+
+
+@coroutine
+def _measured_steps(work: Coroutine[Any, Any, None], measure: Measure) -> Generator[Any, Any, None]:
+    """Run a coroutine, and measure it from each `await` to the next."""
+    step = partial(work.send, None)
+    while True:
+        try:
+            awaited = measure(step)
+        except StopIteration:
+            return
+        try:
+            yield awaited
+        except BaseException as error:  # noqa: BLE001 - it belongs to the coroutine
+            step = partial(work.throw, error)
+        else:
+            step = partial(work.send, None)

@@ -2,7 +2,8 @@
 
     coordinator.py      the public interface
     administration.py   the requests of administrators
-    offset_requests.py  commits, fetches and deletes offsets. offset_store.py has them, until offset_expiry.py ends them
+    offset_commits.py   commits offsets
+    offset_requests.py  fetches and deletes offsets. offset_store.py has them, until offset_expiry.py ends them
     runtime.py          runs the code of a request on the `__consumer_offsets` partition that stores its group
     shard.py            the groups and offsets of one such partition
     group.py            what offsets and administration need from a group, whatever its protocol is

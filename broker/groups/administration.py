@@ -17,7 +17,7 @@ from millstream.broker.groups.consumer.group import ConsumerGroup
 from millstream.broker.groups.consumer.group import describe as describe_consumer_group
 from millstream.broker.groups.group import Group
 from millstream.broker.groups.offset_store import OffsetStore
-from millstream.broker.groups.records import GroupDecision, GroupLogRecord, OffsetRecord
+from millstream.broker.groups.records import DeletedOffset, GroupDecision, GroupLogRecord
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -283,7 +283,7 @@ def _deletion_records(group_id: str, group: Group | None, offsets: OffsetStore) 
         raise KafkaError(ErrorCode.NON_EMPTY_GROUP, f"{group_id} has members")
     committed = {(topic, index) for topic, partitions in offsets.of_group(group_id).items() for index in partitions}
     records: list[GroupLogRecord] = [
-        OffsetRecord(group_id, topic, partition, None)
+        DeletedOffset(group_id, topic, partition)
         for topic, partition in sorted(committed | offsets.unstable_partitions(group_id))
     ]
     return records + group.tombstones()

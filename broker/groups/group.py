@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Set, Sized
 from enum import StrEnum
 from typing import Protocol, TypeAlias
 
-from millstream.broker.groups.records import GroupDecision, GroupLogRecord
+from millstream.broker.groups.records import GroupDecision, GroupLogRecord, Offsets
 from millstream.broker.metadata import TopicImage
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
 
@@ -48,11 +48,13 @@ class Group(Protocol):
         """When the last member left. None if the group has members, never had any, or if the time is unknown."""
         ...
 
-    def check_commit(self, request: OffsetCommitRequest, decision: GroupDecision, *, api_version: int) -> None:
+    def check_commit(
+        self, request: OffsetCommitRequest, offsets: Offsets, decision: GroupDecision, *, api_version: int
+    ) -> None:
         """Check that the sender may commit offsets. Extends its session in the classic protocol. Raises KafkaError."""
         ...
 
-    def check_transactional_commit(self, request: TxnOffsetCommitRequest) -> None:
+    def check_transactional_commit(self, request: TxnOffsetCommitRequest, offsets: Offsets) -> None:
         """Check the member and its generation, if the request names them. Raises KafkaError."""
         ...
 

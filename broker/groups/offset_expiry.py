@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from millstream.broker.groups.group import Group
-from millstream.broker.groups.offset_store import NO_EXPIRY, CommittedOffset, OffsetStore
-from millstream.broker.groups.records import GroupLogRecord, OffsetRecord
+from millstream.broker.groups.offset_store import OffsetStore
+from millstream.broker.groups.records import NO_EXPIRY, CommittedOffset, DeletedOffset, GroupLogRecord
 from millstream.broker.metadata import TopicImage
 from millstream.broker.platform.clock import Dated
 from millstream.protocol.primitives import ZERO_UUID
@@ -26,7 +26,7 @@ def expired_records(
         for partition, committed in partitions.items():
             is_expired = may_expire and _is_expired(group, committed, now_ms, retention_ms, dated)
             if is_expired and (topic, partition) not in unstable:
-                records.append(OffsetRecord(group.group_id, topic, partition, None))
+                records.append(DeletedOffset(group.group_id, topic, partition))
             else:
                 all_expired = False
     if all_expired and group.is_disposable:
@@ -50,18 +50,18 @@ def deleted_topic_records(offsets: OffsetStore, topics: Mapping[str, bytes]) -> 
     Offsets with another topic id belong to a new topic with the same name.
     """
     records: list[GroupLogRecord] = [
-        OffsetRecord(group_id, topic, partition, None)
+        DeletedOffset(group_id, topic, partition)
         for group_id, topic, partition, committed in offsets.of_topics(topics.keys())
         if committed.topic_id in (ZERO_UUID, topics[topic])
     ]
-    records += [OffsetRecord(*unstable, None) for unstable in offsets.unstable_of(topics)]
+    records += [DeletedOffset(*unstable) for unstable in offsets.unstable_of(topics)]
     return records
 
 
 def orphaned_records(offsets: OffsetStore, existing: Mapping[str, TopicImage]) -> list[GroupLogRecord]:
     """Tombstones for offsets whose topic no longer exists, or was replaced by another topic with the same name."""
     return [
-        OffsetRecord(group_id, topic, partition, None)
+        DeletedOffset(group_id, topic, partition)
         for group_id, topic, partition, committed in offsets.of_topics(offsets.topics())
         if topic not in existing or committed.topic_id not in (ZERO_UUID, existing[topic].topic_id)
     ]

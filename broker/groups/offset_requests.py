@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping, Set
 
-from millstream.broker.config.definition import LONG_MAX
-from millstream.broker.coordination import Reply, TransactionalProducer
+from millstream.broker.coordination import Reply
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.groups.group import Group
+from millstream.broker.groups.offset_commits import Commit, TransactionalCommit
 from millstream.broker.groups.offset_expiry import deleted_topic_records
-from millstream.broker.groups.offset_store import CommittedOffset, Partitions
-from millstream.broker.groups.records import GroupDecision, OffsetRecord
+from millstream.broker.groups.offset_store import Partitions
+from millstream.broker.groups.records import CommittedOffset, DeletedOffset, GroupDecision
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
-from millstream.broker.request import RequestContext
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitRequest,
-    OffsetCommitRequestPartition,
     OffsetDeleteRequest,
     OffsetDeleteResponse,
     OffsetDeleteResponsePartition,
@@ -31,39 +27,19 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetFetchResponseTopics,
     TxnOffsetCommitRequest,
 )
-from millstream.protocol.messages.group_records import OffsetCommitValue
 from millstream.protocol.primitives import ZERO_UUID
 
 INVALID_OFFSET = -1
 NO_LEADER_EPOCH = -1
-_UNSET = -1
 
 
 class GroupOffsets:
     def __init__(self, runtime: GroupRuntime) -> None:
         self._runtime = runtime
 
-    def commit(
-        self, context: RequestContext, request: OffsetCommitRequest | TxnOffsetCommitRequest
-    ) -> asyncio.Future[Mapping[TopicPartition, ErrorCode] | KafkaError]:
-        """Append offsets now. When they are committed, the future has an error code for each partition, or one error.
-
-        Raises KafkaError if the request is rejected at once.
-
-        The caller has checked that the partitions exist, and has filled in the topic names. If the request also has a
-        topic's id, the id is stored with the offsets. They then do not apply to a topic that is recreated under the
-        same name."""
-        if isinstance(request, TxnOffsetCommitRequest) and not request.group_id:
-            raise KafkaError(ErrorCode.INVALID_GROUP_ID, "the group id is empty")
-
-        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
-            _check_commit(shard.groups.get(request.group_id), request, context.api_version, decision)
-            shard.check_space_for(request.group_id)
-            if isinstance(request, TxnOffsetCommitRequest):
-                decision.producer = TransactionalProducer(request.producer_id, request.producer_epoch)
-            decision.reply(reply, _commit(request, shard.broker_config().offset_metadata_max_bytes, decision))
-
-        return self._runtime.ask_nowait(self._runtime.partition_of(request.group_id), rule)
+    def begin_commit(self, request: OffsetCommitRequest | TxnOffsetCommitRequest, api_version: int) -> Commit:
+        kind = TransactionalCommit if isinstance(request, TxnOffsetCommitRequest) else Commit
+        return kind(self._runtime, request, api_version)
 
     async def fetch(
         self, request: OffsetFetchRequestGroup, *, require_stable: bool = False
@@ -107,56 +83,6 @@ class GroupOffsets:
             decision.may_be_split = True
 
         self._runtime.run_on_all(rule)
-
-
-# --- OffsetCommit and TxnOffsetCommit --------------------------------------------------------------------------------
-
-
-def _check_commit(
-    group: Group | None,
-    request: OffsetCommitRequest | TxnOffsetCommitRequest,
-    api_version: int,
-    decision: GroupDecision,
-) -> None:
-    """Raises KafkaError if the sender may not commit offsets.
-
-    A transaction may commit offsets during a rebalance: the generation shows that the member still owned its partitions
-    (KIP-447). An administrator, or a consumer without membership, may commit to a group that does not exist, which
-    creates the group."""
-    if group is None:
-        if request.generation_id_or_member_epoch < 0:
-            return
-        raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"no group {request.group_id!r}")
-    if isinstance(request, TxnOffsetCommitRequest):
-        group.check_transactional_commit(request)
-    else:
-        group.check_commit(request, decision, api_version=api_version)
-
-
-def _commit(
-    request: OffsetCommitRequest | TxnOffsetCommitRequest, metadata_max_bytes: int, decision: GroupDecision
-) -> Mapping[TopicPartition, ErrorCode]:
-    codes = {}
-    for topic in request.topics:
-        for partition in topic.partitions:
-            index, metadata = partition.partition_index, partition.committed_metadata or ""
-            if len(metadata) > metadata_max_bytes:
-                codes[topic.name, index] = ErrorCode.OFFSET_METADATA_TOO_LARGE
-                continue
-            value = OffsetCommitValue(
-                offset=partition.committed_offset,
-                leader_epoch=partition.committed_leader_epoch,
-                metadata=metadata,
-                commit_timestamp=decision.now_ms,
-                topic_id=topic.topic_id,
-            )
-            if isinstance(partition, OffsetCommitRequestPartition) and partition.commit_timestamp != _UNSET:
-                value.commit_timestamp = partition.commit_timestamp  # only v1 requests can contain one
-            if isinstance(request, OffsetCommitRequest) and request.retention_time_ms != _UNSET:
-                value.expire_timestamp = min(decision.now_ms + request.retention_time_ms, LONG_MAX)
-            decision.records.append(OffsetRecord(request.group_id, topic.name, index, value))
-            codes[topic.name, index] = ErrorCode.NONE
-    return codes
 
 
 # --- OffsetFetch -------------------------------------------------------------------------------------------------
@@ -240,7 +166,7 @@ def _delete(shard: GroupShard, request: OffsetDeleteRequest, decision: GroupDeci
         for partition in topic.partitions:
             index = partition.partition_index
             if not subscribed and (index in committed or (topic.name, index) in unstable):
-                decision.records.append(OffsetRecord(group.group_id, topic.name, index, None))
+                decision.records.append(DeletedOffset(group.group_id, topic.name, index))
             partitions.append(OffsetDeleteResponsePartition(partition_index=index, error_code=code))
         response.topics.append(OffsetDeleteResponseTopic(name=topic.name, partitions=partitions))
     decision.reply(reply, response)

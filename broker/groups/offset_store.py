@@ -8,43 +8,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Container, Iterator, Set
-from dataclasses import dataclass
 
-from millstream.broker.groups.records import OffsetRecord
+from millstream.broker.groups.records import CommittedOffset, OffsetRecord
 from millstream.protocol import TopicPartition
-from millstream.protocol.messages.group_records import OffsetCommitValue
-
-NO_EXPIRY = -1
-
-
-@dataclass(frozen=True, slots=True)
-class CommittedOffset:
-    """The offset that a group has committed for one partition.
-
-    `expire_timestamp_ms` is NO_EXPIRY and `topic_id` is all zeros if the commit request did not contain them.
-
-    `record_offset` is the position of the record in `__consumer_offsets`."""
-
-    offset: int
-    leader_epoch: int
-    metadata: str
-    commit_timestamp_ms: int
-    expire_timestamp_ms: int
-    topic_id: bytes
-    record_offset: int
-
-    @classmethod
-    def from_value(cls, value: OffsetCommitValue, record_offset: int) -> CommittedOffset:
-        return cls(
-            value.offset,
-            value.leader_epoch,
-            value.metadata,
-            value.commit_timestamp,
-            value.expire_timestamp,
-            value.topic_id,
-            record_offset,
-        )
-
 
 Partitions = dict[int, CommittedOffset]
 
@@ -60,13 +26,9 @@ class OffsetStore:
         self._unstable: dict[str, Counter[TopicPartition]] = {}
 
     def replay(self, record: OffsetRecord, record_offset: int) -> None:
-        if record.value is not None:
-            self._commit(
-                record.group_id,
-                record.topic,
-                record.partition,
-                CommittedOffset.from_value(record.value, record_offset),
-            )
+        if isinstance(record, CommittedOffset):
+            record.record_offset = record_offset
+            self._commit(record)
             return
         self._drop_pending(record)
         topics = self._groups.get(record.group_id, {})
@@ -79,30 +41,36 @@ class OffsetStore:
         if not topics:
             self._groups.pop(record.group_id, None)
 
-    def _commit(self, group_id: str, topic: str, partition: int, committed: CommittedOffset) -> None:
+    def _commit(self, committed: CommittedOffset) -> None:
         try:
-            self._groups[group_id][topic][partition] = committed
+            partitions = self._groups[committed.group_id][committed.topic]
         except KeyError:
-            self._groups.setdefault(group_id, {})[topic] = {partition: committed}
-            self._groups_of_topic.setdefault(topic, {})[group_id] = None
+            partitions = self._groups.setdefault(committed.group_id, {})[committed.topic] = {}
+            self._groups_of_topic.setdefault(committed.topic, {})[committed.group_id] = None
+        else:
+            # Share the names with the other offsets, instead of keeping a copy for each partition.
+            other = partitions.get(committed.partition) or next(reversed(partitions.values()))
+            committed.group_id, committed.topic = other.group_id, other.topic
+        partitions[committed.partition] = committed
 
     # --- transactions ----------------------------------------------------------------------------------------------
 
     def replay_pending(self, record: OffsetRecord, record_offset: int, producer_id: int) -> None:
         """Store an offset that a producer committed in its open transaction. It is pending until the marker."""
-        assert record.value is not None, "transactions do not delete offsets"
+        assert isinstance(record, CommittedOffset), "transactions do not delete offsets"
         key = (record.group_id, record.topic, record.partition)
         pending = self._pending.setdefault(producer_id, {})
         if key not in pending:
             self._unstable.setdefault(record.group_id, Counter())[record.topic, record.partition] += 1
-        pending[key] = CommittedOffset.from_value(record.value, record_offset)
+        record.record_offset = record_offset
+        pending[key] = record
 
     def end_transaction(self, producer_id: int, *, committed: bool) -> None:
         for (group_id, topic, partition), offset in self._pending.pop(producer_id, {}).items():
             self._forget_unstable(group_id, topic, partition)
             present = self.of_topic(group_id, topic).get(partition)
             if committed and (present is None or present.record_offset < offset.record_offset):
-                self._commit(group_id, topic, partition, offset)
+                self._commit(offset)
 
     def unstable_partitions(self, group_id: str) -> Set[TopicPartition]:
         """The partitions for which an open transaction has committed an offset."""

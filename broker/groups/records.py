@@ -13,7 +13,10 @@ It reads all versions. `common/records.py` has the other key types.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from struct import Struct
 from typing import TypeAlias
+
+import msgspec
 
 from millstream.broker.coordination import Decision
 from millstream.broker.groups.common.records import PartRecord, decode_part, encode_part
@@ -23,7 +26,7 @@ from millstream.protocol.messages.group_records import (
     OffsetCommitKey,
     OffsetCommitValue,
 )
-from millstream.protocol.primitives import ZERO_UUID
+from millstream.protocol.primitives import ZERO_UUID, put_uvarint
 from millstream.protocol.versioned import decode_body, decode_versioned, encode_prefixed, encode_versioned, read_prefix
 
 LEGACY_OFFSET_KEY_TYPE = 0
@@ -36,15 +39,38 @@ _OFFSET_VERSION_WITH_TOPIC_ID = 4
 _GROUP_METADATA_VERSION = 3
 _KEY_VERSION = 0
 
+NO_EXPIRY = -1
 
-@dataclass(frozen=True, slots=True)
-class OffsetRecord:
-    """A committed offset. `value=None` deletes it."""
+_int16, _int32, _int64 = Struct(">h").pack, Struct(">i").pack, Struct(">q").pack
+_type_and_length = Struct(">hh").pack
+_version_offset_and_epoch = Struct(">hqi").pack
+# One tagged field, with the tag 0 and 16 bytes.
+_TOPIC_ID_TAG = b"\x01\x00\x10"
+
+
+class CommittedOffset(msgspec.Struct, gc=False):
+    """The offset that a group has committed for one partition: first a record, and after its replay the state.
+
+    `expire_timestamp_ms` is NO_EXPIRY and `topic_id` is all zeros if the commit request did not contain them.
+    Replay sets `record_offset`, the position of the record in `__consumer_offsets`."""
 
     group_id: str
     topic: str
     partition: int
-    value: OffsetCommitValue | None
+    offset: int
+    leader_epoch: int
+    metadata: str
+    commit_timestamp_ms: int
+    expire_timestamp_ms: int = NO_EXPIRY
+    topic_id: bytes = ZERO_UUID
+    record_offset: int = -1
+
+
+@dataclass(frozen=True, slots=True)
+class DeletedOffset:
+    group_id: str
+    topic: str
+    partition: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +81,8 @@ class GroupRecord:
     value: GroupMetadataValue | None
 
 
+Offsets: TypeAlias = list[CommittedOffset]
+OffsetRecord: TypeAlias = CommittedOffset | DeletedOffset
 GroupLogRecord: TypeAlias = OffsetRecord | GroupRecord | PartRecord
 GroupDecision: TypeAlias = Decision[GroupLogRecord]
 
@@ -66,9 +94,23 @@ def encode_record(record: GroupLogRecord) -> tuple[bytes, bytes | None]:
     if isinstance(record, GroupRecord):
         key = encode_prefixed(GROUP_METADATA_KEY_TYPE, GroupMetadataKey(group=record.group_id), _KEY_VERSION)
         return key, None if record.value is None else encode_versioned(record.value, _GROUP_METADATA_VERSION)
-    offset_key = OffsetCommitKey(group=record.group_id, topic=record.topic, partition=record.partition)
-    key = encode_prefixed(OFFSET_KEY_TYPE, offset_key, _KEY_VERSION)
-    return key, None if record.value is None else encode_versioned(record.value, _offset_version(record.value))
+    group, topic = record.group_id.encode(), record.topic.encode()
+    key = _type_and_length(OFFSET_KEY_TYPE, len(group)) + group + _int16(len(topic)) + topic + _int32(record.partition)
+    return key, _encode_offset(record) if isinstance(record, CommittedOffset) else None
+
+
+def _encode_offset(record: CommittedOffset) -> bytes:
+    """The bytes of an `OffsetCommitValue`."""
+    metadata, timestamp = record.metadata.encode(), _int64(record.commit_timestamp_ms)
+    if record.expire_timestamp_ms != NO_EXPIRY:
+        head = _int16(_OFFSET_VERSION_WITH_EXPIRY) + _int64(record.offset)
+        return head + _int16(len(metadata)) + metadata + timestamp + _int64(record.expire_timestamp_ms)
+    if record.topic_id == ZERO_UUID:
+        head = _version_offset_and_epoch(_OFFSET_VERSION, record.offset, record.leader_epoch)
+        return head + _int16(len(metadata)) + metadata + timestamp
+    out = bytearray(_version_offset_and_epoch(_OFFSET_VERSION_WITH_TOPIC_ID, record.offset, record.leader_epoch))
+    put_uvarint(out, len(metadata) + 1)
+    return b"".join((out, metadata, timestamp, _TOPIC_ID_TAG, record.topic_id))
 
 
 def decode_record(key: bytes, value: bytes | None) -> GroupLogRecord | None:
@@ -78,17 +120,15 @@ def decode_record(key: bytes, value: bytes | None) -> GroupLogRecord | None:
     kind = read_prefix(key)
     if kind in (LEGACY_OFFSET_KEY_TYPE, OFFSET_KEY_TYPE):
         offset_key = decode_body(OffsetCommitKey, _KEY_VERSION, key)
-        committed = None if value is None else decode_versioned(OffsetCommitValue, value)
-        return OffsetRecord(offset_key.group, offset_key.topic, offset_key.partition, committed)
+        names = offset_key.group, offset_key.topic, offset_key.partition
+        if value is None:
+            return DeletedOffset(*names)
+        stored = decode_versioned(OffsetCommitValue, value)
+        timestamps = stored.commit_timestamp, stored.expire_timestamp
+        return CommittedOffset(
+            *names, stored.offset, stored.leader_epoch, stored.metadata, *timestamps, stored.topic_id
+        )
     if kind == GROUP_METADATA_KEY_TYPE:
         metadata = None if value is None else decode_versioned(GroupMetadataValue, value)
         return GroupRecord(decode_body(GroupMetadataKey, _KEY_VERSION, key).group, metadata)
     return decode_part(kind, key, value)
-
-
-def _offset_version(value: OffsetCommitValue) -> int:
-    if value.expire_timestamp != -1:
-        return _OFFSET_VERSION_WITH_EXPIRY
-    if value.topic_id != ZERO_UUID:
-        return _OFFSET_VERSION_WITH_TOPIC_ID
-    return _OFFSET_VERSION

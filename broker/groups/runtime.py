@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeAlias
 
 from millstream.broker.config import BrokerConfig
@@ -83,7 +84,11 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
         return await self.ask(self.partition_of(group_id), rule)
 
     async def ask_assigned(self, group_id: str, rule: AssignedRule) -> Any:
-        """Run `rule` for a request that may need a new target assignment, and return its reply.
+        """Like `submit_assigned`, but returns the reply or raises the KafkaError."""
+        return await self.reply_of(partial(self.submit_assigned, group_id, rule))
+
+    def submit_assigned(self, group_id: str, rule: AssignedRule, reply: Reply) -> None:
+        """Run `rule` for a request that may need a new target assignment.
 
         If `rule` replies with `Unassigned`, the assignment is computed, and `rule` runs again with it. The result may
         come from a computation that began before the requesting member joined. `rule` then asks for another one."""
@@ -91,7 +96,7 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
         async def obtain(_: TargetAssignment | None, unassigned: Unassigned) -> TargetAssignment | None:
             return await self.compute(group_id, unassigned)
 
-        return await self.ask_with(self.partition_of(group_id), None, rule, obtain)
+        self.submit_with(self.partition_of(group_id), None, rule, obtain, reply)
 
     async def compute(self, group_id: str, unassigned: Unassigned) -> TargetAssignment:
         """Compute the target assignment of a large group, with pauses in which other requests are served.

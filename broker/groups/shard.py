@@ -19,6 +19,7 @@ from millstream.broker.groups.group import Topics
 from millstream.broker.groups.offset_expiry import expired_records, orphaned_records
 from millstream.broker.groups.offset_store import OffsetStore
 from millstream.broker.groups.records import (
+    CommittedOffset,
     GroupDecision,
     GroupLogRecord,
     GroupRecord,
@@ -74,18 +75,15 @@ class GroupShard:
 
     # --- records -----------------------------------------------------------------------------------------------
 
-    def encode(self, record: GroupLogRecord) -> tuple[bytes, bytes | None]:
-        return encode_record(record)
-
-    def decode(self, key: bytes, value: bytes | None) -> GroupLogRecord | None:
-        return decode_record(key, value)
+    encode = staticmethod(encode_record)
+    decode = staticmethod(decode_record)
 
     def base_key(self, key: bytes) -> bytes | None:
         return None
 
     def replay(self, record: GroupLogRecord, offset: int, producer: TransactionalProducer) -> None:
         if isinstance(record, OffsetRecord):
-            if record.value is not None and record.group_id not in self.groups:
+            if record.group_id not in self.groups and isinstance(record, CommittedOffset):
                 # Create the group for its first offset: a group that never had members has no group record.
                 self.groups[record.group_id] = self._new_classic_group(record.group_id)
             if producer == NO_TRANSACTION:

@@ -10,16 +10,16 @@ from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.metadata import CONSUMER_OFFSETS
-from millstream.broker.request import RequestContext
+from millstream.broker.request import CoordinatorResponse, Deferred, RequestContext
 from millstream.broker.security import READ_GROUP, WRITE_TRANSACTIONAL_ID
 from millstream.broker.transactions import V1
-from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.errors import NO_ERROR, ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
 
 
 async def handle(
     services: Services, context: RequestContext, request: AddOffsetsToTxnRequest
-) -> AddOffsetsToTxnResponse:
+) -> AddOffsetsToTxnResponse | Deferred:
     require(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
     require(services, context, READ_GROUP, request.group_id)
     producer = TransactionalProducer(request.producer_id, request.producer_epoch)
@@ -30,8 +30,8 @@ async def handle(
     except KafkaError:
         return AddOffsetsToTxnResponse(error_code=ErrorCode.COORDINATOR_NOT_AVAILABLE)
     partition = (CONSUMER_OFFSETS, services.groups.partition_of(request.group_id))
-    try:
-        await services.transactions.add_partitions(request.transactional_id, producer, [partition], client_version=V1)
-    except KafkaError as error:
-        return AddOffsetsToTxnResponse(error_code=error.code)
-    return AddOffsetsToTxnResponse(error_code=ErrorCode.NONE)
+    response = CoordinatorResponse(lambda error: AddOffsetsToTxnResponse(error_code=error.code if error else NO_ERROR))
+    services.transactions.add_partitions(
+        request.transactional_id, producer, [partition], response.reply, client_version=V1
+    )
+    return response

@@ -8,14 +8,14 @@ transaction version 1, the producer adds partitions itself, and the leader only 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from millstream.broker.coordination import TransactionalProducer
-from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.slices import ELEMENTS_AT_ONCE_MAX, Steps, count_elements
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check, require
-from millstream.broker.request import RequestContext
+from millstream.broker.request import Deferred, RequestContext
 from millstream.broker.security import CLUSTER_ACTION, WRITE_TOPIC, WRITE_TRANSACTIONAL_ID
 from millstream.broker.transactions import V1, V2
 from millstream.protocol import TopicPartition
@@ -25,132 +25,116 @@ from millstream.protocol.messages.transactions import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
     AddPartitionsToTxnResult,
-    AddPartitionsToTxnTopic,
     AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
 )
 
 BATCHED_MIN_VERSION = 4
-# After this many transactions of one request, the event loop serves other requests.
-TRANSACTIONS_AT_ONCE = 50
 # How many transactions of one request may wait for their commit at the same time.
 UNCOMMITTED_TRANSACTIONS_MAX = 500
 
+# The element of the response for each partition of a transaction.
+_Results = dict[TopicPartition, AddPartitionsToTxnPartitionResult]
 
-async def handle(
-    services: Services, context: RequestContext, request: AddPartitionsToTxnRequest
-) -> AddPartitionsToTxnResponse:
+
+def handle(services: Services, context: RequestContext, request: AddPartitionsToTxnRequest) -> object:
     if context.api_version >= BATCHED_MIN_VERSION:
         require(services, context, CLUSTER_ACTION)
-        return AddPartitionsToTxnResponse(
-            results_by_transaction=await _handle_together(services, context, request.transactions)
+        transactions = request.transactions
+    else:
+        transaction = AddPartitionsToTxnTransaction(
+            transactional_id=request.v3_and_below_transactional_id,
+            producer_id=request.v3_and_below_producer_id,
+            producer_epoch=request.v3_and_below_producer_epoch,
+            topics=request.v3_and_below_topics,
         )
-    transaction = AddPartitionsToTxnTransaction(
-        transactional_id=request.v3_and_below_transactional_id,
-        producer_id=request.v3_and_below_producer_id,
-        producer_epoch=request.v3_and_below_producer_epoch,
-        topics=request.v3_and_below_topics,
-    )
-    results = await _handle_transaction(services, context, transaction)
-    return AddPartitionsToTxnResponse(results_by_topic_v3_and_below=results)
+        transactions = [transaction]
+    count = len(transactions) + sum([count_elements(each.topics) for each in transactions[:ELEMENTS_AT_ONCE_MAX]])
+    slices, steps = services.slices, _Addition(services, context).run(transactions)
+    # The dispatcher does not postpone the requests of brokers when an iteration has no time left.
+    return slices.finish_or_run(steps, count) if slices.has_time() else slices.run(steps)
 
 
-async def _handle_together(
-    services: Services, context: RequestContext, transactions: Sequence[AddPartitionsToTxnTransaction]
-) -> list[AddPartitionsToTxnResult]:
-    async def result_of(transaction: AddPartitionsToTxnTransaction) -> AddPartitionsToTxnResult:
-        topics = await _handle_transaction(services, context, transaction)
-        return AddPartitionsToTxnResult(transactional_id=transaction.transactional_id, topic_results=topics)
+class _Addition(Deferred):
+    """A request. It is answered when the coordinator has replied for each of its transactions."""
 
-    if len(transactions) == 1:
-        return [await result_of(transactions[0])]
-    results = []
-    waiting: deque[asyncio.Task[AddPartitionsToTxnResult]] = deque()
-    async with asyncio.TaskGroup() as tasks:
-        for count, transaction in enumerate(transactions, 1):
-            if len(waiting) == UNCOMMITTED_TRANSACTIONS_MAX:
-                results.append(await waiting.popleft())
-            waiting.append(tasks.create_task(result_of(transaction)))
-            if not count % TRANSACTIONS_AT_ONCE:
-                await asyncio.sleep(0)  # serve other requests
-    return results + [task.result() for task in waiting]
+    overlapping_keys = ()
 
+    def __init__(self, services: Services, context: RequestContext) -> None:
+        super().__init__()
+        self._services = services
+        self._context = context
+        # Otherwise the sender is a broker, which has already checked its client's permissions.
+        self._is_from_client = context.api_version < BATCHED_MIN_VERSION
+        self._message = AddPartitionsToTxnResponse()
+        # The transactions without a reply, and one for `run`.
+        self._unfinished_count = 1
+        self._next_reply: asyncio.Future[None] | None = None
 
-async def _handle_transaction(
-    services: Services, context: RequestContext, transaction: AddPartitionsToTxnTransaction
-) -> list[AddPartitionsToTxnTopicResult]:
-    """Add or verify the partitions of one transaction.
+    def run(self, transactions: Sequence[AddPartitionsToTxnTransaction]) -> Steps[Deferred]:
+        for transaction in transactions:
+            topics = self._message.results_by_topic_v3_and_below
+            if not self._is_from_client:
+                result = AddPartitionsToTxnResult(transactional_id=transaction.transactional_id)
+                self._message.results_by_transaction.append(result)
+                topics = result.topic_results
+            results, is_complete = yield from self._check(transaction, topics)
+            if is_complete or transaction.verify_only:
+                self._submit(transaction, results)
+            if self._unfinished_count > UNCOMMITTED_TRANSACTIONS_MAX:
+                self._next_reply = asyncio.get_running_loop().create_future()
+            yield self._next_reply
+        self._finish({}, None)
+        return self
 
-    If one partition does not exist, none is added, and the others get OPERATION_NOT_ATTEMPTED."""
-    producer = TransactionalProducer(transaction.producer_id, transaction.producer_epoch)
-    codes, is_complete = await services.slices.run(_check(services, context, transaction))
-    if not is_complete and not transaction.verify_only:
-        return await services.slices.run(_results(transaction.topics, codes))
-    transactions = services.transactions
-    try:
+    def _check(
+        self, transaction: AddPartitionsToTxnTransaction, topics: list[AddPartitionsToTxnTopicResult]
+    ) -> Steps[tuple[_Results, bool]]:
+        """Check the permissions for the partitions, and that they exist. Adds their results to `topics`.
+
+        Also returns whether all have passed. If not, none is added, and the others keep OPERATION_NOT_ATTEMPTED."""
+        services, image = self._services, self._services.metadata.image
+        results: _Results = {}
+        is_complete, refusal = True, ErrorCode.NONE
+        if self._is_from_client:
+            refusal = check(services, self._context, WRITE_TRANSACTIONAL_ID, transaction.transactional_id)
+        for topic in transaction.topics:
+            denied = refusal
+            if self._is_from_client and not refusal:
+                denied = check(services, self._context, WRITE_TOPIC, topic.name)
+            known = None if denied else image.topics_by_name.get(topic.name)
+            topics.append(AddPartitionsToTxnTopicResult(name=topic.name))
+            for index in topic.partitions:
+                exists = known is not None and 0 <= index < len(known.partitions)
+                is_complete &= exists
+                code = ErrorCode.OPERATION_NOT_ATTEMPTED if exists else denied or ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                result = AddPartitionsToTxnPartitionResult(partition_index=index, partition_error_code=code)
+                topics[-1].results_by_partition.append(results.setdefault((topic.name, index), result))
+                yield
+            yield
+        return results, is_complete
+
+    def _submit(self, transaction: AddPartitionsToTxnTransaction, results: _Results) -> None:
+        producer = TransactionalProducer(transaction.producer_id, transaction.producer_epoch)
+        arguments = transaction.transactional_id, producer, results.keys(), partial(self._finish, results)
+        self._unfinished_count += 1
         if transaction.verify_only:
-            codes = await transactions.verify_partitions(transaction.transactional_id, producer, codes.keys())
+            self._services.transactions.verify_partitions(*arguments)
+        elif self._is_from_client:
+            self._services.transactions.add_partitions(*arguments, client_version=V1)
         else:
-            is_from_client = context.api_version < BATCHED_MIN_VERSION
-            await transactions.add_partitions(
-                transaction.transactional_id,
-                producer,
-                codes.keys(),
-                client_version=V1 if is_from_client else V2,
-                # Only a client's request waits for the previous transaction to complete. A broker's connection is
-                # shared, so waiting there would delay the responses for other transactions.
-                may_wait=is_from_client,
-            )
-            codes = dict.fromkeys(codes, ErrorCode.NONE)
-    except KafkaError as error:
-        codes = dict.fromkeys(codes, error.code)
-    return await services.slices.run(_results(transaction.topics, codes))
+            # A broker's connection is shared, so waiting for the previous transaction would delay other transactions.
+            self._services.transactions.add_partitions(*arguments, client_version=V2, may_wait=False)
 
-
-def _check(
-    services: Services, context: RequestContext, transaction: AddPartitionsToTxnTransaction
-) -> Steps[tuple[Mapping[TopicPartition, ErrorCode], bool]]:
-    """Check the permissions for the partitions, and that they exist.
-
-    Returns an error code for each partition, and whether all partitions passed. The codes are for the case that some
-    failed: a partition that passed has OPERATION_NOT_ATTEMPTED."""
-    image = services.metadata.image
-    codes: dict[TopicPartition, ErrorCode] = {}
-    is_complete = True
-    # From v4 on, the sender is a broker that has already checked its client's permissions, so they are not checked
-    # here.
-    is_from_client = context.api_version < BATCHED_MIN_VERSION
-    refusal = ErrorCode.NONE
-    if is_from_client:
-        refusal = check(services, context, WRITE_TRANSACTIONAL_ID, transaction.transactional_id)
-    for topic in transaction.topics:
-        denied = refusal
-        if is_from_client and not refusal:
-            denied = check(services, context, WRITE_TOPIC, topic.name)
-        known = None if denied else image.topics_by_name.get(topic.name)
-        for index in topic.partitions:
-            exists = known is not None and 0 <= index < len(known.partitions)
-            is_complete &= exists
-            codes[topic.name, index] = (
-                ErrorCode.OPERATION_NOT_ATTEMPTED if exists else denied or ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            )
-            yield
-        yield
-    return codes, is_complete
-
-
-def _results(
-    topics: Sequence[AddPartitionsToTxnTopic], codes: Mapping[TopicPartition, ErrorCode]
-) -> Steps[list[AddPartitionsToTxnTopicResult]]:
-    results = []
-    for topic in topics:
-        result = AddPartitionsToTxnTopicResult(name=topic.name)
-        results.append(result)
-        for index in topic.partitions:
-            code = codes[topic.name, index]
-            result.results_by_partition.append(
-                AddPartitionsToTxnPartitionResult(partition_index=index, partition_error_code=code)
-            )
-            yield
-        yield
-    return results
+    def _finish(self, results: _Results, outcome: Mapping[TopicPartition, ErrorCode] | KafkaError | None) -> None:
+        for partition, result in results.items():
+            if isinstance(outcome, KafkaError):
+                result.partition_error_code = outcome.code
+            else:
+                result.partition_error_code = ErrorCode.NONE if outcome is None else outcome[partition]
+        if self._next_reply is not None:
+            self._next_reply.set_result(None)
+            self._next_reply = None
+        self._unfinished_count -= 1
+        if not self._unfinished_count:
+            self.resolve(self._message)

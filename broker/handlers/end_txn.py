@@ -16,7 +16,7 @@ from __future__ import annotations
 from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
-from millstream.broker.request import RequestContext
+from millstream.broker.request import CoordinatorResponse, Deferred, RequestContext
 from millstream.broker.security import WRITE_TRANSACTIONAL_ID
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.transactions import EndTxnRequest, EndTxnResponse
@@ -24,15 +24,16 @@ from millstream.protocol.messages.transactions import EndTxnRequest, EndTxnRespo
 NEXT_EPOCH_MIN_VERSION = 5
 
 
-async def handle(services: Services, context: RequestContext, request: EndTxnRequest) -> EndTxnResponse:
+def handle(services: Services, context: RequestContext, request: EndTxnRequest) -> Deferred:
     require(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
     producer = TransactionalProducer(request.producer_id, request.producer_epoch)
-    transactional_id, committed = request.transactional_id, request.committed
-    try:
-        if context.api_version >= NEXT_EPOCH_MIN_VERSION:
-            following = await services.transactions.end_and_bump(transactional_id, producer, committed=committed)
-            return EndTxnResponse(producer_id=following.producer_id, producer_epoch=following.producer_epoch)
-        await services.transactions.end(transactional_id, producer, committed=committed)
-    except KafkaError as error:
-        return EndTxnResponse(error_code=error.code)
-    return EndTxnResponse()
+    transactions, response = services.transactions, CoordinatorResponse(_response_of)
+    end = transactions.end_and_bump if context.api_version >= NEXT_EPOCH_MIN_VERSION else transactions.end
+    end(request.transactional_id, producer, request.committed, response.reply)
+    return response
+
+
+def _response_of(outcome: TransactionalProducer | KafkaError | None) -> EndTxnResponse:
+    if isinstance(outcome, TransactionalProducer):
+        return EndTxnResponse(producer_id=outcome.producer_id, producer_epoch=outcome.producer_epoch)
+    return EndTxnResponse() if outcome is None else EndTxnResponse(error_code=outcome.code)

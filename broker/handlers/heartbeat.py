@@ -5,15 +5,13 @@ v3 adds static members (KIP-345), v4 is flexible.
 
 from __future__ import annotations
 
-from millstream.broker.event_loop.taskless import taskless
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
-from millstream.broker.request import RequestContext
+from millstream.broker.request import Deferred, RequestContext
 from millstream.broker.security import READ_GROUP
 from millstream.protocol.messages.groups import HeartbeatRequest, HeartbeatResponse
 
 
-@taskless
-async def handle(services: Services, context: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse:
+def handle(services: Services, context: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse | Deferred:
     require(services, context, READ_GROUP, request.group_id)
-    return await services.groups.classic.heartbeat(request)
+    return services.groups.classic.heartbeat(request)

@@ -7,45 +7,40 @@ adds the group to the transaction (KIP-890). v6 names topics by id (KIP-516).
 
 from __future__ import annotations
 
+from functools import partial
+
 from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check
 from millstream.broker.handler_support.locating import find_by_name
-from millstream.broker.handlers.offset_commit import Commit
+from millstream.broker.handlers.offset_commit import check_topic
 from millstream.broker.metadata import CONSUMER_OFFSETS
-from millstream.broker.request import RequestContext
+from millstream.broker.request import Deferred, RequestContext
 from millstream.broker.security import READ_GROUP, WRITE_TRANSACTIONAL_ID
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.committed_offsets import (
-    OffsetCommitResponsePartition,
-    TxnOffsetCommitRequest,
-    TxnOffsetCommitResponse,
-    TxnOffsetCommitResponseTopic,
-)
+from millstream.protocol.messages.committed_offsets import TxnOffsetCommitRequest
 
 TOPIC_ID_MIN_VERSION = 6
 
 
-async def handle(
-    services: Services, context: RequestContext, request: TxnOffsetCommitRequest
-) -> TxnOffsetCommitResponse:
+async def handle(services: Services, context: RequestContext, request: TxnOffsetCommitRequest) -> Deferred:
     version = context.api_version
-    commit = Commit(
-        services, context, request, uses_topic_ids=version >= TOPIC_ID_MIN_VERSION, translate=coordinator_error
-    )
+    commit = services.groups.offsets.begin_commit(request, version)
     refusal = check(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
     refusal = refusal or check(services, context, READ_GROUP, request.group_id)
-    if await services.slices.run(commit.check(refusal)):
+    uses_topic_ids = version >= TOPIC_ID_MIN_VERSION
+    await services.slices.run(commit.read(partial(check_topic, services, context, refusal, uses_topic_ids)))
+    if commit.accepted:
         producer = TransactionalProducer(request.producer_id, request.producer_epoch)
         try:
             partition = find_by_name(services, CONSUMER_OFFSETS, services.groups.partition_of(request.group_id))
             await services.transaction_verifier.verify_offsets(version, request.transactional_id, producer, partition)
         except KafkaError as error:
-            commit.refuse(error)
-        else:
-            await commit.run()
-    topics = await services.slices.run(commit.answer(TxnOffsetCommitResponseTopic, OffsetCommitResponsePartition))
-    return TxnOffsetCommitResponse(topics=topics)
+            commit.refuse(coordinator_error(error.code))
+            return commit
+    if appending := services.slices.finish_or_run(commit.append(), len(commit.accepted)):
+        await appending
+    return commit
 
 
 def coordinator_error(code: ErrorCode) -> ErrorCode:

@@ -77,7 +77,7 @@ class Dispatcher:
         self._fast_routes = FastRoutes(services, self._route, self._dispatch_general, self._dispatch_measured, _fail)
         self.dispatch = self._fast_routes.dispatch
         self._to_flush: list[Connection] = []
-        self._calls = HandlerCalls(services, loop, slices, logger)
+        self._calls = HandlerCalls(services, slices, logger)
         self.replace_apis(apis)
 
     def replace_apis(self, apis: Mapping[int, Api]) -> None:
@@ -176,7 +176,7 @@ class Dispatcher:
             self._calls.handle(pending, route, context, request)
         else:
             connection.cancel_on_disconnect(decoding)
-            self._calls.begin_task(self._handle_decoded(pending, route, context, decoding))
+            self._slices.begin_task(self._handle_decoded(pending, route, context, decoding))
 
     def begin_response(
         self, connection: Connection, key: int, version: int, correlation_id: int, request_bytes: int

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.network.client_quotas import ClientQuotas
-from millstream.broker.request import APPENDED, CloseConnection, Deferred, EncodedResponse, PartlyEncoded, Session
+from millstream.broker.request import CloseConnection, Deferred, EncodedResponse, PartlyEncoded, Session
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import DETACHED_BYTES_MIN, Detached, SlicedEncoder
 from millstream.protocol.encoding import Encoder as MessageEncoder
@@ -88,7 +88,7 @@ class PendingResponse:
         self.flexible_header = flexible_header
         self.request_bytes = request_bytes
         self.frame: Frame | None = None
-        # Set if the handler returned a Deferred. The next produce request may then start before this one is answered.
+        # Set if the handler returned a Deferred. It says which requests may start before this one is answered.
         self.deferred: Deferred | None = None
         # The time for which the admission of this request has muted the connection.
         self.throttle_ms = 0
@@ -101,11 +101,6 @@ class PendingResponse:
         elif api_key == ApiKey.OFFSET_COMMIT:
             self.throttle_ms = connection.quotas.time_throttle_ms(connection.session)
             connection.mute(self.throttle_ms)
-
-    def appended(self) -> None:
-        """See `RequestContext.on_appended`."""
-        self.deferred = APPENDED
-        self.connection.start_waiting_requests()
 
     def respond(self, response: object) -> None:
         """Encode the response. None sends nothing, and CloseConnection closes the connection."""

@@ -210,12 +210,7 @@ class ShareCoordinator:
             if len(uncommitted) == UNCOMMITTED_DECISIONS_MAX:
                 yield from finish_first()
             parts = planned.parts
-            try:
-                uncommitted.append(
-                    (parts, self._runtime.ask_nowait(planned.index, partial(_decide_together, rule, parts)))
-                )
-            except KafkaError as error:
-                add_results(parts, error.with_traceback(None))
+            uncommitted.append((parts, self._runtime.ask_nowait(planned.index, partial(_decide_together, rule, parts))))
             yield
         while uncommitted:
             yield from finish_first()

@@ -1,7 +1,7 @@
 """Public interface of the transaction coordinator: one method for each API, and callbacks for metadata changes.
 
-The methods raise KafkaError. Handlers put the error code into the response, translated for old versions. `shard.py` has
-the rules, also those that no request begins: it aborts transactions that take too long, and deletes unused ids.
+A method with a `reply` calls it with its result or a KafkaError. The others raise the error. `shard.py` has the rules,
+also those that no request begins: it aborts transactions that take too long, and deletes unused ids.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.coordination import (
@@ -43,7 +42,7 @@ from millstream.protocol.messages.transactions import InitProducerIdRequest
 # How long clients wait for the commit of the coordinator's records, as in Kafka.
 COMMIT_TIMEOUT_MS = 5_000
 
-Rule = Callable[[TransactionShard, TransactionDecision, Reply], None]
+Rule = Callable[["_Obtained", TransactionShard, TransactionDecision, Reply], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +102,7 @@ class TransactionCoordinator:
             self._new_shard, clock=clock, loop=loop, slices=slices, commit_timeout_ms=COMMIT_TIMEOUT_MS
         )
         self._limits = TransactionLimits(config, clock, self._runtime.shards)
+        self.reply_of = self._runtime.reply_of
 
     def _new_shard(self, index: int, leader_epoch: int) -> TransactionShard:
         return TransactionShard(
@@ -150,18 +150,21 @@ class TransactionCoordinator:
             if NO_PRODUCER_ID in (request.producer_id, request.producer_epoch):
                 raise KafkaError(ErrorCode.INVALID_REQUEST, "a producer id needs an epoch, and an epoch needs an id")
             expected = TransactionalProducer(request.producer_id, request.producer_epoch)
-        return await self._ask_with_producer_id(
-            transactional_id,
-            lambda obtained, shard, decision, reply: shard.init_producer(
-                transactional_id, timeout_ms, expected, obtained.producer_id, obtained.has_space, decision, reply
-            ),
-        )
 
-    async def add_partitions(
+        def rule(obtained: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply) -> None:
+            shard.init_producer(
+                transactional_id, timeout_ms, expected, obtained.producer_id, obtained.has_space, decision, to
+            )
+
+        producer: TransactionalProducer = await self.reply_of(partial(self._submit, transactional_id, rule))
+        return producer
+
+    def add_partitions(
         self,
         transactional_id: str,
         producer: TransactionalProducer,
         partitions: Collection[TopicPartition],
+        reply: Reply,
         *,
         client_version: int,
         may_wait: bool = True,
@@ -169,54 +172,51 @@ class TransactionCoordinator:
         """AddPartitionsToTxn and AddOffsetsToTxn. Begins a transaction if none is open.
 
         If the previous transaction still lacks markers, this waits for them, up to NEXT_TRANSACTION_WAIT_MS. Without
-        `may_wait`, it raises CONCURRENT_TRANSACTIONS immediately."""
-        await self._ask(
-            transactional_id,
-            lambda shard, decision, reply: shard.add_partitions(
-                transactional_id, producer, partitions, client_version, may_wait, decision, reply
-            ),
-        )
+        `may_wait`, it replies with CONCURRENT_TRANSACTIONS immediately."""
 
-    async def verify_partitions(
-        self, transactional_id: str, producer: TransactionalProducer, partitions: Collection[TopicPartition]
-    ) -> Mapping[TopicPartition, ErrorCode]:
+        def rule(_: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply) -> None:
+            shard.add_partitions(transactional_id, producer, partitions, client_version, may_wait, decision, to)
+
+        self._submit(transactional_id, rule, reply)
+
+    def verify_partitions(
+        self,
+        transactional_id: str,
+        producer: TransactionalProducer,
+        partitions: Collection[TopicPartition],
+        reply: Reply,
+    ) -> None:
         """Whether partitions belong to the open transaction: NONE or TRANSACTION_ABORTABLE for each (KIP-890)."""
-        codes: Mapping[TopicPartition, ErrorCode] = await self._ask(
-            transactional_id,
-            lambda shard, decision, reply: shard.verify_partitions(
-                transactional_id, producer, partitions, decision, reply
-            ),
-        )
-        return codes
+
+        def rule(_: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply) -> None:
+            shard.verify_partitions(transactional_id, producer, partitions, decision, to)
+
+        self._submit(transactional_id, rule, reply)
 
     def open_partitions(self, transactional_id: str, producer: TransactionalProducer) -> Collection[TopicPartition]:
         """The partitions of the producer's open transaction. Empty unless this node has committed state for it."""
         shard = self._runtime.committed_shard(self.partition_of(transactional_id))
         return () if shard is None else shard.open_partitions(transactional_id, producer)
 
-    async def end(self, transactional_id: str, producer: TransactionalProducer, *, committed: bool) -> None:
-        """EndTxn: commit or abort. Returns when the decision is committed, while markers are still being written."""
-        await self._ask(
-            transactional_id,
-            lambda shard, decision, reply: shard.end(transactional_id, producer, committed, decision, reply),
-        )
+    def end(self, transactional_id: str, producer: TransactionalProducer, committed: bool, reply: Reply) -> None:
+        """EndTxn: commit or abort. Replies when the decision is committed, while markers are still being written."""
 
-    async def end_and_bump(
-        self, transactional_id: str, producer: TransactionalProducer, *, committed: bool
-    ) -> TransactionalProducer:
-        """EndTxn of V2 clients. Returns the producer id and epoch for the next transaction."""
-        return await self._ask_with_producer_id(
-            transactional_id,
-            lambda obtained, shard, decision, reply: shard.end_and_bump(
-                transactional_id, producer, committed, obtained.producer_id, decision, reply
-            ),
-        )
+        def rule(_: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply) -> None:
+            shard.end(transactional_id, producer, committed, decision, to)
 
-    async def _ask_with_producer_id(
-        self,
-        transactional_id: str,
-        rule: Callable[[_Obtained, TransactionShard, TransactionDecision, Reply], None],
-    ) -> TransactionalProducer:
+        self._submit(transactional_id, rule, reply)
+
+    def end_and_bump(
+        self, transactional_id: str, producer: TransactionalProducer, committed: bool, reply: Reply
+    ) -> None:
+        """EndTxn of V2 clients. Replies with the producer id and epoch for the next transaction."""
+
+        def rule(obtained: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply) -> None:
+            shard.end_and_bump(transactional_id, producer, committed, obtained.producer_id, decision, to)
+
+        self._submit(transactional_id, rule, reply)
+
+    def _submit(self, transactional_id: str, rule: Rule, reply: Reply) -> None:
         """Run a rule. If it replies that it needs a producer id or space for its id, get that and run it again."""
 
         async def obtain(obtained: _Obtained, needed: DataNeeded) -> _Obtained:
@@ -225,9 +225,10 @@ class TransactionCoordinator:
                 return replace(obtained, has_space=True)
             return replace(obtained, producer_id=await self._next_producer_id())
 
-        index = self._checked_partition_of(transactional_id)
-        producer: TransactionalProducer = await self._runtime.ask_with(index, _Obtained(), rule, obtain)
-        return producer
+        if transactional_id:
+            self._runtime.submit_with(self.partition_of(transactional_id), _Obtained(), rule, obtain, reply)
+        else:
+            reply(KafkaError(ErrorCode.INVALID_REQUEST, "the transactional id is empty"))
 
     async def _make_space(self, transactional_id: str) -> None:
         """Forget the oldest idle id for a new one. Raises KafkaError if there is none."""
@@ -250,14 +251,6 @@ class TransactionCoordinator:
         self._limits.report_forgotten(oldest)
         return True
 
-    async def _ask(self, transactional_id: str, rule: Rule) -> Any:
-        return await self._runtime.ask(self._checked_partition_of(transactional_id), rule)
-
-    def _checked_partition_of(self, transactional_id: str) -> int:
-        if not transactional_id:
-            raise KafkaError(ErrorCode.INVALID_REQUEST, "the transactional id is empty")
-        return self.partition_of(transactional_id)
-
     def _markers_written(self, index: int, prepared: PreparedTransaction) -> None:
         self._runtime.run_on(index, lambda shard, decision: shard.markers_written(prepared, decision))
 
@@ -265,9 +258,11 @@ class TransactionCoordinator:
 
     async def describe(self, transactional_id: str) -> DescribedTransaction:
         """The state of a transactional id. Raises TRANSACTIONAL_ID_NOT_FOUND for an unknown id."""
-        transaction: Transaction | None = await self._ask(
-            transactional_id, lambda shard, decision, reply: shard.describe(transactional_id, decision, reply)
-        )
+
+        def rule(_: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply) -> None:
+            shard.describe(transactional_id, decision, to)
+
+        transaction: Transaction | None = await self.reply_of(partial(self._submit, transactional_id, rule))
         if transaction is None:
             raise KafkaError(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, f"no transactional id {transactional_id!r}")
         missing = self._markers.missing(self.partition_of(transactional_id), transactional_id)

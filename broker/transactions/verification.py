@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
+from functools import partial
 from struct import Struct
 from typing import TypeAlias
 
@@ -230,13 +231,13 @@ class TransactionVerifier:
         *,
         adds: bool,
     ) -> Mapping[TopicPartition, ErrorCode]:
+        transactions = self._transactions
+        submit = partial(transactions.add_partitions, client_version=V2) if adds else transactions.verify_partitions
         try:
-            if not adds:
-                return await self._transactions.verify_partitions(transactional_id, producer, partitions)
-            await self._transactions.add_partitions(transactional_id, producer, partitions, client_version=V2)
+            codes = await transactions.reply_of(lambda reply: submit(transactional_id, producer, partitions, reply))
         except KafkaError as error:
             return dict.fromkeys(partitions, error.code)
-        return dict.fromkeys(partitions, ErrorCode.NONE)
+        return dict.fromkeys(partitions, ErrorCode.NONE) if adds else codes
 
     async def _ask_broker(
         self,

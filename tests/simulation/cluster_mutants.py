@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, replace
@@ -141,7 +140,7 @@ def duplicate_batches_are_appended(patch: pytest.MonkeyPatch) -> None:
 
 
 def coordinators_respond_before_the_commit(patch: pytest.MonkeyPatch) -> None:
-    def reply(self: PartitionRuntime[Any, Any], to: asyncio.Future[Any], response: object) -> None:
+    def reply(self: PartitionRuntime[Any, Any], to: object, response: object) -> None:
         self._deliver(to, response)
 
     patch.setattr(PartitionRuntime, "_reply", reply)

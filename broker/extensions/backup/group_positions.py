@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import msgspec
+
 from millstream.broker.coordination import NO_TRANSACTION, TransactionalProducer, load
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.extensions.backup.restored_logs import RestoredLogs
@@ -14,7 +16,6 @@ from millstream.broker.metadata import CONSUMER_OFFSETS, SHARE_GROUP_STATE
 from millstream.broker.share_coordinator import records as share_records
 from millstream.broker.share_coordinator.records import SharePartitionId, ShareSnapshot, ShareState, ShareUpdate
 from millstream.broker.share_coordinator.state_batches import StateBatches
-from millstream.protocol.messages.group_records import OffsetCommitValue
 from millstream.protocol.primitives import ZERO_UUID
 from millstream.protocol.records import ControlType
 
@@ -33,15 +34,7 @@ def rewind_consumer_groups(logs: RestoredLogs) -> list[str]:
                 continue  # the topic was deleted, so the group coordinator will delete this offset
             end_offset = logs.end_offset(topic.topic_id, index)
             if end_offset is not None and committed.offset > end_offset:
-                value = OffsetCommitValue(
-                    offset=end_offset,
-                    leader_epoch=UNKNOWN,
-                    metadata=committed.metadata,
-                    commit_timestamp=committed.commit_timestamp_ms,
-                    expire_timestamp=committed.expire_timestamp_ms,
-                    topic_id=committed.topic_id,
-                )
-                records.append(OffsetRecord(group_id, name, index, value))
+                records.append(msgspec.structs.replace(committed, offset=end_offset, leader_epoch=UNKNOWN))
                 rewound.add(group_id)
         logs.append_records(log, records, group_records.encode_record)
     return sorted(rewound)

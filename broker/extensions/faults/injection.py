@@ -107,7 +107,6 @@ class Faults:
         self, rule_id: str, rule: FaultRule, api: Api, services: Any, context: RequestContext, request: Any
     ) -> Any:
         """The response of a request that a rule affects. Later requests of the connection wait for it."""
-        context.on_appended = None
         serve = partial(_serve, api, services, context)
         match rule.action:
             case FaultAction.ERROR:

@@ -22,7 +22,7 @@ from millstream.broker.coordination import Reply, TimerKey
 from millstream.broker.group_history import GroupHistory
 from millstream.broker.groups.classic.generations import check_generation
 from millstream.broker.groups.classic.member import CONSUMER_PROTOCOL_TYPE, Member, Protocols, subscribed_topics
-from millstream.broker.groups.records import GroupDecision, GroupLogRecord, GroupRecord
+from millstream.broker.groups.records import GroupDecision, GroupLogRecord, GroupRecord, Offsets
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
 from millstream.protocol.messages.group_records import GroupMetadataValue, MemberMetadata
@@ -169,7 +169,9 @@ class ClassicGroup:
     def empty_since_ms(self) -> int | None:
         return self.state_timestamp_ms if self.is_empty and self.protocol_type is not None else None
 
-    def check_commit(self, request: OffsetCommitRequest, decision: GroupDecision, *, api_version: int) -> None:
+    def check_commit(
+        self, request: OffsetCommitRequest, offsets: Offsets, decision: GroupDecision, *, api_version: int
+    ) -> None:
         generation_id = request.generation_id_or_member_epoch
         if generation_id < 0 and self.is_empty:
             return
@@ -182,7 +184,7 @@ class ClassicGroup:
             raise KafkaError(ErrorCode.REBALANCE_IN_PROGRESS, "the group is waiting for its assignment")
         expect_heartbeat(self, member, decision)
 
-    def check_transactional_commit(self, request: TxnOffsetCommitRequest) -> None:
+    def check_transactional_commit(self, request: TxnOffsetCommitRequest, offsets: Offsets) -> None:
         generation_id = request.generation_id_or_member_epoch
         if generation_id < 0 and not request.member_id and request.group_instance_id is None:
             return  # TxnOffsetCommit before v3 does not name the member

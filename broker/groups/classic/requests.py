@@ -27,7 +27,7 @@ from millstream.broker.groups.group import Group
 from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
-from millstream.broker.request import RequestContext
+from millstream.broker.request import CoordinatorResponse, Deferred, RequestContext
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.groups import (
     HeartbeatRequest,
@@ -95,7 +95,7 @@ class ClassicGroups:
             return SyncGroupResponse(error_code=error.code)
         return response
 
-    async def heartbeat(self, request: HeartbeatRequest) -> HeartbeatResponse:
+    def heartbeat(self, request: HeartbeatRequest) -> HeartbeatResponse | Deferred:
         if not request.group_id:
             return HeartbeatResponse(error_code=ErrorCode.INVALID_GROUP_ID)
 
@@ -107,13 +107,8 @@ class ClassicGroups:
             else:
                 heartbeat(_classic(group, request.group_id), request, reply, decision)
 
-        try:
-            response: HeartbeatResponse = await self._runtime.ask_assigned(request.group_id, rule)
-        except KafkaError as error:
-            # Report success while the coordinator is loading: no session expires during that time, and an error would
-            # make old clients rejoin.
-            loading = error.code is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-            return HeartbeatResponse(error_code=ErrorCode.NONE if loading else error.code)
+        response = CoordinatorResponse(_heartbeat_response)
+        self._runtime.submit_assigned(request.group_id, rule, response.reply)
         return response
 
     async def leave(self, request: LeaveGroupRequest) -> LeaveGroupResponse:
@@ -197,3 +192,12 @@ def _create_and_join(shard: GroupShard, joiner: Joiner, decision: GroupDecision)
     decision.records.append(new_group(group_id, decision.now_ms))
     decision.then = lambda later: join(_classic(shard.groups[group_id], group_id), joiner, later)
     decision.refused = lambda later, code: joiner.refuse(code, "", later)
+
+
+def _heartbeat_response(outcome: HeartbeatResponse | KafkaError) -> HeartbeatResponse:
+    if not isinstance(outcome, KafkaError):
+        return outcome
+    # Report success while the coordinator is loading: no session expires during that time, and an error would make old
+    # clients rejoin.
+    loading = outcome.code is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+    return HeartbeatResponse(error_code=ErrorCode.NONE if loading else outcome.code)

@@ -16,7 +16,7 @@ from millstream.broker.group_history import GroupHistory, member_text
 from millstream.broker.groups.common.member import LEAVE_FOR_NOW_EPOCH, AssignedMember, MemberState
 from millstream.broker.groups.common.records import Part, PartRecord, message_classes
 from millstream.broker.groups.group import Topics
-from millstream.broker.groups.records import GroupDecision, GroupLogRecord
+from millstream.broker.groups.records import GroupDecision, GroupLogRecord, Offsets
 from millstream.broker.metadata import TopicImage
 from millstream.protocol import Message
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -146,9 +146,11 @@ class AssignedGroup(ABC, Generic[M, A]):
     @abstractmethod
     def state(self) -> StrEnum: ...
     @abstractmethod
-    def check_commit(self, request: OffsetCommitRequest, decision: GroupDecision, *, api_version: int) -> None: ...
+    def check_commit(
+        self, request: OffsetCommitRequest, offsets: Offsets, decision: GroupDecision, *, api_version: int
+    ) -> None: ...
     @abstractmethod
-    def check_transactional_commit(self, request: TxnOffsetCommitRequest) -> None: ...
+    def check_transactional_commit(self, request: TxnOffsetCommitRequest, offsets: Offsets) -> None: ...
     @abstractmethod
     def check_fetch(self, member_id: str | None, member_epoch: int) -> None: ...
     @abstractmethod

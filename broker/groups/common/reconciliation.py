@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 from millstream.broker.groups.common.group import REVOCATION, AssignedGroup, Draft
 from millstream.broker.groups.common.member import JOIN_EPOCH, AssignedMember, MemberState
 from millstream.broker.groups.common.member_epochs import check_commit_epoch, stale_epoch
-from millstream.broker.groups.records import GroupDecision
+from millstream.broker.groups.records import GroupDecision, Offsets
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
 
@@ -80,7 +80,9 @@ class ReconcilingGroup(AssignedGroup[M, A]):
 
     # --- committed offsets, see `groups.group.Group` -----------------------------------------------------------------
 
-    def check_commit(self, request: OffsetCommitRequest, decision: GroupDecision, *, api_version: int) -> None:
+    def check_commit(
+        self, request: OffsetCommitRequest, offsets: Offsets, decision: GroupDecision, *, api_version: int
+    ) -> None:
         if request.generation_id_or_member_epoch < 0 and self.is_empty:
             return
         member = self.check_member(request.member_id, request.group_instance_id)
@@ -89,17 +91,17 @@ class ReconcilingGroup(AssignedGroup[M, A]):
                 ErrorCode.UNSUPPORTED_VERSION,
                 f"members of a {self.group_type} group need OffsetCommit v{MEMBER_EPOCH_MIN_VERSION}",
             )
-        check_commit_epoch(member, request.generation_id_or_member_epoch, self.assigned_for(request))
+        check_commit_epoch(member, request.generation_id_or_member_epoch, self.assigned_for(offsets))
 
-    def check_transactional_commit(self, request: TxnOffsetCommitRequest) -> None:
+    def check_transactional_commit(self, request: TxnOffsetCommitRequest, offsets: Offsets) -> None:
         epoch = request.generation_id_or_member_epoch
         if epoch < 0 and (self.is_empty or (not request.member_id and request.group_instance_id is None)):
             return  # TxnOffsetCommit before v3 does not name the member
         member = self.check_member(request.member_id, request.group_instance_id)
-        check_commit_epoch(member, epoch, self.assigned_for(request))
+        check_commit_epoch(member, epoch, self.assigned_for(offsets))
 
     @abstractmethod
-    def assigned_for(self, request: OffsetCommitRequest | TxnOffsetCommitRequest) -> Iterable[A]:
+    def assigned_for(self, offsets: Offsets) -> Iterable[A]:
         """The partitions or tasks that a member must own to commit these offsets."""
 
     def check_fetch(self, member_id: str | None, member_epoch: int) -> None:

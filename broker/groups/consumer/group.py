@@ -19,10 +19,10 @@ from millstream.broker.groups.consumer.member import (
     write_subscription,
 )
 from millstream.broker.groups.group import Topics
+from millstream.broker.groups.records import Offsets
 from millstream.broker.metadata import TopicImage
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.messages import consumer_groups as messages
-from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
 from millstream.protocol.messages.group_records import (
     ConsumerGroupRegularExpressionValue,
     ConsumerGroupTargetAssignmentMemberValue,
@@ -100,12 +100,9 @@ class ConsumerGroup(ReconcilingGroup[Member, TopicIdPartition]):
     def is_free(self, each: TopicIdPartition, member: Member) -> bool:
         return self.holders.get(each, member.member_id) == member.member_id
 
-    def assigned_for(self, request: OffsetCommitRequest | TxnOffsetCommitRequest) -> Iterator[TopicIdPartition]:
+    def assigned_for(self, offsets: Offsets) -> Iterator[TopicIdPartition]:
         topics = self.cluster_topics()
-        for topic in request.topics:
-            known = topics.get(topic.name)
-            if known is not None:
-                yield from ((known.topic_id, each.partition_index) for each in topic.partitions)
+        yield from ((topics[each.topic].topic_id, each.partition) for each in offsets if each.topic in topics)
 
     # --- records -----------------------------------------------------------------------------------------------------
 

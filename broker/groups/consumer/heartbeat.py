@@ -34,7 +34,7 @@ from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
 from millstream.broker.patterns import name_matcher
-from millstream.broker.request import RequestContext
+from millstream.broker.request import CoordinatorResponse, Deferred, RequestContext
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.consumer_groups import (
@@ -124,13 +124,13 @@ class ConsumerGroups:
         self._runtime = runtime
         self._fresh_id = fresh_id
 
-    async def heartbeat(
+    def heartbeat(
         self,
         context: RequestContext,
         request: ConsumerGroupHeartbeatRequest,
         may_describe: Callable[[str], bool],
         acls: object,
-    ) -> ConsumerGroupHeartbeatResponse:
+    ) -> ConsumerGroupHeartbeatResponse | Deferred:
         """Handle a ConsumerGroupHeartbeat request.
 
         `may_describe` says which topics the sender may see. Other topics do not match its regular expression. `acls`
@@ -146,17 +146,20 @@ class ConsumerGroups:
 
         try:
             _check_request(request, api_version=context.api_version, broker_config=runtime.broker_config())
-            # Before version 1, the coordinator chooses the member id.
-            request.member_id = request.member_id or self._fresh_id()
-            response: ConsumerGroupHeartbeatResponse = await runtime.ask_with(
-                runtime.partition_of(request.group_id),
-                Heartbeat(request, session.client_id, f"/{session.client_host}", acls=acls),
-                _decide,
-                obtain,
-            )
         except KafkaError as error:
-            return ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
+            return _response_of(error)
+        # Before version 1, the coordinator chooses the member id.
+        request.member_id = request.member_id or self._fresh_id()
+        heartbeat = Heartbeat(request, session.client_id, f"/{session.client_host}", acls=acls)
+        response = CoordinatorResponse(_response_of)
+        runtime.submit_with(runtime.partition_of(request.group_id), heartbeat, _decide, obtain, response.reply)
         return response
+
+
+def _response_of(outcome: ConsumerGroupHeartbeatResponse | KafkaError) -> ConsumerGroupHeartbeatResponse:
+    if isinstance(outcome, KafkaError):
+        return ConsumerGroupHeartbeatResponse(error_code=outcome.code, error_message=outcome.message)
+    return outcome
 
 
 def _check_request(request: ConsumerGroupHeartbeatRequest, *, api_version: int, broker_config: BrokerConfig) -> None:

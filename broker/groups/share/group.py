@@ -17,7 +17,7 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.group import AssignedGroup, existing_topics
 from millstream.broker.groups.common.records import Part, PartRecord, by_topic
 from millstream.broker.groups.group import Topics
-from millstream.broker.groups.records import GroupDecision
+from millstream.broker.groups.records import GroupDecision, Offsets
 from millstream.broker.groups.share.member import (
     Member,
     read_partitions,
@@ -148,10 +148,12 @@ class ShareGroup(AssignedGroup[Member, TopicIdPartition]):
 
     # --- committed offsets, see `groups.group.Group` ---------------------------------------------------------------
 
-    def check_commit(self, request: OffsetCommitRequest, decision: GroupDecision, *, api_version: int) -> None:
+    def check_commit(
+        self, request: OffsetCommitRequest, offsets: Offsets, decision: GroupDecision, *, api_version: int
+    ) -> None:
         raise self._no_offsets()
 
-    def check_transactional_commit(self, request: TxnOffsetCommitRequest) -> None:
+    def check_transactional_commit(self, request: TxnOffsetCommitRequest, offsets: Offsets) -> None:
         raise self._no_offsets()
 
     def check_fetch(self, member_id: str | None, member_epoch: int) -> None:

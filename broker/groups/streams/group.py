@@ -13,7 +13,7 @@ from millstream.broker.groups.common.member import JOIN_EPOCH
 from millstream.broker.groups.common.reconciliation import ReconcilingGroup, ReconcilingGroupState
 from millstream.broker.groups.common.records import Part, PartRecord
 from millstream.broker.groups.group import Topics
-from millstream.broker.groups.records import GroupDecision
+from millstream.broker.groups.records import GroupDecision, Offsets
 from millstream.broker.groups.streams.member import (
     ACTIVE,
     AssignedTask,
@@ -27,7 +27,6 @@ from millstream.broker.groups.streams.member import (
 )
 from millstream.broker.groups.streams.topology import Layout, input_topics, lay_out, topic_names
 from millstream.broker.metadata import TopicImage
-from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
 from millstream.protocol.messages.groups import STREAMS_PROTOCOL
 from millstream.protocol.messages.streams_group_records import (
     LastAssignmentConfig,
@@ -131,14 +130,13 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
                 return False
         return True
 
-    def assigned_for(self, request: OffsetCommitRequest | TxnOffsetCommitRequest) -> Iterator[AssignedTask]:
+    def assigned_for(self, offsets: Offsets) -> Iterator[AssignedTask]:
         readers: dict[str, list[str]] = {}
         for subtopology in self.topology.subtopologies:
             for name in input_topics(subtopology):
                 readers.setdefault(name, []).append(subtopology.subtopology_id)
-        for topic in request.topics:
-            for subtopology_id in readers.get(topic.name, ()):
-                yield from ((ACTIVE, (subtopology_id, each.partition_index)) for each in topic.partitions)
+        for each in offsets:
+            yield from ((ACTIVE, (subtopology_id, each.partition)) for subtopology_id in readers.get(each.topic, ()))
 
     # --- records ---------------------------------------------------------------------------------------------------
 

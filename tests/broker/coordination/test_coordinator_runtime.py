@@ -185,7 +185,8 @@ def test_rule_runs_again_with_more_data_until_it_replies_or_has_had_too_many_att
         async def obtain(data: int, needed: DataNeeded) -> int:
             return data + 1
 
-        asked = Asked(world.loop.create_task(world.runtime.ask_with(0, 1, rule, obtain)))
+        replying = world.runtime.reply_of(lambda reply: world.runtime.submit_with(0, 1, rule, obtain, reply))
+        asked = Asked(world.loop.create_task(replying))
         world.loop.settle()
         return asked
 
@@ -193,6 +194,21 @@ def test_rule_runs_again_with_more_data_until_it_replies_or_has_had_too_many_att
     with pytest.raises(KafkaError) as refused:
         _ = ask(enough=ATTEMPTS_MAX + 1).response
     assert refused.value.code is ErrorCode.COORDINATOR_NOT_AVAILABLE
+
+
+@pytest.mark.parametrize("error", [KafkaError(ErrorCode.POLICY_VIOLATION), ValueError("a bug")])
+def test_request_is_answered_when_its_data_cannot_be_obtained(world, error, caplog):
+    async def obtain(data, needed):
+        raise error
+
+    replies = []
+    world.runtime.submit_with(
+        0, 1, lambda _, shard, decision, to: decision.reply(to, DataNeeded()), obtain, replies.append
+    )
+    world.loop.settle()
+
+    assert [each.code for each in replies] == [getattr(error, "code", ErrorCode.UNKNOWN_SERVER_ERROR)]
+    assert ("a bug" in caplog.text) is isinstance(error, ValueError)
 
 
 def test_failed_append_becomes_the_reply_and_keeps_the_state(world: World) -> None:

@@ -7,9 +7,8 @@ import pytest
 from millstream.broker.coordination import NO_TRANSACTION, TransactionalProducer
 from millstream.broker.coordination.live_records import LiveRecords
 from millstream.broker.extensions.backup.group_positions import _Offsets
-from millstream.broker.groups.records import OffsetRecord, encode_record
+from millstream.broker.groups.records import CommittedOffset, DeletedOffset, encode_record
 from millstream.broker.share_coordinator import records as share
-from millstream.protocol.messages.group_records import OffsetCommitValue
 from millstream.protocol.records import ControlType
 
 PRODUCERS = [TransactionalProducer(number, 0) for number in range(3)]
@@ -22,9 +21,10 @@ def test_offsets_equal_those_of_a_complete_replay_however_open_transactions_end(
     live, complete, loaded = LiveRecords(lambda key: None), _Offsets(), _Offsets()
     outcomes = [ControlType.COMMIT, ControlType.ABORT]
     for offset in range(60):
-        value = OffsetCommitValue(offset=offset)
-        producer, value = choose([(NO_TRANSACTION, None), *((each, value) for each in [NO_TRANSACTION, *PRODUCERS])])
-        encoded = encode_record(OffsetRecord("billing", "orders", choose(range(PARTITIONS)), value))
+        names = "billing", "orders", choose(range(PARTITIONS))
+        commits = [(each, CommittedOffset(*names, offset, -1, "", 0)) for each in [NO_TRANSACTION, *PRODUCERS]]
+        producer, record = choose([(NO_TRANSACTION, DeletedOffset(*names)), *commits])
+        encoded = encode_record(record)
         ending, outcome = choose([*PRODUCERS, None, None, None]), choose(outcomes)
         for target in (live, complete):
             target.replay_record(*encoded, offset, producer)

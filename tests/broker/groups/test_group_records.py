@@ -3,12 +3,27 @@
 from __future__ import annotations
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from millstream.broker.groups.classic.group import ClassicGroup, GroupState, Member
 from millstream.broker.groups.classic.rebalance import empty_generation, generation, new_group
-from millstream.broker.groups.records import GroupRecord, OffsetRecord, decode_record, encode_record
+from millstream.broker.groups.records import (
+    CommittedOffset,
+    DeletedOffset,
+    GroupRecord,
+    OffsetRecord,
+    decode_record,
+    encode_record,
+)
 from millstream.protocol.errors import ProtocolError
-from millstream.protocol.messages.group_records import GroupMetadataValue, MemberMetadata, OffsetCommitValue
+from millstream.protocol.messages.group_records import (
+    GroupMetadataValue,
+    MemberMetadata,
+    OffsetCommitKey,
+    OffsetCommitValue,
+)
+from millstream.protocol.versioned import encode_prefixed, encode_versioned
 
 TOPIC_ID = bytes(range(16))
 
@@ -56,23 +71,39 @@ GROUP_V3 = (
 )
 
 
-def offset_record(**fields: object) -> OffsetRecord:
-    value = OffsetCommitValue(offset=300, metadata="hi", commit_timestamp=1000, **fields)  # type: ignore[arg-type]
-    return OffsetRecord("g", "t", 7, value)
+def offset_record(**fields):
+    return CommittedOffset("g", "t", 7, offset=300, metadata="hi", commit_timestamp_ms=1000, **fields)
 
 
 @pytest.mark.parametrize(
     ("record", "value"),
     [
         (offset_record(leader_epoch=4), OFFSET_V3),
-        (offset_record(leader_epoch=-1, expire_timestamp=5000), OFFSET_V1),
+        (offset_record(leader_epoch=-1, expire_timestamp_ms=5000), OFFSET_V1),
         (offset_record(leader_epoch=4, topic_id=TOPIC_ID), OFFSET_V4),
-        (OffsetRecord("g", "t", 7, None), None),
+        (DeletedOffset("g", "t", 7), None),
     ],
 )
 def test_offset_record_has_kafkas_format(record: OffsetRecord, value: bytes | None) -> None:
     assert encode_record(record) == (OFFSET_KEY, value)
     assert decode_record(OFFSET_KEY, value) == record
+
+
+INT32, INT64 = st.integers(-(2**31), 2**31 - 1), st.integers(-(2**63), 2**63 - 1)
+TEXT = st.builds(str.__mul__, st.text("aé€", max_size=3), st.sampled_from([1, 126, 127, 3000]))
+
+
+@given(st.builds(CommittedOffset, TEXT, TEXT, INT32, INT64, INT32, TEXT, INT64), st.sampled_from([1, 3, 4]))
+def test_offset_record_has_the_bytes_of_the_general_codec(record, version):
+    key = OffsetCommitKey(group=record.group_id, topic=record.topic, partition=record.partition)
+    value = OffsetCommitValue(
+        offset=record.offset, metadata=record.metadata, commit_timestamp=record.commit_timestamp_ms
+    )
+    value.leader_epoch = record.leader_epoch
+    value.expire_timestamp = record.expire_timestamp_ms = 5000 if version == 1 else -1
+    value.topic_id = record.topic_id = TOPIC_ID if version == 4 else bytes(16)
+
+    assert encode_record(record) == (encode_prefixed(1, key, 0), encode_versioned(value, version))
 
 
 def test_offset_record_of_kafka_0_8_is_decoded() -> None:

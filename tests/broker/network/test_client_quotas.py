@@ -14,7 +14,7 @@ from support.network.served import LIMITS, Client, serve, until
 from millstream.broker.network import Api, ClientQuotas
 from millstream.broker.network.backlog import FIXED_SOCKET_BYTES, WAIT_MS_MAX, Backlog
 from millstream.broker.network.request_budget import READ_BYTES_MAX
-from millstream.broker.request import Session, internal_session
+from millstream.broker.request import Deferred, Session, internal_session
 from millstream.broker.security import DEFAULT, QuotaEntity, QuotaKey, Quotas
 from millstream.protocol import ApiKey, decode, encode
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, OffsetCommitResponse
@@ -255,6 +255,10 @@ def test_backlog_is_released_once_and_only_if_it_would_time_out(pause_ms, may_gr
     serve_manual_responses(scenario)
 
 
+class AppendedCommit(Deferred):
+    overlapping_keys = (ApiKey.OFFSET_COMMIT.to_bytes(2),)
+
+
 class SlowCommits(ManualResponses):
     """Each offset commit works for a second, and then waits."""
 
@@ -266,10 +270,9 @@ class SlowCommits(ManualResponses):
         return {**super().apis(), ApiKey.OFFSET_COMMIT: Api(ApiKey.OFFSET_COMMIT, 3, 3, self.commit)}
 
     async def commit(self, services, context, request):
-        self.commits.append(answer := asyncio.get_running_loop().create_future())
+        self.commits.append(answer := AppendedCommit())
         await asyncio.sleep(0)
-        context.on_appended()
-        return await answer
+        return answer
 
 
 @pytest.mark.parametrize(("percentage", "is_muted"), [(5.0, True), (50.0, False)])
@@ -285,7 +288,7 @@ def test_offset_commits_above_the_time_quota_mute_before_any_response(percentage
         (connection,) = served.listener.connections
         assert connection._reading_paused is is_muted
         for commit in served.commits:
-            commit.set_result(OffsetCommitResponse())
+            commit.resolve(OffsetCommitResponse())
             assert bool(decode(OffsetCommitResponse, 3, (await sender.receive())[1]).throttle_time_ms) is is_muted
 
     serve(SlowCommits(), scenario)

@@ -9,10 +9,9 @@ from typing import Any
 import pytest
 from support.network.served import Client, Served, serve, until
 
-from millstream.broker.event_loop.slices import Steps, finish
-from millstream.broker.event_loop.taskless import taskless
+from millstream.broker.event_loop.slices import Steps
 from millstream.broker.network import Api
-from millstream.broker.request import RequestContext
+from millstream.broker.request import CoordinatorResponse, Deferred, RequestContext
 from millstream.broker.security import DEFAULT, QuotaEntity, QuotaKey
 from millstream.protocol import decode, encode
 from millstream.protocol.api_keys import ApiKey
@@ -166,48 +165,53 @@ def test_connection_is_closed_when_a_long_request_is_malformed() -> None:
     serve(Groups(), scenario)
 
 
-class Taskless(Groups):
-    """Waits for `allowed` if the first group is "waits"."""
+class Coordinated(Groups):
+    """Answers when the test calls one of `replies`."""
 
     def __init__(self):
         super().__init__()
-        self.had_tasks = []
-        self.allowed = asyncio.Event()
+        self.had_tasks, self.replies = [], []
 
-    @taskless
-    async def handle(self, services, context, request):
-        self.had_tasks.append(asyncio.current_task() is not None)
-        if request.groups_names[0] == "waits":
-            await asyncio.sleep(0)
-            await self.allowed.wait()
-        if "fails" in request.groups_names:
-            raise ValueError("a bug")
-        return finish(self.in_slices(request))
+    def handle(self, services, context, request):
+        result = self.dispatcher._slices.finish_or_run(self.submit(request), len(request.groups_names))
+        self.had_tasks.append(isinstance(result, Coroutine))
+        return result
+
+    def submit(self, request):
+        message = yield from self.in_slices(request)
+        response = CoordinatorResponse(lambda outcome: outcome or message)
+        self.replies.append(response.reply)
+        return response
 
 
-def test_only_short_requests_of_a_taskless_handler_get_no_task():
+def test_only_long_requests_to_a_coordinator_get_a_task():
     async def scenario(served):
-        client, requests = await served.connect(), [["waits"], ["short"], MANY[:1000]]
+        client, requests = await served.connect(), [["short"], MANY[:1000]]
         for number, groups in enumerate(requests):
             send(client, number, groups)
-        await until(lambda: served.had_tasks)
-        served.allowed.set()
-        assert [await receive(client) for _ in requests] == list(enumerate(requests))
-        assert served.had_tasks == [False, False, True]
+            await until(lambda: served.replies)
+            served.replies.pop()(None)
+            assert await receive(client) == (number, groups)
+        assert served.had_tasks == [False, True]
 
-    serve(Taskless(), scenario)
+    serve(Coordinated(), scenario)
 
 
-@pytest.mark.parametrize("groups", [["fails"], ["waits", "fails"]])
-def test_failure_of_a_taskless_handler_is_reported(groups, caplog):
+@pytest.mark.parametrize("count", [1, 1000])
+def test_response_that_cannot_be_encoded_fails_its_request_and_not_the_coordinator(count, caplog):
     async def scenario(served):
         client = await served.connect()
-        served.allowed.set()
-        send(client, 1, groups)
+        send(client, 1, MANY[:count])
+        await until(lambda: served.replies)
+        served.replies.pop()(DeleteGroupsResponse(throttle_time_ms=2**40))
         assert await client.is_closed()
 
-    serve(Taskless(), scenario)
-    assert "a bug" in caplog.text
+    serve(Coordinated(), scenario)
+    assert "DELETE_GROUPS v1" in caplog.text
+
+
+class AppendedCommit(Deferred):
+    overlapping_keys = (ApiKey.OFFSET_COMMIT.to_bytes(2),)
 
 
 class Commits(Served):
@@ -216,12 +220,10 @@ class Commits(Served):
     def apis(self):
         return {ApiKey.OFFSET_COMMIT: Api(ApiKey.OFFSET_COMMIT, 2, 2, self.handle)}
 
-    @taskless
-    async def handle(self, services, context, request):
-        if not context.correlation_id:
-            await asyncio.sleep(0)
-        context.on_appended()
-        return OffsetCommitResponse()
+    def handle(self, services, context, request):
+        commit = AppendedCommit()
+        commit.resolve(OffsetCommitResponse())
+        return commit if context.correlation_id else asyncio.sleep(0, commit)
 
 
 def test_hundreds_of_queued_commits_do_not_exhaust_the_stack():

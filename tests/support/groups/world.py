@@ -12,14 +12,14 @@ from typing import Any
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import GroupConfigs
 from millstream.broker.coordination import NO_TRANSACTION
-from millstream.broker.event_loop.slices import Slices
+from millstream.broker.event_loop.slices import Slices, finish
 from millstream.broker.groups import GroupCoordinator
 from millstream.broker.groups.classic.group import ClassicGroup
 from millstream.broker.groups.shard import GroupShard
 from millstream.broker.metadata import CONSUMER_OFFSETS, PartitionImage, TopicImage
-from millstream.broker.request import RequestContext, Session
+from millstream.broker.request import Deferred, RequestContext, Session
 from millstream.protocol import encode
-from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
@@ -56,6 +56,17 @@ RANGE = {"range": subscription("orders")}
 @cache
 def _config(settings: frozenset[tuple[str, str]]) -> BrokerConfig:
     return BrokerConfig.from_properties(dict(settings))
+
+
+async def response_of(result: Any) -> Any:
+    """Waits for the response, in whichever way a handler returns it."""
+    if isinstance(result, Coroutine):
+        result = await result
+    if not isinstance(result, Deferred):
+        return result
+    response = asyncio.get_running_loop().create_future()
+    result.deliver_to(lambda message: response.done() or response.set_result(message))
+    return await response
 
 
 class Asked:
@@ -171,12 +182,12 @@ class GroupWorld:
 
     # --- requests ----------------------------------------------------------------------------------------------
 
-    def begin(self, coroutine: Coroutine[Any, Any, Any]) -> Asked:
+    def begin(self, result: Any) -> Asked:
         """Send a request. It is served together with those that follow, when the loop settles."""
-        return Asked(self.loop.create_task(coroutine))
+        return Asked(self.loop.create_task(response_of(result)))
 
-    def ask(self, coroutine: Coroutine[Any, Any, Any]) -> Asked:
-        asked = self.begin(coroutine)
+    def ask(self, result: Any) -> Asked:
+        asked = self.begin(result)
         self.loop.settle()
         return asked
 
@@ -281,20 +292,15 @@ class GroupWorld:
                 )
             ],
         )
-
-        async def commit() -> Mapping[tuple[str, int], ErrorCode]:
-            try:
-                return await self.commit_request(request, version)
-            except KafkaError as error:
-                return {(topic, index): error.code for index in partitions}
-
-        return self.ask(commit())
+        return self.ask(self.commit_request(request, version))
 
     async def commit_request(self, request, version: int) -> Mapping[tuple[str, int], ErrorCode]:
-        codes = await self.coordinator.offsets.commit(self.context(version), request)
-        if isinstance(codes, KafkaError):
-            raise codes
-        return codes
+        """Commits as if all partitions existed."""
+        commit = self.coordinator.offsets.begin_commit(request, version)
+        finish(commit.read(lambda topic: (2**31, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)))
+        finish(commit.append())
+        topics = (await response_of(commit)).topics
+        return {(topic.name, each.partition_index): each.error_code for topic in topics for each in topic.partitions}
 
     def committed(self, group: str = "g") -> dict[tuple[str, int], int]:
         """All offsets of a group, as returned by OffsetFetch."""

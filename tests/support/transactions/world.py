@@ -182,6 +182,9 @@ class TransactionWorld:
         self.loop.settle()
         return asked
 
+    def submit(self, method, *arguments, **options) -> Asked:
+        return self.ask(self.coordinator.reply_of(lambda reply: method(*arguments, reply, **options)))
+
     def init(
         self,
         transactional_id: str = "payments",
@@ -213,25 +216,25 @@ class TransactionWorld:
         may_wait: bool = True,
     ) -> Asked:
         added = [(TOPIC, index) for index in partitions]
-        return self.ask(
-            self.coordinator.add_partitions(transactional_id, producer, added, client_version=V1, may_wait=may_wait)
+        return self.submit(
+            self.coordinator.add_partitions, transactional_id, producer, added, client_version=V1, may_wait=may_wait
         )
 
     def add_v2(self, producer: TransactionalProducer, partitions: Collection[int]) -> Asked:
         """The leader of the partitions adds them for a V2 client."""
         added = [(TOPIC, index) for index in partitions]
-        return self.ask(self.coordinator.add_partitions("payments", producer, added, client_version=V2))
+        return self.submit(self.coordinator.add_partitions, "payments", producer, added, client_version=V2)
 
     def end(
         self, producer: TransactionalProducer, transactional_id: str = "payments", *, committed: bool = True
     ) -> Asked:
-        return self.ask(self.coordinator.end(transactional_id, producer, committed=committed))
+        return self.submit(self.coordinator.end, transactional_id, producer, committed)
 
     def end_v2(
         self, producer: TransactionalProducer, transactional_id: str = "payments", *, committed: bool = True
     ) -> Asked:
         """EndTxn of a V2 client. The response is its producer for the next transaction."""
-        return self.ask(self.coordinator.end_and_bump(transactional_id, producer, committed=committed))
+        return self.submit(self.coordinator.end_and_bump, transactional_id, producer, committed)
 
     def transaction(self, transactional_id: str = "payments") -> Transaction:
         transaction: Transaction = self.ask(self.coordinator.describe(transactional_id)).response.transaction
