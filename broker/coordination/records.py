@@ -16,8 +16,9 @@ from millstream.protocol.records import (
     BatchHeader,
     Compression,
     ControlType,
-    Record,
-    build_batch,
+    assemble,
+    compress,
+    encode_keyed_record,
     iterate_checked_batches,
     read_control_type,
     read_records,
@@ -139,30 +140,24 @@ def batches(
 
     Without `may_be_split`, all records go into one batch, so that they are written atomically."""
     group: list[R] = []
-    encoded: list[Record] = []
-    size_bytes = 0
+    block = bytearray()
     for record in records:
         key, value = encode(record)
-        encoded.append(Record(len(encoded), now_ms, key, value, []))
+        block += encode_keyed_record(len(group), key, value)
         group.append(record)
-        size_bytes += len(key) + len(value or b"")
-        if may_be_split and size_bytes >= SPLIT_BATCH_BYTES:
-            yield _batch(encoded, size_bytes, producer), group
-            group, encoded, size_bytes = [], [], 0
-    if encoded:
-        yield _batch(encoded, size_bytes, producer), group
+        if may_be_split and len(block) >= SPLIT_BATCH_BYTES:
+            yield _batch(bytes(block), len(group), now_ms, producer), group
+            group, block = [], bytearray()
+    if group:
+        yield _batch(bytes(block), len(group), now_ms, producer), group
 
 
-def _batch(records: list[Record], size_bytes: int, producer: TransactionalProducer | None) -> bytes:
-    compression = Compression.ZSTD if size_bytes >= COMPRESSED_FROM_BYTES else Compression.NONE
-    if producer is None:
-        return build_batch(records, compression=compression)
+def _batch(block: bytes, count: int, now_ms: int, producer: TransactionalProducer | None) -> bytes:
     # A transactional batch needs a sequence number. Like Kafka's coordinators, always use 0.
-    return build_batch(
-        records,
-        compression=compression,
-        producer_id=producer.producer_id,
-        producer_epoch=producer.producer_epoch,
-        base_sequence=0,
-        transactional=True,
-    )
+    attributes, sequence = (0, -1) if producer is None else (TRANSACTIONAL_BIT, 0)
+    if len(block) >= COMPRESSED_FROM_BYTES:
+        attributes |= Compression.ZSTD
+        block = compress(Compression.ZSTD, block)
+    producer_id, epoch = producer or NO_TRANSACTION
+    header = BatchHeader(0, 0, -1, 2, 0, attributes, count - 1, now_ms, now_ms, producer_id, epoch, sequence, count)
+    return assemble(header, block)

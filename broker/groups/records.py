@@ -13,6 +13,7 @@ It reads all versions. `common/records.py` has the other key types.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import lru_cache
 from struct import Struct
 from typing import TypeAlias
 
@@ -40,9 +41,9 @@ _GROUP_METADATA_VERSION = 3
 _KEY_VERSION = 0
 
 NO_EXPIRY = -1
+_CACHED_KEY_PREFIXES_MAX = 256
 
 _int16, _int32, _int64 = Struct(">h").pack, Struct(">i").pack, Struct(">q").pack
-_type_and_length = Struct(">hh").pack
 _version_offset_and_epoch = Struct(">hqi").pack
 # One tagged field, with the tag 0 and 16 bytes.
 _TOPIC_ID_TAG = b"\x01\x00\x10"
@@ -89,14 +90,20 @@ GroupDecision: TypeAlias = Decision[GroupLogRecord]
 
 def encode_record(record: GroupLogRecord) -> tuple[bytes, bytes | None]:
     """Returns key and value of the log record."""
+    if isinstance(record, CommittedOffset):
+        return _key_prefix(record.group_id, record.topic) + _int32(record.partition), _encode_offset(record)
     if isinstance(record, PartRecord):
         return encode_part(record)
     if isinstance(record, GroupRecord):
         key = encode_prefixed(GROUP_METADATA_KEY_TYPE, GroupMetadataKey(group=record.group_id), _KEY_VERSION)
         return key, None if record.value is None else encode_versioned(record.value, _GROUP_METADATA_VERSION)
-    group, topic = record.group_id.encode(), record.topic.encode()
-    key = _type_and_length(OFFSET_KEY_TYPE, len(group)) + group + _int16(len(topic)) + topic + _int32(record.partition)
-    return key, _encode_offset(record) if isinstance(record, CommittedOffset) else None
+    return _key_prefix(record.group_id, record.topic) + _int32(record.partition), None
+
+
+@lru_cache(_CACHED_KEY_PREFIXES_MAX)
+def _key_prefix(group_id: str, topic: str) -> bytes:
+    """The key of an offset without its last field, the partition."""
+    return encode_prefixed(OFFSET_KEY_TYPE, OffsetCommitKey(group=group_id, topic=topic), _KEY_VERSION)[:-4]
 
 
 def _encode_offset(record: CommittedOffset) -> bytes:

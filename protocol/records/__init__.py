@@ -50,7 +50,7 @@ from millstream.protocol.records.batch import (
     stamp_prefix,
     verify_crc,
 )
-from millstream.protocol.records.build import build_batch, filter_batch
+from millstream.protocol.records.build import build_batch, encode_keyed_record, filter_batch
 from millstream.protocol.records.compression import Compression, compress, decompress
 from millstream.protocol.records.control import (
     ControlType,
@@ -108,6 +108,7 @@ __all__ = [
     "convert_up",
     "decompress",
     "empty_batch",
+    "encode_keyed_record",
     "end_transaction_marker",
     "filter_batch",
     "is_legacy",

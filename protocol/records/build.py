@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import lru_cache
 
 from millstream.protocol.records.batch import (
     COMPRESSION_MASK,
@@ -17,6 +18,8 @@ from millstream.protocol.records.compression import Compression, compress
 from millstream.protocol.records.filtering import join_records
 from millstream.protocol.records.record import Outline, Record, encode_headers
 from millstream.protocol.records.varint import NULL_LENGTH, VARINTS, VARINTS_KNOWN, encode_varint
+
+_varint = lru_cache(VARINTS_KNOWN)(encode_varint)
 
 
 def build_batch(
@@ -131,3 +134,10 @@ def encode_records(records: list[Record], base_offset: int, base_timestamp: int)
         length = varints[size] if size < known else encode_varint(size)
         parts += (length, fixed, key, value_length, value, headers)
     return b"".join(parts)
+
+
+def encode_keyed_record(offset_delta: int, key: bytes, value: bytes | None) -> bytes:
+    """Encode a record that has the timestamp of its batch and no headers, as coordinators write it."""
+    value_length = NULL_LENGTH if value is None else _varint(len(value))
+    body = b"".join((b"\0\0", _varint(offset_delta), _varint(len(key)), key, value_length, value or b"", b"\0"))
+    return _varint(len(body)) + body

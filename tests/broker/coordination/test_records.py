@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
+from hypothesis import given
+from hypothesis import strategies as st
 from support.log.batches import NOW_MS, keyed_batch
 
-from millstream.broker.coordination import TransactionalProducer
+from millstream.broker.coordination import TransactionalProducer, batches
 from millstream.broker.coordination.records import READ_AT_ONCE, replay_batches
 from millstream.broker.event_loop.slices import finish
-from millstream.protocol.records import ControlType, empty_batch, end_transaction_marker, read_batch_header, stamp
+from millstream.protocol.records import (
+    ControlType,
+    Record,
+    build_batch,
+    empty_batch,
+    end_transaction_marker,
+    read_batch_header,
+    stamp,
+)
 
 PRODUCER = TransactionalProducer(7, 2)
 
@@ -56,3 +66,15 @@ def test_markers_without_records_are_skipped_in_short_steps() -> None:
     data, replayed = b"".join(marker(offset) for offset in range(10 * READ_AT_ONCE)), Replayed()
     assert sum(1 for _ in replay_batches(data, 0, replayed, set())) >= 10
     assert not replayed.markers
+
+
+FIELD = st.builds(bytes.__mul__, st.binary(max_size=2), st.sampled_from([1, 32, 600]))
+
+
+@given(st.lists(st.tuples(FIELD, st.none() | FIELD), min_size=1, max_size=3), st.sampled_from([1, 40]), st.booleans())
+def test_batch_has_the_bytes_of_the_general_codec(pairs, repeats, is_transactional):
+    pairs, producer = pairs * repeats, TransactionalProducer(7, 3) if is_transactional else None
+    options = {**producer._asdict(), "base_sequence": 0, "transactional": True} if producer else {}
+    expected = build_batch([Record(offset, 1000, *pair) for offset, pair in enumerate(pairs)], **options)
+
+    assert list(batches(pairs, tuple, 1000, producer=producer, may_be_split=False)) == [(expected, pairs)]
