@@ -1,8 +1,8 @@
 """Rules for publishing the static settings of nodes (`metadata/node_settings.py`). Pure: they return records.
 
 An operator cannot change the file of a node that is gone. So an absent node counts as if it had received the changes
-that were made on other nodes, before or after it left. Without such a change, its values stay. When it returns, it
-publishes its own values again.
+that were made on other nodes, shortly before or after it left. Without such a change, its values stay. When it
+returns, it publishes its own values again.
 """
 
 from __future__ import annotations
@@ -47,6 +47,15 @@ def decide_changes(nodes: Mapping[int, SettingsHistory], changes: Mapping[str, s
         settings_record(node_id, replace(each, changes={**each.changes, **changes}))
         for node_id, each in nodes.items()
         if not changes.items() <= each.changes.items()
+    ]
+
+
+def decide_expired_changes(image: MetadataImage, absent: Collection[int]) -> list[ConfigRecord]:
+    """Forget the changes for running nodes. The operator has had time to change them, too, and has left them."""
+    return [
+        settings_record(node_id, replace(each, changes={}))
+        for node_id, each in settings_by_node(image).items()
+        if each.changes and node_id not in absent
     ]
 
 

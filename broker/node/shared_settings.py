@@ -17,6 +17,7 @@ from millstream.broker.controller.node_settings import (
     decide_absent_nodes,
     decide_changes,
     decide_departed_nodes,
+    decide_expired_changes,
     decide_settings,
 )
 from millstream.broker.event_loop.background import Drainer
@@ -32,6 +33,8 @@ logger = logging.getLogger(__name__)
 
 TIMEOUT_MS = 2000
 RETRY_S = 1.0
+# A rolling change is over when no node has published other settings for this long.
+ROLLING_CHANGE_MS = 3_600_000
 
 
 class SharedSettings:
@@ -51,6 +54,9 @@ class SharedSettings:
         self._aligning = Drainer("older-nodes", self._align, loop=core.loop)
         # On the active controller: for how long each silent node has not answered.
         self._silent_ms: dict[int, int] = {}
+        # On the active controller: the published settings, and for how long they have been the same.
+        self._published: object = None
+        self._unchanged_ms = 0
         self._checked: object = None
         self._logged: list[Finding] = []
         quorum.watch.on_active(lambda is_active: self._publish())
@@ -99,6 +105,7 @@ class SharedSettings:
         controller, changed_to = self._controller, self._older.take_change()
         if not controller.is_active:
             self._silent_ms.clear()
+            self._unchanged_ms = 0
             return
         if changed_to:
             self._submit(decide_changes(settings_by_node(controller.image), {MIN_ISR: str(changed_to)}))
@@ -115,6 +122,15 @@ class SharedSettings:
             if (image.brokers[node_id].fenced if node_id in image.brokers else silent_ms >= session_ms)
         ]
         self._submit(decide_absent_nodes(image, absent))
+        self._expire_changes(absent)
+
+    def _expire_changes(self, absent: list[int]) -> None:
+        image = self._controller.image
+        former, self._published = self._published, image.configs.get(NODE_SETTINGS)
+        self._unchanged_ms = self._unchanged_ms + self._core.ticker.period_ms if self._published == former else 0
+        if self._unchanged_ms >= ROLLING_CHANGE_MS:
+            self._unchanged_ms = 0
+            self._submit(decide_expired_changes(image, absent))
 
     def _submit(self, records: list[ConfigRecord]) -> None:
         if records:

@@ -66,6 +66,21 @@ def test_absence_and_other_changes_lower_nothing(site, node_id):
 
 
 @pytest.mark.exhaustive
+@pytest.mark.parametrize(("running_s", "minimum"), [(12, 2), (0, 1)])
+def test_change_expires_only_for_a_node_that_runs_for_long_without_it(site, monkeypatch, running_s, minimum):
+    monkeypatch.setattr("millstream.broker.node.shared_settings.ROLLING_CHANGE_MS", 10_000)
+    site.start()
+    for node_id in (1, 2):
+        site.restart(node_id, {MIN_ISR: "1"})
+    site.world.run_for(running_s)
+
+    site.lose(3)
+    site.world.run_for(3 * ABSENT_S)
+
+    assert minimums_in_use(site.cluster) == {minimum}
+
+
+@pytest.mark.exhaustive
 def test_change_on_a_node_that_was_removed_does_not_return_with_an_absence(site):
     site.start({MIN_ISR: "1"}, controllers=1, replicas="1:2")
     site.restart(3, {MIN_ISR: "2"})
