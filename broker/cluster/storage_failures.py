@@ -26,6 +26,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum, auto
+from itertools import islice
 
 from millstream.broker.cluster.disk_watch import DiskReport
 from millstream.protocol import TopicIdPartition
@@ -71,7 +72,7 @@ class Failure:
     reason: str
     first_ms: int
     last_ms: int
-    # SEGMENT_WRITE: where the log ended. NEW_COPY: the high watermark of the former log.
+    # SEGMENT_WRITE: where the log ended. NEW_COPY: the offset that the copy must reach.
     end_offset: int = 0
     # REMOVED_FILES: the node has copied what it still had open, or could not.
     is_saved: bool = False
@@ -111,10 +112,10 @@ class StorageFailures:
         if failure := self._of_replicas[Cause.REMOVED_FILES].get(key):
             failure.is_saved = True
 
-    def copy_began(self, key: TopicIdPartition, high_watermark: int) -> None:
+    def copy_began(self, key: TopicIdPartition, end_offset: int) -> None:
         for cause in _COPIED:
             self._of_replicas[cause].pop(key, None)
-        self.replica_failed(Cause.NEW_COPY, key, "it is copied again", high_watermark)
+        self.replica_failed(Cause.NEW_COPY, key, "it is copied again", end_offset)
 
     def tick(self, passed_ms: int) -> None:
         self._now_ms += passed_ms
@@ -159,6 +160,9 @@ class StorageFailures:
         logs = (key for cause in (Cause.NEW_COPY, *_COPIED) for key in self._of_replicas[cause])
         replicas = writes.union(filter(is_replicated, logs))
         if self._has_failed_disk or len(writes) >= FAILED_WRITES_OF_A_DISK or len(replicas) > REPORTED_REPLICAS_MAX:
+            # A refusing disk may join an in-sync set that needs it, but not with an unfinished copy.
+            copies = frozenset(islice(self._of_replicas[Cause.NEW_COPY], REPORTED_REPLICAS_MAX))
+            disk = replace(disk, failed_replicas=copies)
             # For a failed log alone, the node waits until it can write: the restart would not help before.
             return replace(disk, refuses_writes=True, asks_to_stop=bool(self.final_reason and self.wish_to_stop))
         # An only replica could start empty, so its operator must be able to put the files back first.

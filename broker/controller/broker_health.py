@@ -293,6 +293,7 @@ class BrokerHealth:
         return Unwritable(
             frozenset(node_id for node_id, each in brokers if self._now_ms < each.refuses_until_ms),
             {node_id: each.disk.failed_replicas for node_id, each in brokers if each.disk},
+            frozenset(node_id for node_id, each in brokers if each.heartbeat is None),
         )
 
     def disk_verdict(self, node_id: int, image: MetadataImage) -> DiskVerdict:

@@ -3,7 +3,8 @@
 Such a replica gives up its leadership and leaves the in-sync set, if the members that can write are enough for
 `min.insync.replicas`. Otherwise producers would gain nothing, and consumers would lose: a successor that cannot commit
 does not know where the committed records end. The same condition keeps a failed disk out of the set.
-A single failed replica never joins, because its broker may have replaced it with an empty copy.
+A single failed replica never joins, because its broker may have replaced it with an empty copy. So no replica joins
+before this controller has a heartbeat of its broker: the proposal may be older than the failure.
 """
 
 from __future__ import annotations
@@ -38,6 +39,8 @@ class Unwritable:
 
     brokers: Collection[int] = frozenset()
     replicas: Mapping[int, Collection[TopicIdPartition]] = field(default_factory=dict)
+    # The brokers that have sent no heartbeat to this controller.
+    unknown: Collection[int] = frozenset()
 
     def has(self, node_id: int, topic_id: bytes, index: int) -> bool:
         return node_id in self.brokers or (topic_id, index) in self.replicas.get(node_id, ())
@@ -67,8 +70,8 @@ class FailedReplicas:
 
     def admitted(self, topic_id: bytes, partition: PartitionImage, isr: list[int]) -> list[int]:
         """The in-sync set that a leader proposes, without the new members that would have to leave again."""
-        key, failed = (topic_id, partition.partition), self.unwritable.replicas
-        isr = [each for each in isr if each in partition.isr or key not in failed.get(each, ())]
+        key, failed, unknown = (topic_id, partition.partition), self.unwritable.replicas, self.unwritable.unknown
+        isr = [each for each in isr if each in partition.isr or not (each in unknown or key in failed.get(each, ()))]
         new = {each for each in isr if self.unwritable.has(each, topic_id, partition.partition)} - set(partition.isr)
         topic = self.image.topics_by_id[topic_id].name
         if new and self._are_enough(self._writers(topic_id, partition, isr), topic, partition):

@@ -111,7 +111,11 @@ class NewCopies:
     def _begin(self, key: TopicIdPartition, assigned: PartitionImage, former: _Former) -> None:
         partition = self._partitions.find_by_id(*key)
         self._leader_epochs[key] = assigned.leader_epoch
-        self._failures.copy_began(key, partition.high_watermark if partition else 0)
+        end_offset = partition.high_watermark if partition else 0
+        if partition and former.leader_epoch == assigned.leader_epoch:
+            # The leader has all of these records, and may have committed more of them than this replica knows.
+            end_offset = max(end_offset, partition.durable_end_offset)
+        self._failures.copy_began(key, end_offset)
         try:
             path = self._partitions.copy_again(key)
         except StorageError as error:

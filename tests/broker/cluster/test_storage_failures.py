@@ -135,3 +135,11 @@ def test_invariants_hold_for_any_order_of_failures_and_recoveries():
             assert has_journal or failures.refusal == "JOURNAL", "no recovery ends a failure of the journal"
             assert not (reported.asks_to_stop and Cause.REMOVED_FILES in present), "no stop before files are saved"
             assert not (reported.asks_to_stop and reported.refuses_writes and has_journal), "no stop of a full node"
+
+
+def test_new_copy_is_still_reported_when_the_whole_disk_refuses_writes(failures):
+    failures.copy_began(KEY, 5)
+
+    failures.failed(Cause.REFUSING_DISK, "it is full")
+
+    assert report(failures) == DiskReport(refuses_writes=True, failed_replicas=frozenset([KEY]))

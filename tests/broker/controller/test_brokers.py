@@ -349,6 +349,7 @@ def test_election_is_clean_when_a_moved_partition_gets_its_new_leader() -> None:
     with MetadataNode() as node:
         cluster = Controlled(node)
         cluster.create("orders", 1, NODE_ID)
+        cluster.manager.health.heartbeat(Heartbeat(OTHER, node.image.brokers[OTHER].broker_epoch, 0), node.image)
         node.run(cluster.manager.reassign([Reassignment("orders", 0, [OTHER])], may_change_factor=True))
         image = node.controller.image
         topic, epochs = (
