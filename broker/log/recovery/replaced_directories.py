@@ -105,8 +105,8 @@ class ReplacedDirectories:
                 failed[returned] = error
                 continue
             logger.warning(
-                "%s has its former directory again, with records up to offset %d. Meanwhile the partition got other "
-                "records. %s kept in %s, and `millstream log dump --records` prints them",
+                "%s has its former directory again, with records up to offset %d. The directory that it replaced "
+                "had records, which may differ. %s kept in %s, and `millstream log dump --records` prints them",
                 returned,
                 returned.log_end_offset - 1,
                 "Those of small requests are" if returned in self._incomplete else "They are",
