@@ -47,6 +47,9 @@ logger = logging.getLogger(__name__)
 JOURNAL_BYTES_PER_CHECKPOINT = 128 * 1024 * 1024
 # Backups postpone checkpoints, unless the journal has grown by this size.
 JOURNAL_BYTES_DURING_BACKUP_MAX = 16 * 1024 * 1024 * 1024
+# After a failed sync, a restart waits at most until the journal grows by this size, or this share of the free space.
+UNTRIMMED_BYTES_MAX = 16 * 1024 * 1024 * 1024
+UNTRIMMED_SHARE = 0.1
 CHECKPOINT_CHECK_S = 1.0
 # Delay before a failed checkpoint is repeated: short enough to recover soon, long enough to spare a failing disk.
 CHECKPOINT_RETRY_MS = 5_000
@@ -196,7 +199,7 @@ class Housekeeping:
         """Schedule another attempt after a failed checkpoint.
 
         No data is lost: the journal keeps its entries until a checkpoint succeeds. Logs only the first failure."""
-        if reason := self._logs.disk.volume.sync_failure:
+        if (reason := self._logs.disk.volume.sync_failure) and not self._postpones_restart():
             self._failures.failed(Cause.SEGMENT_SYNC, reason)
         if isinstance(error, OutOfSpace):
             self._logs.space.refused(0)
@@ -211,6 +214,15 @@ class Housekeeping:
             logger.error(
                 "no checkpoint could be made, so the journal grows; trying again every %d s: %s", retry_s, error
             )
+
+    def _postpones_restart(self) -> bool:
+        """Whether only this node can serve some records, and its journal still has room to grow."""
+        state, table = self._disk_state(), self._partitions
+        if state.is_nearly_full or self._grown_bytes >= min(UNTRIMMED_BYTES_MAX, state.free_bytes * UNTRIMMED_SHARE):
+            return False
+        filled = (each for each in table if each.log.is_open and each.log.size_bytes)
+        assignments = (table.assignment((each.topic_id, each.index)) for each in filled)
+        return any(each is not None and len(each.replicas) == 1 for each in assignments)
 
     async def _checkpoint(self) -> None:
         """Sync all logs, and remove what the journal no longer needs."""

@@ -8,6 +8,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.health.findings import Kind
+from simulation.clients.admin import delete_request
 from simulation.command_line import run_command
 from simulation.test_cluster_scenarios import TOPIC
 from simulation.test_disk_remedies import MIB, assert_recovers, restart, send
@@ -98,11 +99,27 @@ def test_replica_heals_when_the_power_fails_as_its_copy_begins(scene, step):
 
 
 @pytest.mark.exhaustive
+def test_node_serves_its_only_replicas_after_a_failed_sync_until_space_is_short(scene):
+    sick = scene.follower
+    sick.machine.disk.fail("datasync", errno.EIO, path_part=f"{TOPIC}-0")
+    scene.world.run_for(30)
+    assert sick.is_running and scene.findings(sick) == {Kind.JOURNAL_NOT_TRIMMED}
+    assert not send(scene, sick, MIB // 2, "single")
+
+    sick.machine.capacity_bytes = sick.machine.disk.names.used_bytes() + 2 * MIB
+
+    scene.until(lambda: not sick.is_running, 30)
+
+
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("scene", "is_sync"), [("3", False), ("2", True)], indirect=["scene"])
 def test_node_stops_for_a_restart_when_no_copy_can_help(scene, is_sync):
     sick = scene.follower
     if is_sync:
+        scene.call(scene.third, delete_request("single"), 6)
+        scene.create("empty", replicas=1)
         sick.machine.disk.fail("datasync", errno.EIO, path_part=f"{TOPIC}-0")
+        scene.assert_writable()
     else:
         remove_directory(scene, sick, 0)
 
