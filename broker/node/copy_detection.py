@@ -94,13 +94,20 @@ class CopyDetection:
         config = self._config
         if (former := place_of(image, config.node_id)) is not None:
             return self._place.is_copy_of(former)
-        registered = image.brokers.get(config.node_id)
-        addresses = {(each.host, each.port) for each in config.advertised_listeners if each.port}
-        if registered is None or not addresses or not addresses.isdisjoint(registered.endpoints.values()):
+        if self._has_former_address(image):
             return False
         uploads_ms = [log.segments[-1].copied_ms for log in image.remote_logs.values() if log.segments]
         files_ms = self._core.platform.changed_ms(f"{config.data_directory}/meta.properties")
         return bool(uploads_ms) and files_ms > max(uploads_ms)
+
+    def _has_former_address(self, image: MetadataImage) -> bool:
+        """False if nothing tells: with port 0, and for a lone dedicated controller, whose address is not stored."""
+        config = self._config
+        if (registered := image.brokers.get(config.node_id)) is not None:
+            return any((each.host, each.port) in registered.endpoints.values() for each in config.advertised_listeners)
+        former = self._core.publisher.image.members.get(config.node_id)  # `image` has the present address already
+        voters = [each.address for each in config.controller_quorum_voters if each.node_id == config.node_id]
+        return any((each.host, each.port) == former for each in (*voters, *config.advertised_controller_listeners))
 
     def _is_unrecorded(self, image: MetadataImage) -> bool:
         is_needed = self._config.remote_log_storage_system_enable or has_used_tiering(image)

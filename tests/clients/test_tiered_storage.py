@@ -7,6 +7,7 @@ import shutil
 import time
 import urllib.request
 from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 
 import pytest
 from kafka import KafkaConsumer
@@ -16,6 +17,7 @@ from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.cluster_waits import wait_for_markers
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
 from support.processes.former_version import WITHOUT_OBJECT_OWNERS, former_version
+from support.processes.ports import free_ports
 from support.waiting import wait_until
 
 from millstream.broker.tools.cli.app import run
@@ -122,9 +124,12 @@ def test_clients_read_all_records_also_after_the_broker_was_killed(
 
 
 @pytest.mark.exhaustive
-@pytest.mark.exhaustive
-def test_objects_of_an_earlier_release_belong_to_its_files_and_not_to_their_copy(start_broker, topic, folder, tmp_path):
+@pytest.mark.parametrize("listeners", [{}, {"listeners": "PLAINTEXT://127.0.0.1:0"}], ids=["new port", "port 0"])
+def test_objects_of_an_earlier_release_belong_to_its_files_and_not_to_their_copy(
+    start_broker, topic, folder, tmp_path, listeners
+):
     settings = {"remote.log.storage.system.enable": "true", "remote.log.manager.task.interval.ms": "20", **folder}
+    settings |= listeners
     former = BrokerProcess(tmp_path / "original", settings | {"log.retention.check.interval.ms": "100"})
     former.source = former_version(WITHOUT_OBJECT_OWNERS, tmp_path / "former")
     former.start()
@@ -145,6 +150,45 @@ def test_objects_of_an_earlier_release_belong_to_its_files_and_not_to_their_copy
     original = start_broker(settings, name="original")  # on a new port, too
     assert run(["topics", "delete", topic, "-b", original.bootstrap]) == 0
     wait_until(lambda: not uploaded.exists(), "the original has deleted its object")
+
+
+@contextmanager
+def with_dedicated_controllers(directory, ports, settings, source=None):
+    """Yields the only broker."""
+    voters = ",".join(f"{node_id}@127.0.0.1:{port}" for node_id, port in enumerate(ports, 1))
+    shared = settings | {"controller.quorum.voters": voters, "controller.listener.names": "CONTROLLER"}
+    roles = [{"process.roles": "controller", "listeners": f"CONTROLLER://127.0.0.1:{port}"} for port in ports]
+    with ExitStack() as stack:
+        for node_id, role in enumerate([*roles, {"process.roles": "broker"}], 1):
+            node = BrokerProcess(directory / str(node_id), shared | role | {"node.id": str(node_id)})
+            node.source = source
+            stack.callback(node.stop)
+            if role in roles:
+                node.begin()
+        yield node.start()
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("count", [1, 2])
+def test_dedicated_controllers_tell_a_copy_of_an_earlier_release_from_its_upgrade(topic, folder, tmp_path, count):
+    settings = {"remote.log.storage.system.enable": "true", "remote.log.manager.task.interval.ms": "20", **folder}
+    settings["log.retention.check.interval.ms"] = "100"
+    original, ports = tmp_path / "original", free_ports(count)
+    source = former_version(WITHOUT_OBJECT_OWNERS, tmp_path / "former")
+    with with_dedicated_controllers(original, ports, settings, source) as former:
+        create_topic(former.bootstrap, topic, configs={"remote.storage.enable": "true", "local.retention.ms": "1"})
+        deliver(producer(former.bootstrap), topic, [{"value": b"kept"}])
+        wait_until(lambda: earliest_local(former, topic), "the record is only in the store")
+    [uploaded] = (tmp_path / "store").rglob("*.log")
+
+    with with_dedicated_controllers(shutil.copytree(original, tmp_path / "copy"), free_ports(count), settings) as copy:
+        assert run(["topics", "delete", topic, "-b", copy.bootstrap]) == 0
+        wait_until(lambda: "of a deleted topic" in copy.log_text(), "the copy has cleaned up")
+    assert uploaded.exists()
+
+    with with_dedicated_controllers(original, ports, settings) as upgraded:
+        assert run(["topics", "delete", topic, "-b", upgraded.bootstrap]) == 0
+        wait_until(lambda: not uploaded.exists(), "the original has deleted its object")
 
 
 def test_recovered_topic_takes_its_remote_records_back(start_broker, topic, tmp_path, capsys):
