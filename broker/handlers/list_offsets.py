@@ -162,6 +162,8 @@ def _answer(
         answer.old_style_offsets = cold.attempt(partition.log.disk, partial(_old_style, partition, requested))
         return
     is_search = requested.timestamp >= 0 or requested.timestamp == MAX_TIMESTAMP
+    if is_search and partition.held_start_offset is not None:
+        raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR)
     if is_search and partition.log_start_offset < partition.log.log_start_offset:
         assert services.tiering is not None, "without tiered storage, all records are on this disk"
         search = _search_remote_log(services.tiering.reader, partition, requested.timestamp, isolation)

@@ -10,6 +10,8 @@ from support.exhaustive import mostly_soak
 
 from millstream.broker.health.findings import Kind
 from millstream.broker.metadata import RESOURCE_BROKER, RESOURCE_TOPIC, owner_of, place_of
+from millstream.broker.partition import IsolationLevel
+from millstream.protocol.errors import ErrorCode, KafkaError
 from simulation.clients import admin_create_topic
 from simulation.simulated_broker import DATA_DIRECTORY
 from simulation.simulated_filesystem import SimulatedFilesystem
@@ -270,7 +272,9 @@ def test_all_replicas_keep_their_segments_until_the_uploads_can_be_read():
 
 def test_health_reports_a_lost_object_until_its_records_are_deleted():
     cluster = start(nodes=1, replicas=1)
-    write_and_upload(cluster, 0, 3)
+    write_and_upload(cluster, 0, 6)
+    until(cluster, "local segments are deleted", lambda: local_start(leader_of(cluster)))
+    cluster.world.run_for(2)
     del cluster.world.object_store.objects[min(logs_in_store(cluster))]
     restore(cluster, snapshot(cluster), "original")
 
@@ -278,6 +282,27 @@ def test_health_reports_a_lost_object_until_its_records_are_deleted():
 
     run(cluster, delete_records(cluster, 1))
     assert Kind.REMOTE_OBJECTS_MISSING not in findings(cluster)
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("inode", ["original", "copy"])
+def test_only_its_owner_uploads_a_lost_object_again(inode):
+    cluster = start(nodes=1, replicas=1)
+    node, store = leader_of(cluster), cluster.world.object_store
+    store.refused = {"get_range"}
+    write_and_upload(cluster, 0, 6)
+    content = store.objects.pop(key := min(logs_in_store(cluster)))
+    store.refused = set()
+
+    restore(cluster, snapshot(cluster), inode)
+
+    if inode == "original":
+        until(cluster, "local segments are deleted", lambda: local_start(node))
+        assert store.objects[key] == content
+        until(cluster, "the warning ends", lambda: Kind.REMOTE_OBJECTS_MISSING not in findings(cluster))
+    else:
+        wait_for_finding(cluster, Kind.REMOTE_UPLOADS_FAIL)
+        assert key not in store.objects
     cluster.world.close()
 
 
@@ -306,9 +331,8 @@ def test_machine_cloned_during_an_upload_leaves_that_upload_to_the_original():
     cluster.world.close()
 
 
-@pytest.mark.parametrize("moment", ["before the first upload", "during an upload"])
-def test_metadata_from_a_backup_takes_the_later_uploads_back(moment):
-    cluster = start(nodes=1, replicas=1)
+def restore_old_metadata(cluster, moment):
+    """The store refuses listings afterwards, so nothing is taken back yet."""
     node, old = leader_of(cluster), snapshot(cluster)
     write_and_upload(cluster, 0, 2)
     during = upload_in_progress(cluster, 2)
@@ -317,8 +341,38 @@ def test_metadata_from_a_backup_takes_the_later_uploads_back(moment):
     cluster.world.run_for(2)
     disks, backup = snapshot(cluster), during if moment == "during an upload" else old
     disks[node].directory(DATA_DIRECTORY).visible["metadata"] = backup[node].directory(f"{DATA_DIRECTORY}/metadata")
-
+    cluster.world.object_store.refused = {"list"}
     restore(cluster, disks, "copy")
+    return node, node.table.find(TOPIC, 0)
+
+
+def read_error(partition, offset):
+    with pytest.raises(KafkaError) as raised:
+        partition.read(offset, max_bytes=1, isolation=IsolationLevel.READ_UNCOMMITTED, at_least_one_batch=True)
+    return raised.value.code
+
+
+@pytest.mark.parametrize("is_empty", [False, True])
+def test_partition_starts_at_its_local_log_if_the_later_uploads_never_return(is_empty):
+    cluster = start(nodes=1, replicas=1)
+    node, partition = restore_old_metadata(cluster, "before the first upload")
+    if is_empty:
+        cluster.world.object_store.objects, cluster.world.object_store.refused = {}, set()
+
+    until(cluster, "the search has ended", lambda: partition.log_start_offset == local_start(node))
+
+    assert read_error(partition, 3) is ErrorCode.OFFSET_OUT_OF_RANGE
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("moment", ["before the first upload", "during an upload"])
+def test_metadata_from_a_backup_takes_the_later_uploads_back(moment):
+    cluster = start(nodes=1, replicas=1)
+    node, partition = restore_old_metadata(cluster, moment)
+    assert (partition.log_start_offset, read_error(partition, 3)) == (0, ErrorCode.KAFKA_STORAGE_ERROR)
+    assert read_error(partition, 100) is ErrorCode.OFFSET_OUT_OF_RANGE
+
+    cluster.world.object_store.refused = set()
 
     until(cluster, "the uploads are known", lambda: copies(node).end_offset >= 7)
     assert keys(node) == numbers(0, 8)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from millstream.broker.extensions.tiering.inventory import Inventory, list_partition
 from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectStore
 from millstream.broker.extensions.tiering.segment_objects import SegmentObjects, describe_objects
+from millstream.broker.extensions.tiering.uploader import is_tiered
 from millstream.broker.metadata import RemoteLog, RemoteSegment
 from millstream.broker.partition import Partition
 from millstream.wal import CorruptionError
@@ -44,6 +45,12 @@ class LostSegments:
             logger.error("%s takes no remote records back: several clusters uploaded the same offsets", self._partition)
             return []
         return chain_of(self._described.values(), remote_log, local_start)
+
+
+def has_gap(partition: Partition, remote_log: RemoteLog, *, is_recovered: bool) -> bool:
+    """Whether the store may have records before the local log that the metadata does not list."""
+    had_segments = bool(remote_log.segments) or (is_recovered and not partition.mirror)
+    return had_segments and is_tiered(partition) and partition.log.log_start_offset > remote_log.next_offset
 
 
 def is_ambiguous(found: Iterable[RemoteSegment], remote_log: RemoteLog) -> bool:

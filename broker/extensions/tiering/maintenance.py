@@ -9,9 +9,10 @@ from itertools import chain, islice
 
 from millstream.broker.extensions.tiering.failures import Failures
 from millstream.broker.extensions.tiering.inventory import Inventory, list_partition
-from millstream.broker.extensions.tiering.lost_segments import LostSegments
+from millstream.broker.extensions.tiering.lost_segments import LostSegments, has_gap
 from millstream.broker.extensions.tiering.object_store import (
     LOG,
+    ObjectMissing,
     ObjectStore,
     ObjectStoreError,
     object_key,
@@ -93,6 +94,10 @@ class RemoteLogMaintenance:
         return self._checked.end_offset if self._checked and self._is_readable(self._checked) else 0
 
     @property
+    def has_sought_lost_segments(self) -> bool:
+        return self._lost is None
+
+    @property
     def lacks_objects(self) -> bool:
         return self._missing is not None and self._is_readable(self._missing)
 
@@ -127,7 +132,7 @@ class RemoteLogMaintenance:
         if is_frozen and remote_log.segments and log.log_start_offset > remote_log.end_offset:
             # Without uploads, the local log has the total retention. So records after the remote ones have expired.
             return partial(requests.send, leadership, RemoteChange.MOVE_START, offset=log.log_start_offset)
-        if self._lost is not None and self._has_gap(remote_log):
+        if self._lost is not None and has_gap(partition, remote_log, is_recovered=self._is_recovered()):
             return partial(self._take_back, self._lost, remote_log)
         expired = expired_remote_segments(log, remote_log, self._clock.expiry_ms(), self._clock.dated)
         if expired:
@@ -141,11 +146,6 @@ class RemoteLogMaintenance:
         has_waited = self._clock.monotonic_ms() >= self._abandoned_ms
         due = (each for each in remote_log.deleting if has_waited or each.end_offset <= remote_log.log_start_offset)
         return tuple(islice(filter(self._ownership.may_delete, due), DELETED_AT_ONCE))
-
-    def _has_gap(self, remote_log: RemoteLog) -> bool:
-        partition = self.leadership.partition
-        had_segments = bool(remote_log.segments) or (self._is_recovered() and not partition.mirror)
-        return had_segments and is_tiered(partition) and partition.log.log_start_offset > remote_log.next_offset
 
     def _choose_read(self, remote_log: RemoteLog) -> Step | None:
         partition = self.leadership.partition
@@ -220,6 +220,8 @@ class RemoteLogMaintenance:
                 logger.error("%s keeps its local segments, because their uploads cannot be read: %s", partition, error)
             failures.failed(partition, error, self._now_s())
             self._next_read_ms = self._after(1)
+            if isinstance(error, ObjectMissing) and self._is_readable(segment) and self._ownership.may_delete(segment):
+                await self._uploader.upload_again(self.leadership, segment)
         else:
             failures.succeeded(partition, self._now_s())
             self._checked = segment

@@ -18,6 +18,7 @@ from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.load_limit import LoadLimit
 from millstream.broker.extensions.tiering.deleted_topics import DeletedTopics
 from millstream.broker.extensions.tiering.failures import Failures
+from millstream.broker.extensions.tiering.lost_segments import has_gap
 from millstream.broker.extensions.tiering.maintenance import RemoteLogMaintenance
 from millstream.broker.extensions.tiering.object_store import LOG, ObjectStore, ObjectStoreError, object_key
 from millstream.broker.extensions.tiering.outdated_leaders import OutdatedLeaders
@@ -52,6 +53,8 @@ PARTITIONS_PER_STEP = 50
 # How many remote segments are looked up at start-up to check that the store is the right one. Finding one is enough.
 REMOTE_SEGMENTS_SOUGHT = 3
 REMOTE_SEGMENTS_ARE_MISSING = "copies are missing"
+# For how many periodic checks consumers wait for segments that the metadata has lost: by default, one hour.
+HELD_START_CHECKS_MAX = 120
 
 
 class Tiering:
@@ -87,6 +90,8 @@ class Tiering:
         # The partitions that this broker leads, and their running tasks.
         self._led: dict[Partition, RemoteLogMaintenance] = {}
         self._tasks: dict[Partition, asyncio.Task[None]] = {}
+        # The partitions with a `held_start_offset`, and the monotonic time at which it ends at the latest.
+        self._held_until_ms: dict[Partition, int] = {}
         # The error that `_work` logged last, or "". It is not logged again, so an outage of the store is logged once.
         self._problem = ""
         # Whether the store was seen to have the remote segments that the metadata list. Until then, nothing is uploaded
@@ -173,6 +178,8 @@ class Tiering:
 
     def _role_changed(self, partition: Partition) -> None:
         self._led.pop(partition, None)
+        held_ms = HELD_START_CHECKS_MAX * self._config().remote_log_manager_task_interval_ms
+        self._held_until_ms.setdefault(partition, self._clock.monotonic_ms() + held_ms)
         self._apply(partition, self.remote_log_of(partition))
 
     def _metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> None:
@@ -182,13 +189,33 @@ class Tiering:
                 self._apply(partition, remote_log)
 
     def _apply(self, partition: Partition, remote_log: RemoteLog) -> None:
+        if partition in self._held_until_ms:
+            self._hold_start(partition, remote_log)
         partition.remote_log_changed(remote_log)
         partition.delete_below(remote_log.log_start_offset)
+
+    def _hold_start(self, partition: Partition, remote_log: RemoteLog) -> None:
+        """Keep the log start offset while lost segments may return. Else consumers skip, and mirrors delete, them."""
+        led = self._led.get(partition)
+        if (
+            partition.is_leader
+            and not (led and led.has_sought_lost_segments)
+            and self._clock.monotonic_ms() < self._held_until_ms[partition]
+            and has_gap(partition, remote_log, is_recovered=is_recovered(self._publisher.image, partition.topic_id))
+        ):
+            start_offset = remote_log.start_offset
+            partition.held_start_offset = remote_log.next_offset if start_offset is None else start_offset
+        else:
+            partition.held_start_offset = None
+            del self._held_until_ms[partition]
 
     # --- work --------------------------------------------------------------------------------------------------
 
     async def check(self) -> None:
         """Start a task for each led partition that has remote segments to upload or delete. Runs periodically."""
+        for partition in list(self._held_until_ms):
+            self._hold_start(partition, self.remote_log_of(partition))
+            partition.readers.changed()
         if not self._has_remote_segments:
             self._has_remote_segments = await self._find_remote_segments()
         if self._has_remote_segments and not self._ownership.is_known:

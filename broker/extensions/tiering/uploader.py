@@ -21,6 +21,7 @@ from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 
 import msgspec
@@ -41,7 +42,7 @@ from millstream.broker.extensions.tiering.object_store import (
     probe_key,
 )
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
-from millstream.broker.log import LogConfig, OpenSegment, SegmentSource, check_segment, closed_segments
+from millstream.broker.log import LogConfig, OpenSegment, SegmentSource, awaited, check_segment, closed_segments
 from millstream.broker.metadata import (
     EMPTY_REMOTE_LOG,
     RemoteChange,
@@ -199,6 +200,24 @@ class Uploader:
             segment.size_bytes,
         )
 
+    async def upload_again(self, leadership: Leadership, segment: RemoteSegment) -> None:
+        """Write the lost objects of a remote segment, if this disk has the same file. Raises like `upload`."""
+        partition = leadership.partition
+        log_key, indexes_key = (object_key(partition.topic_id, partition.index, segment, end) for end in (LOG, INDEXES))
+        lost = [key for key in (indexes_key, log_key) if await self._store.head(key) is None]
+        source = await awaited(partition.log.without_blocking(partial(_same_file, leadership, segment)))
+        if not lost or source is None or not await check_segment(source.log, source.segment) or source.segment.damage:
+            return
+        opened = source.open()
+        try:
+            async with self._memory.taking(min(UPLOAD_BYTES, segment.size_bytes + PART_BYTES)):
+                for key in lost:
+                    parts = self._read(partition.topic, opened) if key == log_key else _once(await _indexes(opened))
+                    await self._store.put(key, parts)
+                    logger.warning("%s: uploaded the lost object %s again", partition, key)
+        finally:
+            opened.close()
+
     async def delete_late_writes(self, remote_logs: Mapping[tuple[bytes, int], RemoteLog]) -> None:
         """Delete the objects of this broker's attempts that the cluster has given up. Raises ObjectStoreError.
 
@@ -238,6 +257,15 @@ def is_tiered(partition: Partition) -> bool:
 
     Internal topics are never uploaded, because coordinators load them from the local disk."""
     return partition.log.config.is_tiered and not is_internal(partition.topic)
+
+
+def _same_file(leadership: Leadership, segment: RemoteSegment) -> SegmentSource | None:
+    """The local segment with the bytes of a remote one. Another replica may have rolled at other offsets."""
+    log, wanted = leadership.partition.log, (segment.base_offset, segment.end_offset, segment.size_bytes)
+    if leadership.is_current and log.is_open:
+        for source in closed_segments(log, max(segment.base_offset, log.log_start_offset), segment.end_offset):
+            return source if (source.base_offset, source.end_offset, source.size_bytes) == wanted else None
+    return None
 
 
 async def _indexes(opened: OpenSegment) -> bytes:
