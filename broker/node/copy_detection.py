@@ -14,6 +14,7 @@ from functools import cached_property
 import msgspec
 
 from millstream.broker.cluster import ControllerChannel
+from millstream.broker.cluster.quorum_config import member_addresses
 from millstream.broker.controller import Controller
 from millstream.broker.event_loop.background import Drainer
 from millstream.broker.hosts import comparable_host, host_and_port
@@ -106,8 +107,8 @@ class CopyDetection:
         if (registered := image.brokers.get(config.node_id)) is not None:
             return any((each.host, each.port) in registered.endpoints.values() for each in config.advertised_listeners)
         former = self._core.publisher.image.members.get(config.node_id)  # `image` has the present address already
-        voters = [each.address for each in config.controller_quorum_voters if each.node_id == config.node_id]
-        return any((each.host, each.port) == former for each in (*voters, *config.advertised_controller_listeners))
+        voter = member_addresses(config).get(config.node_id, ())
+        return former in (voter, *[(each.host, each.port) for each in config.advertised_controller_listeners])
 
     def _is_unrecorded(self, image: MetadataImage) -> bool:
         is_needed = self._config.remote_log_storage_system_enable or has_used_tiering(image)
