@@ -18,6 +18,7 @@ from typing import IO, Any
 import pytest
 import typer.main
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 from support.folder_times import FolderTimes
 from support.network.own_network import is_in_own_network, run_in_own_network
 from support.processes.broker_process import BrokerProcess, StartBroker, destroy_unused_clients
@@ -72,6 +73,9 @@ QUICK_TESTS = QuickTests.read()
 def pytest_configure(config: pytest.Config) -> None:
     if _conditions(config) & {"quick", *OMITTED_FOLDERS}:
         settings.load_profile("fast")
+    if "quick" in _conditions(config):
+        # Otherwise each worker parses all of our modules, to use their constants in examples. That takes seconds.
+        providers.is_local_module_file = lambda path: False
     if os.environ.get("TEST_FOLDER_TIMES"):
         config.pluginmanager.register(FolderTimes())
 

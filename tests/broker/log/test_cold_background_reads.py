@@ -112,7 +112,7 @@ def test_upload_is_chosen_with_the_timestamp_of_its_segment(node, lag_ms) -> Non
         ),
         ownership=Ownership(node.store, None, publisher=node.metadata.publisher, config=lambda: node.metadata.config),
         read_failures=Failures(1),
-        is_recovered=False,
+        is_recovered=lambda: False,
         remote_log=lambda: EMPTY_REMOTE_LOG,
         clock=clock,
         check_interval_ms=1,
