@@ -338,7 +338,8 @@ def copy_in_other_ways(site, page, standby, there):
     with site.client() as client:
         wait_until_copied(client, "out")
     expected = site.model.records["partly", 0]
-    assert read(there, ("east.partly", 0)) == expected
+    # A running mirror follows the source's log start offset with its next fetch.
+    wait_until(lambda: read(there, ("east.partly", 0)) == expected)
     assert list(read(there, ("sent.partly", 0)).values()) == [expected[offset] for offset in sorted(expected)]
     report = json.loads(millstream("mirrors verify in --json", standby.bootstrap, codes=(3,)).splitlines()[0])
     assert "records" not in {each["kind"] for each in report["differences"] + report["unchecked"]}

@@ -72,8 +72,8 @@ class MirroredPartition:
         self.leader_epoch = leader_epoch
         self._partitions = partitions
         self._tiering = tiering
-        # The source's log start offset in its last fetch response.
-        self._source_start = 0
+        # The source's log start offset in its last fetch response, and that offset as far as it is committed here.
+        self._reported_start = self._source_start = 0
         self.progress = Progress()
         # The fetch position at the source, and the thread that fetches. Both are None while nothing is fetched.
         self.position: Position | None = None
@@ -197,8 +197,12 @@ class MirroredPartition:
             self._awaited = None
             if self.end_offset >= fetched.high_watermark:
                 self.progress.complete_s = fetched.answered_s
-        # Follow the source's log start offset, so that the copy deletes the same records as the source.
-        self._source_start = min(fetched.log_start_offset, self.partition.high_watermark)
+        self._reported_start = fetched.log_start_offset
+        self.delete_like_source()
+
+    def delete_like_source(self) -> None:
+        """Follow the source's log start offset, up to the high watermark. The first batch can begin below it."""
+        self._source_start = min(self._reported_start, self.partition.high_watermark)
         if not self.has_deleted_remote_records:
             self.partition.delete_below(self._source_start)
 

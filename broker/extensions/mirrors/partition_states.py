@@ -174,6 +174,7 @@ class PartitionStates:
         status = self._status(mirrored)
         if status.end_offset < 0:
             await mirrored.committed()
+            mirrored.delete_like_source()  # no further fetch response will do that
             epoch = mirrored.mirrored_epoch
             stopping = {"state": MirrorState.STOPPING, "end_offset": mirrored.end_offset, "leader_epoch": epoch}
             await self._send(mirrored, msgspec.structs.replace(status, **stopping))

@@ -576,6 +576,17 @@ def copy_once(name, here, other, capfd):
     return Commands(name, here, capfd).run("create", *options)
 
 
+def test_one_time_copy_lacks_the_records_that_the_source_has_deleted_inside_a_batch(here, other, capfd):
+    create_topic(other.direct, "shortened")
+    deliver(producer(other.direct, linger_ms=1000), "shortened", RECORDS[:5])
+    with connected(other.direct) as client:
+        delete_records(client, {("shortened", 0): 2})
+
+    code, _ = copy_once("shortened", here, other, capfd)
+
+    assert (code, values(here, "shortened")) == (0, [record["value"] for record in RECORDS[2:5]])
+
+
 def test_one_time_copy_is_incomplete_when_a_topic_is_refused(here, other, capfd):
     for bootstrap, topic in ((other.direct, "once-new"), (other.direct, "once-taken"), (here, "once-taken")):
         create_topic(bootstrap, topic)
