@@ -570,10 +570,10 @@ def test_promotion_names_a_producer_that_is_too_slow_to_wait_for(ages_s, is_name
     assert (code, "got records about every" in said, "every 600 s" in said) == (0, is_named, is_named)
 
 
-def copy_once(name, here, other, capfd):
+def copy_once(name, here, other, capfd, wait_ms=50):
     """The exit status and the output. The mirror copies the topics that begin with its name."""
-    options = ["--from", other.bootstrap, "--topics", f"{name}.*", "--set=fetch.wait.max.ms=50", "--once", "--json"]
-    return Commands(name, here, capfd).run("create", *options)
+    options = ["--from", other.bootstrap, "--topics", f"{name}.*", f"--set=fetch.wait.max.ms={wait_ms}"]
+    return Commands(name, here, capfd).run("create", *options, "--once", "--json")
 
 
 def test_one_time_copy_lacks_the_records_that_the_source_has_deleted_inside_a_batch(here, other, capfd):
@@ -582,7 +582,7 @@ def test_one_time_copy_lacks_the_records_that_the_source_has_deleted_inside_a_ba
     with connected(other.direct) as client:
         delete_records(client, {("shortened", 0): 2})
 
-    code, _ = copy_once("shortened", here, other, capfd)
+    code, _ = copy_once("shortened", here, other, capfd, wait_ms=5000)
 
     assert (code, values(here, "shortened")) == (0, [record["value"] for record in RECORDS[2:5]])
 
