@@ -16,8 +16,7 @@ from style.source_files import ROOT
 import millstream
 from millstream.protocol import IS_COMPILED
 
-BUILD_TIMEOUT_S = 300
-pytestmark = pytest.mark.timeout(600)
+BUILD_TIMEOUT_S = 110
 
 
 @pytest.fixture(scope="module")
@@ -53,6 +52,7 @@ def build_wheel(source: Path, environment: dict[str, str]) -> Path:
 
 @pytest.mark.exhaustive
 @pytest.mark.skipif(not IS_COMPILED, reason="needs a C compiler")
+@pytest.mark.timeout(func_only=True)  # the build of the other wheel has its own limit
 def test_wheel_has_compiled_parsers_and_all_files_when_the_checkout_has_no_links(wheel: Path, tmp_path: Path) -> None:
     # Optimizing takes most of the time, and the installation of the tests has done that already.
     compiler = tmp_path / "compiler"

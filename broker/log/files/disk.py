@@ -236,7 +236,7 @@ class Disk:
             self.space.admit(needed_bytes, is_internal=parent_of(path).rpartition("/")[2].startswith("__"))
 
     def make_room(self) -> None:
-        """Use the reserve for a small change that must not fail, if space is short."""
+        """If the disk is full, release reserved space for a small write that must not fail."""
         if self.space is not None:
             self.space.make_room()
 

@@ -62,7 +62,7 @@ class HostProcess:
         """Wait for the result of the last command. Raises ClusterError if the command failed."""
         assert self._process.stdout is not None
         line = b""
-        # The answers to interrupted commands come first.
+        # Skip the unread answers to earlier commands, whose callers were interrupted.
         while self._request_id.encode() not in line:
             if not (line := self._process.stdout.readline()):
                 raise self._ended()
