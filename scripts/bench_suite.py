@@ -1,7 +1,7 @@
 """Benchmark suite: compares Millstream with Apache Kafka, and updates docs/PERFORMANCE.md and the README.
 
-Run it as `scripts/bench suite`. Each scenario is saved when it ends. A table is only written if all its scenarios were
-measured with the same commit on the same machine, so `--only` can complete an interrupted run.
+Run it as `scripts/bench suite`. Each scenario is saved when it ends. The others keep their results, and each table
+names the runs of its rows. So `--only` can complete an interrupted run, or measure some loads again.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import platform
 import signal
 import subprocess
 import sys
+import sysconfig
 import tempfile
 from contextlib import closing
 from functools import partial
@@ -21,7 +22,7 @@ from typing import Annotated, Any
 import typer
 
 from laboratory import results
-from laboratory.builds import BUILD_HELP, python_of
+from laboratory.builds import BUILD_HELP, optimisations_of, python_of
 from laboratory.noise import exit_unless_on_disk, filesystem_of
 from laboratory.peer import KAFKA_VERSION, java_version, why_no_peer
 from laboratory.performance_page import (
@@ -139,6 +140,7 @@ def write_pages() -> None:
 
 def machine() -> dict[str, Any]:
     is_changed = git("status", "--porcelain", "--", *MEASURED)
+    build = optimisations_of(sysconfig.get_config_var("CONFIG_ARGS") or "", sysconfig.get_scheme_names())
     return {
         "date": datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d"),
         "commit": git("rev-parse", "--short", "HEAD") + (" and uncommitted changes" if is_changed else ""),
@@ -147,7 +149,7 @@ def machine() -> dict[str, Any]:
         "memory_gb": round(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 1e9),
         "system": f"{platform.system()} {platform.release().partition('-')[0]}",
         "filesystem": filesystem_of(tempfile.gettempdir()),
-        "python": platform.python_version(),
+        "python": f"{platform.python_version()} ({build})",
         "parsers": "compiled" if IS_COMPILED else "not compiled",
         "kafka": KAFKA_VERSION,
         "java": java_version(),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from collections.abc import Collection
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -48,3 +49,13 @@ def _install(commit: str, repository: Path) -> Path:
     if subprocess.run(command, cwd=checkout, env={**os.environ, "PYTHON": sys.executable}).returncode:
         raise typer.BadParameter(f"cannot install commit {commit} in {checkout}")
     return checkout
+
+
+def optimisations_of(configure_arguments: str, install_schemes: Collection[str]) -> str:
+    """Says whether a Python was built with profile-guided optimisations. The arguments are from its `sysconfig`."""
+    if "--enable-optimizations" in configure_arguments:
+        return "built with optimisations"
+    # Debian optimises the executable, but reports the arguments of another build: that of the shared library.
+    if "deb_system" in install_schemes and "--with-pydebug" not in configure_arguments:
+        return "Debian's, built with optimisations"
+    return "built without optimisations"

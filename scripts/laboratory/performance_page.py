@@ -19,6 +19,7 @@ from laboratory.scenarios import (
     VOLUME_SCENARIOS,
     Scenario,
 )
+from millstream.broker.tools.cli.output import counted
 
 Stored = Mapping[str, Any]
 
@@ -38,6 +39,12 @@ _README_LOADS = {
 }
 # The rows of the first table.
 _LOADS = [scenario for scenario in SCENARIOS if scenario.name not in _OPERATIONS]
+# What each table says about a run, and what the first one adds.
+_RUN = ("{date}", "commit {commit}", "{rounds}", "{cores} cores ({cpu})", "Python {python}")
+_DETAILS = (
+    "parsers {parsers}", "turns of {duration_s:g} s", "{memory_gb} GB", "{system}", "{filesystem}",
+    "Apache Kafka {kafka}", "Java {java}",
+)  # fmt: skip
 
 
 def missing(stored: Stored, scenarios: Sequence[Scenario] = SCENARIOS) -> list[str]:
@@ -91,9 +98,9 @@ def _speed(files_by_load: Mapping[str, Stored]) -> str:
         sides, metrics = ("durable", "kafka"), (rate, "p99_us")
         figures = [value_text(median(rounds, side, each), each) for side in sides for each in metrics]
         rows.append([title, *figures, ratio_text(ratios(rounds, *sides, rate))])
-        runs["on {date} with commit {commit}".format(**stored["about"])] = True
+        runs[name] = stored["about"][name]
     titles = ["load", "Millstream", "Millstream's p99", "Kafka as shipped", "Kafka's p99", "ratio of rates"]
-    return f"{_table(titles, rows)}\nMeasured {', and '.join(runs)}.\n"
+    return f"{_table(titles, rows)}\n{_measured(runs, _RUN)}\n"
 
 
 def _loads(stored: Stored) -> str:
@@ -155,10 +162,8 @@ def _row_for_each_metric(stored: Stored, scenarios: Sequence[Scenario], names: M
         for number, metric in enumerate(each for each in names if each in rounds["durable"][0]):
             title, *cells = _beside_kafka(replace(scenario, metric=metric), rounds)
             rows.append(["" if number else title, names[metric], *cells])
-    count = "one round" if stored["about"]["rounds"] == 1 else "{rounds} rounds"
-    measured = "\nMeasured on {date} with commit {commit}, in " + count + ", on {cores} cores ({cpu}).{noise}\n"
     table = _table(["load", "", "Millstream", "Kafka as shipped", "ratio"], rows)
-    return table + measured.format(noise=_noise(stored), **stored["about"])
+    return f"{table}\n{_measured(stored['about'], _RUN)}{_noise(stored)}\n"
 
 
 def _beside_kafka(scenario: Scenario, rounds: Rounds) -> list[str]:
@@ -185,11 +190,20 @@ def _noise(stored: Stored) -> str:
 
 
 def _machine(stored: Stored) -> str:
-    return (
-        "\nMeasured on {date} with commit {commit}, in {rounds} rounds of {duration_s:g} seconds, and three times as "
-        "many for `event`: {cores} cores ({cpu}), {memory_gb} GB, {system}, {filesystem}, Python {python} with "
-        "parsers that are {parsers}, Apache Kafka {kafka}, Java {java}.{noise}\n"
-    ).format(noise=_noise(stored), **stored["about"])
+    return f"\n{_measured(stored['about'], _RUN + _DETAILS)} `event` has three times the rounds.{_noise(stored)}\n"
+
+
+def _measured(runs_by_load: Mapping[str, Stored], templates: Sequence[str]) -> str:
+    """Describes the run of most loads. Then it names the other loads, with what differs in their runs."""
+    loads_by_run: dict[tuple[str, ...], list[str]] = {}
+    for name, about in runs_by_load.items():
+        values = {**about, "rounds": counted(about["rounds"], "round")}
+        loads_by_run.setdefault(tuple(each.format(**values) for each in templates), []).append(f"`{name}`")
+    usual, *others = sorted(loads_by_run, key=lambda run: -len(loads_by_run[run]))
+    text = f"Measured: {', '.join(usual)}."
+    for run in others:
+        text += f" For {', '.join(loads_by_run[run])} instead: {', '.join(each for each in run if each not in usual)}."
+    return text
 
 
 def _table(titles: list[str], rows: list[list[str]]) -> str:

@@ -91,12 +91,15 @@ def load(path: Path) -> dict[str, Any]:
 
 
 def save(path: Path, about: Mapping[str, Any], name: str, rounds: Rounds) -> None:
-    """Store the rounds of a scenario. Those of other scenarios stay only if `about` is the same as theirs."""
+    """Store the rounds of a scenario, and `about`, which describes their run. The other scenarios stay."""
     stored = load(path)
-    scenarios = stored["scenarios"] if stored.get("about") == about else {}
-    scenarios[name] = {
+    stored["about"][name] = about
+    stored["scenarios"][name] = {
         side: [{metric: float(f"{value:.5g}") for metric, value in figures.items()} for figures in turns]
         for side, turns in rounds.items()
     }
-    lines = ",\n".join(f"  {json.dumps(key)}: {json.dumps(entry)}" for key, entry in scenarios.items())
-    path.write_text(f'{{\n "about": {json.dumps(about)},\n "scenarios": {{\n{lines}\n }}\n}}\n')
+    parts = []
+    for part, entries in stored.items():
+        lines = ",\n".join(f"  {json.dumps(key)}: {json.dumps(entry)}" for key, entry in entries.items())
+        parts.append(f' "{part}": {{\n{lines}\n }}')
+    path.write_text("{\n" + ",\n".join(parts) + "\n}\n")

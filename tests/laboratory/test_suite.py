@@ -10,6 +10,7 @@ import pytest
 from style.source_files import ROOT
 
 from laboratory import loads, results
+from laboratory.builds import optimisations_of
 from laboratory.performance_page import (
     missing,
     render,
@@ -34,6 +35,11 @@ from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.verify import Verification
 
 BY_NAME = {scenario.name: scenario for scenario in ALL_SCENARIOS}
+RUN = {"date": "today", "commit": "a", "rounds": 1, "cores": 2, "cpu": "x", "python": "3.11"}
+
+
+def of_one_run(found, **changes):
+    return {"about": dict.fromkeys(found, RUN | changes), "scenarios": found}
 
 
 def rounds_of(metric, **values):
@@ -60,15 +66,31 @@ def test_figures_are_shown_with_three_digits_and_ratios_with_their_range():
     assert results.ratio_text([3.0, 0.5, 20.4]) == "3.00 (0.50–20)"
 
 
-def test_stored_results_are_dropped_when_those_of_another_commit_are_saved(tmp_path):
-    path, rounds = tmp_path / "performance.json", rounds_of("start_s", durable=[1.0])
-    results.save(path, {"commit": "a"}, "start", rounds)
-    results.save(path, {"commit": "a"}, "lz4", rounds)
-    assert results.load(path)["scenarios"] == {"start": rounds, "lz4": rounds}
+def test_table_keeps_the_other_loads_and_names_both_runs_when_one_load_is_measured_again(tmp_path):
+    path = tmp_path / "performance.json"
+    for each in CONSUMER_SCENARIOS:
+        results.save(path, RUN, each.name, rounds_of("cores", durable=[7.0]))
 
-    results.save(path, {"commit": "b"}, "zstd", rounds)
+    results.save(path, RUN | {"commit": "b", "rounds": 2}, "partitions", rounds_of("cores", durable=[9.0, 9.0]))
 
-    assert results.load(path) == {"about": {"commit": "b"}, "scenarios": {"zstd": rounds}}
+    page = render_consumers("<!-- consumers --><!-- end -->", results.load(path))
+    assert re.findall(r"\| (\d) cores", page) == ["9", "7", "7"]
+    assert page.splitlines()[-2] == (
+        "Measured: today, commit a, 1 round, 2 cores (x), Python 3.11. For `partitions` instead: commit b, 2 rounds."
+    )
+
+
+@pytest.mark.parametrize(
+    ("arguments", "schemes", "expected"),
+    [
+        ("'--enable-shared'", ["venv"], "built without optimisations"),
+        ("'--enable-optimizations' '--with-lto'", ["venv"], "built with optimisations"),
+        ("'--enable-shared'", ["deb_system", "venv"], "Debian's, built with optimisations"),
+        ("'--with-pydebug'", ["deb_system", "venv"], "built without optimisations"),
+    ],
+)
+def test_run_says_whether_python_was_built_with_optimisations(arguments, schemes, expected):
+    assert optimisations_of(arguments, schemes) == expected
 
 
 def even_results():
@@ -85,7 +107,7 @@ def test_scenario_is_missing_when_a_side_of_the_page_was_not_measured():
 def test_table_of_the_readme_has_the_measured_loads_of_several_files():
     def stored(name, commit, **rates):
         rounds = {side: [{BY_NAME[name].metric: rate, "p99_us": 4e3}] for side, rate in rates.items()}
-        return {"about": {"date": "today", "commit": commit}, "scenarios": {name: rounds}}
+        return of_one_run({name: rounds}, commit=commit)
 
     files = [stored("commits", "a", durable=1, kafka=2), stored("headline", "b", durable=3, kafka=1)]
 
@@ -95,15 +117,14 @@ def test_table_of_the_readme_has_the_measured_loads_of_several_files():
         "| three nodes, 128 connections, 256 B, acks=1 | 3 records/s | 4 ms | 1 records/s | 4 ms | 3.00 |",
         "| 16 applications: offset commits | 1 per second | 4 ms | 2 per second | 4 ms | 0.50 |",
         "",
-        "Measured on today with commit b, and on today with commit a.",
+        "Measured: today, commit b, 1 round, 2 cores (x), Python 3.11. For `commits` instead: commit a.",
     ]
 
 
 def test_table_of_applications_counts_less_cpu_time_as_better():
-    about = {"date": "2026-01-01", "commit": "a", "rounds": 1, "cores": 2, "cpu": "x"}
     found = {each.name: rounds_of("cpu_us", durable=[100], kafka=[200]) for each in APPLICATION_SCENARIOS}
 
-    page = render_applications("<!-- applications --><!-- end -->", {"about": about, "scenarios": found})
+    page = render_applications("<!-- applications --><!-- end -->", of_one_run(found))
 
     assert "offset commits | CPU for each | 100 µs | 200 µs | **2.00** |" in page
 
@@ -119,8 +140,7 @@ def test_warm_up_ends_when_the_jvm_has_compiled_or_the_time_is_up(compiling, lim
 
 def test_table_of_consumers_has_a_row_for_each_figure():
     rounds = rounds_of("cores", durable=[0.1], kafka=[0.5])
-    about = {"date": "2026-01-01", "commit": "a", "rounds": 1, "cores": 2, "cpu": "x"}
-    stored = {"about": about, "scenarios": {each.name: rounds for each in CONSUMER_SCENARIOS}}
+    stored = of_one_run({each.name: rounds for each in CONSUMER_SCENARIOS})
 
     page = render_consumers("<!-- consumers --><!-- end -->", stored)
 
@@ -128,18 +148,16 @@ def test_table_of_consumers_has_a_row_for_each_figure():
 
 
 def test_table_of_single_records_says_where_kafka_was_not_measured():
-    about = {"date": "2026-01-01", "commit": "a", "rounds": 1, "cores": 2, "cpu": "x"}
     found = {each.name: rounds_of("p50_us", **{side: [1e3] for side in each.sides}) for each in SINGLE_RECORD_SCENARIOS}
 
-    page = render_single_records("<!-- single-records --><!-- end -->", {"about": about, "scenarios": found})
+    page = render_single_records("<!-- single-records --><!-- end -->", of_one_run(found))
 
     assert f"{BY_NAME['headline'].title} | median | 1 ms | 1 ms | 1.00 |" in page
     assert f"{BY_NAME['secure'].title} | median | 1 ms | not measured |  |" in page
 
 
 def table_of_consumers(rounds):
-    about = {"date": "2026-01-01", "commit": "a", "rounds": 3, "cores": 2, "cpu": "x"}
-    stored = {"about": about, "scenarios": {each.name: rounds for each in CONSUMER_SCENARIOS}}
+    stored = of_one_run({each.name: rounds for each in CONSUMER_SCENARIOS})
     return render_consumers("<!-- consumers --><!-- end -->", stored)
 
 
