@@ -17,6 +17,7 @@ from millstream.broker.partition import Partition
 from millstream.broker.partition.truncation import diverging_epoch, replica_divergence
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import FetchPartition, PartitionData
+from millstream.protocol.replica_window import HighWatermark
 
 UNKNOWN_HIGH_WATERMARK = 2**63 - 1
 # A batch of this size that exceeds the limit of a fetch is sent from its file, so that each follower needs no copy.
@@ -39,6 +40,8 @@ class Window:
 
     is_offered: bool = False
     used_bytes: int = 0
+    # Those of the next response. None if the follower needs a whole `PartitionData` for each.
+    high_watermarks: list[HighWatermark] | None = None
 
 
 class ReplicaTarget:
@@ -48,7 +51,8 @@ class ReplicaTarget:
         "_has_stale_role",
         "_is_compared",
         "_is_paused",
-        "_sent_offsets",
+        "_sent_high_watermark",
+        "_sent_start_offset",
         "_unacknowledged",
         "_unacknowledged_bytes",
         "_window",
@@ -73,7 +77,7 @@ class ReplicaTarget:
         # True if this node's leadership ended after the follower's last fetch offset. Reads fail until the next one.
         self._has_stale_role = False
         # High watermark and log start offset that the follower already knows.
-        self._sent_offsets = (-1, -1)
+        self._sent_high_watermark = self._sent_start_offset = -1
         # The first offset and the size of each unacknowledged response. None saves idle partitions the memory.
         self._unacknowledged: deque[tuple[int, int]] | None = None
         self._unacknowledged_bytes = 0
@@ -101,7 +105,7 @@ class ReplicaTarget:
         self._begin_again()
         self.request, self.next_offset, self._has_stale_role = request, request.fetch_offset, False
         if request.high_watermark != UNKNOWN_HIGH_WATERMARK:
-            self._sent_offsets = (request.high_watermark, request.log_start_offset)
+            self._sent_high_watermark, self._sent_start_offset = request.high_watermark, request.log_start_offset
         partition = self.partition
         if (
             partition.check_leader(request.current_leader_epoch)
@@ -149,34 +153,56 @@ class ReplicaTarget:
     # --- responses -----------------------------------------------------------------------------------------------
 
     def read(self, max_bytes: int, at_least_one_batch: bool) -> PartitionData | None:
-        """Return the partition's part of the response, or None if there is nothing new. Raises NotCached."""
+        """Return the partition's part of the response. Raises NotCached.
+
+        None if there is nothing new, or only a high watermark that is now in the window's list."""
         partition, request, offset = self.partition, self.request, self.next_offset
-        role, log = partition.leading, partition.log
-        data = PartitionData()  # keyword arguments would cost as much again
-        data.partition_index, data.high_watermark, data.records = request.partition, -1, b""
+        role, log, window = partition.leading, partition.log, self._window
+        error = partition.check_leader(request.current_leader_epoch)
+        if error or role is None or self._has_stale_role:
+            return self._refusal(error or ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        records: bytes | memoryview = b""
+        high_watermark, start_offset = role.committed.progress, log.log_start_offset
         try:
-            error = partition.check_leader(request.current_leader_epoch)
-            if error or role is None or self._has_stale_role:
-                raise KafkaError(error or ErrorCode.NOT_LEADER_OR_FOLLOWER)
-            data.log_start_offset, data.high_watermark = log.log_start_offset, role.committed.progress
             if not self._is_compared:
-                data.diverging_epoch = replica_divergence(partition, request.last_fetched_epoch, offset)
-                self._is_compared = data.diverging_epoch.end_offset == -1
-            if self._is_compared and offset != log.appender.journalled_end_offset:
-                data.records = self._read_log(min(max_bytes, request.partition_max_bytes), at_least_one_batch)
+                diverging = replica_divergence(partition, request.last_fetched_epoch, offset)
+                if diverging.end_offset != -1:
+                    data = self._refusal(ErrorCode.NONE, high_watermark, start_offset)
+                    data.diverging_epoch = diverging
+                    return data
+                self._is_compared = True
+            if offset != log.appender.journalled_end_offset:
+                records = self._read_log(min(max_bytes, request.partition_max_bytes), at_least_one_batch)
         except KafkaError as failure:
-            data.error_code = failure.code
-            if failure.code is ErrorCode.OFFSET_OUT_OF_RANGE and _is_tiered(partition, offset):
-                data.error_code = ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE
-        if data.records and self._window.is_offered:
+            is_tiered = failure.code is ErrorCode.OFFSET_OUT_OF_RANGE and _is_tiered(partition, offset)
+            error = ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE if is_tiered else failure.code
+            return self._refusal(error, high_watermark, start_offset)
+        if records and window.is_offered:
             self._unacknowledged = self._unacknowledged or deque()
-            self._unacknowledged.append((offset, len(data.records)))
-            self._use_window(len(data.records))
-        elif data.records or data.error_code or not self._is_compared:
+            self._unacknowledged.append((offset, len(records)))
+            self._use_window(len(records))
+        elif records:
             self.pause()
-        elif (data.high_watermark, data.log_start_offset) == self._sent_offsets:
-            return None
-        self._sent_offsets = (data.high_watermark, data.log_start_offset)
+        elif start_offset == self._sent_start_offset:
+            if high_watermark == self._sent_high_watermark:
+                return None
+            if window.high_watermarks is not None:
+                window.high_watermarks.append((partition.topic_id, partition.index, high_watermark))
+                self._sent_high_watermark = high_watermark
+                return None
+        return self._data(records, high_watermark, start_offset)
+
+    def _refusal(self, error: ErrorCode, high_watermark: int = -1, start_offset: int = -1) -> PartitionData:
+        self.pause()
+        data = self._data(b"", high_watermark, start_offset)
+        data.error_code = error
+        return data
+
+    def _data(self, records: bytes | memoryview, high_watermark: int, start_offset: int) -> PartitionData:
+        data = PartitionData()  # keyword arguments would cost as much again
+        data.partition_index, data.records = self.request.partition, records
+        data.high_watermark = self._sent_high_watermark = high_watermark
+        data.log_start_offset = self._sent_start_offset = start_offset
         return data
 
     def _read_log(self, max_bytes: int, at_least_one_batch: bool) -> bytes | memoryview:

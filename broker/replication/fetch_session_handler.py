@@ -62,8 +62,8 @@ class FetchSessionHandler:
             self._fetched.discard(key)
             self._forgotten[key] = None
 
-    def received(self, response: FetchResponse) -> int:
-        """Returns how many requests after the answered one the leader had applied to this response.
+    def received(self, response: FetchResponse) -> tuple[int, Iterable[replica_window.HighWatermark]]:
+        """Returns how many requests after the answered one the leader had applied, and the packed high watermarks.
 
         Raises KafkaError if the session has failed."""
         if response.error_code:
@@ -72,10 +72,10 @@ class FetchSessionHandler:
         self._answered_count += 1
         window = replica_window.read_response(response)
         if window is None:
-            return 0
+            return 0, ()
         self.has_window = True
-        request_count, self._leader_s = window
-        return request_count - self._answered_count
+        request_count, self._leader_s, high_watermarks = window
+        return request_count - self._answered_count, high_watermarks
 
     def request(
         self,
@@ -96,8 +96,10 @@ class FetchSessionHandler:
         )
         for topic_id, index in self._forgotten:
             request.forgotten_topics_data.append(ForgottenTopic(topic_id=topic_id, partitions=[index]))
-        if self.has_window or (bounds.wants_window and not self.is_open):
+        if self.has_window:
             replica_window.add_to_request(request, self._leader_s, acknowledgements)
+        elif bounds.wants_window and not self.is_open:
+            replica_window.offer(request)
         topics: dict[bytes, FetchTopic] = {}
         for partition in partitions:
             topic = topics.get(partition.topic_id)

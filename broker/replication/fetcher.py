@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
@@ -30,6 +30,7 @@ from millstream.broker.replication.followed import BACKOFF_S_MIN, PAUSED, FetchQ
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import FetchRequest, FetchResponse, PartitionData
+from millstream.protocol.replica_window import HighWatermark
 
 logger = logging.getLogger(__name__)
 
@@ -272,7 +273,7 @@ class Fetcher:
             if number != self._sent - self._requests:
                 raise PeerUnreachable("the responses of two connections overtook each other")
             self.awaits_leader = bool(self._requests and self._followed)
-            number += session.received(response)
+            later_count, high_watermarks = session.received(response)
         except PeerUnreachable as error:
             self._begin_session(f"cannot fetch from leader {self.leader_id}: {error}")
             return
@@ -280,9 +281,9 @@ class Fetcher:
             self._begin_session(f"leader {self.leader_id} refuses the fetch: {error.code.name}")
             return
         self._problem = ""
-        self._answered = number
+        number = self._answered = number + later_count
         try:
-            self._received(response, number)
+            self._received(response, high_watermarks, number)
         except Exception:
             # The next response would continue after records that were not appended.
             self._begin_session(f"a response of leader {self.leader_id} caused an internal error")
@@ -308,7 +309,7 @@ class Fetcher:
 
     # --- responses -----------------------------------------------------------------------------------------------
 
-    def _received(self, response: FetchResponse, number: int) -> None:
+    def _received(self, response: FetchResponse, high_watermarks: Iterable[HighWatermark], number: int) -> None:
         appended: list[tuple[Followed, PartitionData]] = []
         truncated: list[str] = []
         for topic in response.responses:
@@ -329,7 +330,11 @@ class Fetcher:
         # Apply the leader's offsets only after the write. If that failed, the leader's high watermark may be above the
         # end of this log.
         for followed, data in appended:
-            followed.apply_leader_offsets(data)
+            followed.apply_leader_offsets(data.high_watermark, data.log_start_offset)
+        for topic_id, index, high_watermark in high_watermarks:
+            followed = self._followed.get((topic_id, index))
+            if followed is not None and number >= followed.valid_from:
+                followed.high_watermark_received(high_watermark)
         is_short = self._queues.session.has_window and self._requests < SPARE_REQUESTS
         if is_short and any(data.records for _, data in appended):
             self._send()

@@ -283,27 +283,33 @@ class Followed:
             raise
         return False
 
-    def apply_leader_offsets(self, data: PartitionData) -> None:
+    def high_watermark_received(self, high_watermark: int) -> None:
+        if self.partition.pending.end_offset == self._next_offset:
+            self.apply_leader_offsets(high_watermark, -1)
+        elif self.partition.following is self.role:
+            self._fetch_when_stored()
+
+    def apply_leader_offsets(self, high_watermark: int, log_start_offset: int) -> None:
         partition, end_offset = self.partition, self.partition.pending.end_offset
         if partition.following is not self.role:
             return
         if partition.log.appender.written_end_offset < end_offset:
-            self._services.loop.call_soon(self._apply_after_write, data)
+            self._services.loop.call_soon(self._apply_after_write, high_watermark, log_start_offset)
             return
         try:
-            partition.apply_leader_offsets(data.high_watermark, data.log_start_offset)
-            self.progress.leader_high_watermark = data.high_watermark
+            partition.apply_leader_offsets(high_watermark, log_start_offset)
+            self.progress.leader_high_watermark = high_watermark
         except (KafkaError, StorageError) as error:
             self._back_off(str(error))
             return
-        if self.role.has_all != (end_offset >= data.high_watermark):
+        if self.role.has_all != (end_offset >= high_watermark):
             self.role.has_all = not self.role.has_all
             self._services.loop.call_soon(self._services.on_lag_changed, partition)
 
-    def _apply_after_write(self, data: PartitionData) -> None:
+    def _apply_after_write(self, high_watermark: int, log_start_offset: int) -> None:
         """Called in each event-loop iteration while a long write continues."""
         if self.state is not CLOSED:
-            self.apply_leader_offsets(data)
+            self.apply_leader_offsets(high_watermark, log_start_offset)
             self._queues.send_next()
 
     def _has_hole(self, data: PartitionData) -> bool:
@@ -388,7 +394,7 @@ class Followed:
         self._fetch_offset = self._next_offset = self.partition.log.log_end_offset
         if self.partition.following is self.role and self.append_or_truncate(data, truncated=[]):
             self._services.write_out()
-            self.apply_leader_offsets(data)
+            self.apply_leader_offsets(data.high_watermark, data.log_start_offset)
         self._queues.send_next()
 
     def _refused(self, data: PartitionData) -> None:

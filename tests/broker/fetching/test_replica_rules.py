@@ -49,6 +49,26 @@ def test_diverging_follower_gets_no_records_and_acknowledges_none(orders, offset
     assert follower.received == orders.consume() == []
 
 
+@pytest.mark.parametrize(("allows_packed", "packed", "in_data"), [(True, [1, 2], 0), (False, [], 2)])
+def test_high_watermark_alone_is_packed_only_for_a_follower_that_can_read_it(orders, allows_packed, packed, in_data):
+    follower = orders.follower(2, allows_packed=allows_packed)
+
+    follower.acknowledge(1)
+    follower.acknowledge(2)
+    follower.poll()
+
+    assert (follower.high_watermarks, follower.last.high_watermark) == (packed, in_data)
+
+
+def test_diverging_follower_gets_no_packed_high_watermark(orders):
+    diverging = orders.follower(3, 2, last_fetched_epoch=0, high_watermark=0, allows_packed=True)
+    diverging.poll()
+
+    orders.follower(2).acknowledge(2)
+
+    assert diverging.high_watermarks == [] and orders.consume() == [b"a", b"b"]
+
+
 def test_logs_are_compared_again_at_each_fetch_offset(orders):
     follower = orders.follower(2)
 

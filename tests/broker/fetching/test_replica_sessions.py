@@ -256,7 +256,7 @@ def test_acknowledgement_counts_only_for_records_that_were_sent_in_this_epoch(le
 
 def test_lease_counts_from_the_last_response_that_the_follower_had_received():
     async def scenario(leader):
-        _, sent_s = replica_window.read_response(await leader.acknowledge())
+        _, sent_s, _ = replica_window.read_response(await leader.acknowledge())
         asyncio.get_running_loop().now_ms += 1000
         await leader.acknowledge()
         await leader.acknowledge(sent_s=sent_s)
@@ -279,6 +279,14 @@ def test_malformed_acknowledgements_are_refused(size_bytes):
     request.unknown_tagged_fields = [(replica_window.TAG, bytes(size_bytes))]
     with pytest.raises(KafkaError, match=f"{size_bytes} bytes"):
         replica_window.read_request(request)
+
+
+@pytest.mark.parametrize("size_bytes", [0, 15, 17, 43])
+def test_malformed_high_watermarks_are_refused(size_bytes):
+    response = FetchResponse()
+    response.unknown_tagged_fields = [(replica_window.TAG, bytes(size_bytes))]
+    with pytest.raises(KafkaError, match=f"{size_bytes} bytes"):
+        replica_window.read_response(response)
 
 
 class Backlog:

@@ -402,3 +402,22 @@ def test_error_without_offsets_does_not_delete_records_that_may_be_committed(scr
     orders.leader.respond(error_code=ErrorCode.OFFSET_OUT_OF_RANGE, log_start_offset=-1, high_watermark=-1)
 
     assert (orders.stored(), orders.assigned.leader) == ([b"a"], 2)
+
+
+# --- packed high watermarks ---
+
+
+def test_packed_high_watermark_commits_only_the_records_that_the_follower_has(orders):
+    orders.leader.prepare_high_watermark(9)()
+    orders.leader.respond(copied(2, b"c"))
+
+    assert orders.consume() == [b"a", b"b"]
+
+
+def test_packed_high_watermark_of_an_earlier_leader_epoch_commits_nothing(orders):
+    arrive = orders.leader.prepare_high_watermark(2)
+    orders.change(leader=2)
+
+    arrive()
+
+    assert orders.consume() == [b"a"]

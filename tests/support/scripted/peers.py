@@ -27,9 +27,13 @@ def copied(offset, *values, epoch=0, **fields):
 
 
 class Follower:
-    """One fetch session of one partition. `received` has the values, and `last` the newest data or error."""
+    """One fetch session of one partition. `received` has the values, and `last` the newest data or error.
 
-    def __init__(self, partition, node_id):
+    `high_watermarks` has those that came packed."""
+
+    def __init__(self, partition, node_id, allows_packed):
+        self._allows_packed = allows_packed
+        self.high_watermarks = []
         self._partition = partition
         self._node = partition.node
         self._client = self._node.connect()
@@ -79,6 +83,8 @@ class Follower:
             **fields,
         )
         replica_window.add_to_request(request, self._leader_s, acknowledgements)
+        if self._allows_packed and not self.session_epoch:
+            replica_window.offer(request)
         self.session_epoch += 1
         self._client.send(request, FETCH_VERSION, self._receive)
         self._node.run()
@@ -88,7 +94,8 @@ class Follower:
             self.last = response
             return
         self.session_id = response.session_id
-        _, self._leader_s = replica_window.read_response(response)
+        _, self._leader_s, packed = replica_window.read_response(response)
+        self.high_watermarks += [offset for _, _, offset in packed]
         for topic in response.responses:
             [self.last] = topic.partitions
             self.received += [record.value for record in records_in(bytes(self.last.records))]
@@ -121,7 +128,13 @@ class Leader:
         data = fetch.PartitionData(records=records, log_start_offset=log_start_offset, **fields)
         if diverges_at is not None:
             data.diverging_epoch = fetch.EpochEndOffset(epoch=diverges_at[0], end_offset=diverges_at[1])
-        send = self._session.prepare([fetch.FetchableTopicResponse(topic_id=self._topic_id, partitions=[data])])
+        return self._on_its_way([fetch.FetchableTopicResponse(topic_id=self._topic_id, partitions=[data])])
+
+    def prepare_high_watermark(self, offset):
+        return self._on_its_way([], [(self._topic_id, 0, offset)])
+
+    def _on_its_way(self, topics, high_watermarks=()):
+        send = self._session.prepare(topics, high_watermarks)
 
         def arrive(*, waits=True):
             send()
@@ -160,11 +173,11 @@ class _Session:
     request_count: int = 0
     waiting: deque = field(default_factory=deque)
 
-    def prepare(self, topics):
+    def prepare(self, topics, high_watermarks=()):
         assert self.waiting, "no fetch of the node waits"
         response = fetch.FetchResponse(session_id=1, responses=topics)
         if self.has_window:
-            replica_window.add_to_response(response, self.request_count, 0.0)
+            replica_window.add_to_response(response, self.request_count, 0.0, high_watermarks)
         return partial(self.waiting.popleft(), response)
 
 
