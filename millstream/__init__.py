@@ -7,6 +7,8 @@ Importing this package is cheap: it does not import its subpackages. Those are i
     millstream.wal         a group-commit write-ahead log
     millstream.raft        the Raft consensus algorithm, without I/O
     millstream.broker      the broker and its command line, built on protocol, wal and raft
+
+PYTEST_DONT_REWRITE: without this word, pytest warns if a program imports this package before it calls `pytest.main`.
 """
 
 import os

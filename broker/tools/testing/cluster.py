@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from millstream.broker.client.client import Client
 
 LOG_LINES = 20
-NOT_STARTED = "no node of the cluster is running: use it in a `with` block, or call start()"
+NOT_STARTED = "no node of the cluster is running: use it in a `with` block, or call start() or resume()"
 
 
 class Cluster(ClusterClient):
@@ -84,7 +84,6 @@ class Cluster(ClusterClient):
                 elif not isinstance(error, ClusterError):  # only the wait was interrupted, and the nodes start
                     self._running.update(nodes or self.nodes)
                 raise
-            self._running.update(nodes or self.nodes)
         return self
 
     def stop(self, *nodes: int) -> None:
@@ -103,7 +102,6 @@ class Cluster(ClusterClient):
         """Let paused nodes continue: `cluster.resume(2)`."""
         with self._lock:
             self._command("resume", nodes or self.nodes)
-            self._running.update(nodes or self.nodes)
 
     # --- faults ------------------------------------------------------------------------------------------------
 
@@ -278,4 +276,4 @@ class Cluster(ClusterClient):
         # Import the client now, so that the time for it overlaps with the start of the nodes.
         import millstream.broker.client.topics  # noqa: F401
 
-        self._host.answer()
+        self._running = set(self._host.answer()["serving"])

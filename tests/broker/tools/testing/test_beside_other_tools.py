@@ -102,6 +102,15 @@ def test_only_the_test_that_times_out_fails(around, tmp_path, monkeypatch):
     assert ("overrules num.partitions of millstream_settings" in output) == bool(around)
 
 
+def test_pytest_does_not_warn_when_a_program_has_imported_millstream_before_it(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    # pytest does this for the package of each plugin, unless it is installed as a checkout.
+    (tmp_path / "test_it.py").write_text("import pytest\ndef test(): pytest.register_assert_rewrite('millstream')")
+    program = "import millstream, pytest, sys; sys.exit(pytest.main(['-W', 'error']))"
+
+    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True)
+
+
 FORKING_PROGRAM = """
 import json, millstream, os, signal, sys
 cluster = millstream.Cluster(directory="here").start()

@@ -67,6 +67,7 @@ def test_stopped_node_refuses_connections_and_keeps_its_port(cluster: millstream
     addresses = cluster.bootstrap.split(",")
     cluster.stop(3)
     assert [accepts_connections(address) for address in addresses] == [True, True, False]
+    cluster.resume()  # the node that has ended must not count as running afterwards
     cluster.start()
     assert cluster.bootstrap.split(",") == addresses
     assert accepts_connections(addresses[2])
