@@ -130,7 +130,10 @@ class PartitionRuntime(Generic[S, R]):
         self._timers = Timers(clock, loop, self._expired)
         self._loading: asyncio.Future[int] | None = None
         # All requests without a response yet. They wait for a commit, or for a later event such as a rebalance.
-        self._unanswered: dict[Reply, None] = {}
+        # The former have their monotonic deadline, and are in its order.
+        self._unanswered: dict[Reply, int | None] = {}
+        # Stays set after a commit, so that one timer serves thousands of requests.
+        self._commit_timer: asyncio.TimerHandle | None = None
         self._appended_end = 0
         # The error of the last append. It is kept so that an error is logged once, not for every request.
         self._append_error = ErrorCode.NONE
@@ -328,8 +331,24 @@ class PartitionRuntime(Generic[S, R]):
     def _reply(self, to: Reply, response: object) -> None:
         if self._appended_end <= self.partition.high_watermark:
             self._deliver(to, response)
-        elif self.state is not State.CLOSED:
+        elif to in self._unanswered:
+            del self._unanswered[to]
+            self._unanswered[to] = self._clock.monotonic_ms() + self._commit_timeout_ms
+            if self._commit_timer is None:
+                self._commit_timer = self._loop.call_later(self._commit_timeout_ms / 1000, self._time_out)
             self._when_committed(self._appended_end, partial(self._deliver, to, response), self._commit_timeout_ms)
+
+    def _time_out(self) -> None:
+        """Answer requests at their deadline. The partition drops their waiters only at its next periodic check."""
+        now_ms, expired, self._commit_timer = self._clock.monotonic_ms(), [], None
+        for to, deadline_ms in self._unanswered.items():
+            if deadline_ms is not None and deadline_ms > now_ms:
+                self._commit_timer = self._loop.call_later((deadline_ms - now_ms) / 1000, self._time_out)
+                break
+            if deadline_ms is not None:
+                expired.append(to)
+        for to in expired:
+            self._deliver(to, None, ErrorCode.REQUEST_TIMED_OUT)
 
     def _deliver(self, to: Reply, response: object, code: ErrorCode = NO_ERROR) -> None:
         """Answer a request, unless it has been answered. `code` says how its wait for the commit has ended."""
@@ -359,8 +378,9 @@ class PartitionRuntime(Generic[S, R]):
             return
         self.state = State.CLOSED
         self._timers.close()
-        if self._loading is not None:
-            self._loading.cancel()
+        for waiting in (self._loading, self._commit_timer):
+            if waiting is not None:
+                waiting.cancel()
         for reply in tuple(self._unanswered):
             self._deliver(reply, KafkaError(code, _STOPPED))
 

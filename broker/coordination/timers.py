@@ -1,4 +1,4 @@
-"""Many timers that share one `call_later`, which is set for the earliest deadline.
+"""Many timers that share one `Alarm`, which is set for the earliest deadline.
 
 The deadlines are in a heap. Every heartbeat moves a deadline later. That does not change the heap: when the old entry
 reaches the top, it is pushed again with the new deadline. So a member has one heap entry, however often it heartbeats.
@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable
 
 from millstream.broker.coordination.decision import TimerKey
+from millstream.broker.event_loop.alarm import Alarm
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.platform.clock import Clock
 
@@ -24,14 +25,12 @@ class Timers:
 
     def __init__(self, clock: Clock, loop: asyncio.AbstractEventLoop, on_expired: Callable[[TimerKey], None]) -> None:
         self._clock = clock
-        self._loop = loop
+        self._alarm = Alarm(loop)
         self._on_expired = on_expired
         self._deadlines: dict[TimerKey, int] = {}
         # The deadline of the valid heap entry of each key. Heap entries with another deadline are obsolete.
         self._entries: dict[TimerKey, int] = {}
         self._heap: list[tuple[int, TimerKey]] = []
-        self._armed: asyncio.TimerHandle | None = None
-        self._armed_for = 0
         self._closed = False
 
     def __len__(self) -> int:
@@ -61,32 +60,23 @@ class Timers:
         self._deadlines.clear()
         self._entries.clear()
         self._heap.clear()
-        self._disarm()
+        self._alarm.close()
 
     def _push(self, key: TimerKey, deadline: int) -> None:
         self._entries[key] = deadline
         heapq.heappush(self._heap, (deadline, key))
-        if self._armed is None or deadline < self._armed_for:
-            self._arm(deadline)
+        if self._heap[0][0] == deadline:
+            self._set_alarm()
 
     def _drop_obsolete(self) -> None:
         self._entries = {key: entry for key, entry in self._entries.items() if key in self._deadlines}
         self._heap = [(entry, key) for key, entry in self._entries.items()]
         heapq.heapify(self._heap)
 
-    def _arm(self, deadline: int) -> None:
-        self._disarm()
-        self._armed_for = deadline
-        delay_ms = max(deadline - self._clock.monotonic_ms(), 0)
-        self._armed = self._loop.call_later(delay_ms / 1000, self._fire)
-
-    def _disarm(self) -> None:
-        if self._armed is not None:
-            self._armed.cancel()
-            self._armed = None
+    def _set_alarm(self) -> None:
+        self._alarm.set(max(self._heap[0][0] - self._clock.monotonic_ms(), 0) / 1000, self._fire)
 
     def _fire(self) -> None:
-        self._armed = None
         now = self._clock.monotonic_ms()
         due = self._take_due(now)
         try:
@@ -101,9 +91,8 @@ class Timers:
             for key in due:
                 if key in self._deadlines and key not in self._entries:
                     self._push(key, self._deadlines[key])
-            # Set `call_later` for the earliest deadline. `on_expired` may already have set it, but for a later one.
-            if self._heap and (self._armed is None or self._heap[0][0] < self._armed_for):
-                self._arm(self._heap[0][0])
+            if self._heap:
+                self._set_alarm()
 
     def _take_due(self, now: int) -> deque[TimerKey]:
         due: deque[TimerKey] = deque()

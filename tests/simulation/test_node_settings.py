@@ -10,7 +10,6 @@ from support.log import batch
 from support.share_groups.wire import SHARE_KEY
 
 from millstream.broker.metadata import RESOURCE_TOPIC
-from millstream.broker.replication.replication import CHECK_INTERVAL_S
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.delegation_tokens import CreateDelegationTokenRequest
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -174,7 +173,7 @@ def test_follower_gives_up_a_fetch_after_its_socket_timeout(timeout_ms, gives_up
     cluster.world.close()
 
 
-@pytest.mark.parametrize("timeout_ms", [200, 900])
+@pytest.mark.parametrize("timeout_ms", [200, 700])
 def test_share_state_that_is_not_replicated_fails_after_the_write_timeout(timeout_ms):
     settings = {
         "share.coordinator.write.timeout.ms": str(timeout_ms),
@@ -196,8 +195,7 @@ def test_share_state_that_is_not_replicated_fails_after_the_write_timeout(timeou
     response = call(cluster, coordinator, InitializeShareGroupStateRequest(group_id="workers", topics=[topic]), 0)
 
     assert response.results[0].partitions[0].error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
-    # The partition's periodic check ends the wait, as it does for a produce request.
-    assert 0 <= cluster.world.now_s - began_s - timeout_ms / 1000 < CHECK_INTERVAL_S + 0.05
+    assert cluster.world.now_s - began_s == pytest.approx(timeout_ms / 1000, abs=0.2)
     cluster.world.close()
 
 

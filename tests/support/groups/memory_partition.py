@@ -101,13 +101,6 @@ class MemoryPartition:
             waiter(ErrorCode.NONE)
         else:
             self._waiters.append((end_offset, waiter))
-            if timeout_ms is not None:
-                self._loop.call_later(timeout_ms / 1000, self._expire, end_offset, waiter)
-
-    def _expire(self, end_offset: int, waiter: Waiter) -> None:
-        if (end_offset, waiter) in self._waiters:
-            self._waiters.remove((end_offset, waiter))
-            waiter(ErrorCode.REQUEST_TIMED_OUT)
 
     def hold(self) -> None:
         self._held = True
