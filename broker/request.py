@@ -6,6 +6,8 @@ from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
+import msgspec
+
 from millstream.broker.event_loop.slices import Steps
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import Detached, Encoder
@@ -96,8 +98,7 @@ def internal_session(node_id: int) -> Session:
     return Session(listener_name="", client_host="", client_id=f"broker-{node_id}", is_internal=True)
 
 
-@dataclass(slots=True)
-class RequestContext:
+class RequestContext(msgspec.Struct):
     """What a handler knows about a request besides its message."""
 
     api_key: int

@@ -1,4 +1,4 @@
-"""Chooses the handler and the codecs of each request, and decodes it. handler_calls.py then calls the handler.
+"""Chooses the handler and the codecs of each request. handler_calls.py then calls the handler.
 
 The dispatcher checks API keys and versions. Its encoders replace the error codes that the version of a request does not
 have (`protocol/error_versions.py`).
@@ -7,7 +7,6 @@ have (`protocol/error_versions.py`).
 from __future__ import annotations
 
 import asyncio
-import logging
 import struct
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
@@ -18,7 +17,7 @@ from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slice
 from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.fast_routes import FastRoutes
-from millstream.broker.network.handler_calls import HandlerCalls
+from millstream.broker.network.handler_calls import HandlerCall, logger
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.pending_response import PendingResponse
 from millstream.broker.network.produce_bursts import ProduceBursts
@@ -29,13 +28,12 @@ from millstream.broker.request import RequestContext, Session
 from millstream.protocol import decoder, response_encoder, sliced_decoder
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ProtocolError
-from millstream.protocol.headers import decode_request_header, response_header_is_flexible
+from millstream.protocol.headers import decode_request_header, request_header_is_flexible, response_header_is_flexible
 
 T = TypeVar("T")
+Received = bytes | bytearray
 
-logger = logging.getLogger(__name__)
-
-_PRODUCE = ApiKey.PRODUCE.to_bytes(2)
+_PRODUCE = int(ApiKey.PRODUCE)
 
 
 class Dispatcher:
@@ -65,7 +63,7 @@ class Dispatcher:
         self.pipelined_keys = tuple(
             [key.to_bytes(2) if isinstance(key, int) else struct.pack(">hh", *key) for key in pipelined]
         )
-        self._apis: Mapping[int, Api] = {}
+        self._apis = apis
         self._serves_postponed = False
         self._services = services
         self._end_of_iteration = end_of_iteration
@@ -73,51 +71,26 @@ class Dispatcher:
         self.budget = budget or RequestBudget(loop)
         self.bursts = ProduceBursts(loop, clock.monotonic_ms)
         self.closing_warnings = LimitedWarnings(logger, clock)
-        self._routes: dict[tuple[int, int], Route] = {}
-        self._fast_routes = FastRoutes(services, self._route, self._dispatch_general, self._dispatch_measured, _fail)
+        # By the first four bytes of a frame: API key and version. The first request adds its route, because compiling
+        # the codecs of all versions would delay the start.
+        self._routes: dict[int, Route] = {}
+        self._fast_routes = FastRoutes(
+            services, self._routes, self._read_header, self._dispatch_general, self._dispatch_measured
+        )
         self.dispatch = self._fast_routes.dispatch
         self._to_flush: list[Connection] = []
-        self._calls = HandlerCalls(services, slices, logger)
-        self.replace_apis(apis)
 
     def replace_apis(self, apis: Mapping[int, Api]) -> None:
         """Serve later requests with these handlers."""
         self._apis = apis
         self._routes.clear()
-        self._fast_routes.clear()
-        for api in apis.values():
-            if api.begin_fast is not None:
-                for version in range(api.min_version, api.max_version + 1):
-                    self._fast_routes.add(api.key, version)
 
     def serves(self, key: int, version: int) -> bool:
         api = self._apis.get(key)
         return api is not None and api.min_version <= version <= api.max_version
 
-    def _dispatch_measured(self, connection: Connection, data: bytes | bytearray, start: int, end: int) -> None:
-        def dispatch() -> None:
-            if not self._fast_routes.serve(connection, data, start, end):
-                self._dispatch_general(connection, data, start, end)
-
-        self._measure(connection.session, dispatch)
-
-    def _postpone(self, connection: Connection, data: bytes | bytearray, start: int, end: int) -> bool:
-        """Leave a request for a later iteration of the event loop if this one has no time left. Returns whether it did.
-
-        Produce requests and pipelined requests of other nodes are not postponed here, so they do not wait behind the
-        requests of thousands of clients."""
-        if (
-            self._serves_postponed
-            or end - start > DECODED_AT_ONCE_BYTES_MAX  # a large request is decoded in small steps anyway
-            or data.startswith(_PRODUCE, start)
-            or connection.is_follower_fetch(data, start)
-            or self._slices.has_time()
-            or data.startswith(self.pipelined_keys, start)
-        ):
-            return False
-        connection.postpone(data, start, end)
-        self._slices.start(single_step(partial(self._serve_postponed, connection)))
-        return True
+    def _dispatch_measured(self, connection: Connection, data: Received, start: int, end: int) -> None:
+        self._measure(connection.session, partial(self._fast_routes.serve, connection, data, start, end))
 
     def _serve_postponed(self, connection: Connection) -> None:
         self._serves_postponed = True
@@ -140,28 +113,47 @@ class Dispatcher:
             self._slices.measure = None
             self.quotas.record_time(session, began_ns)
 
-    def _dispatch_general(self, connection: Connection, data: bytes | bytearray, start: int, end: int) -> None:
-        if self._postpone(connection, data, start, end):
-            return
-        frame = memoryview(data)[start:end]
+    def _read_header(
+        self, connection: Connection, data: Received, start: int, end: int
+    ) -> tuple[Route, int, int] | None:
+        """Returns the route, the correlation id and the position of the message, or None after a refusal."""
         try:
-            header, position = decode_request_header(frame)
+            header, size = decode_request_header(memoryview(data)[start:end])
         except ProtocolError as error:
             connection.refuse_request(f"its request header is malformed ({error})")
+            return None
+        if not self.serves(header.api_key, header.api_version):
+            self._answer_unserved(connection, header.api_key, header.api_version, header.correlation_id)
+            return None
+        connection.set_client_id(header.client_id)
+        return self._route(header.api_key, header.api_version), header.correlation_id, start + size
+
+    def _dispatch_general(
+        self, connection: Connection, route: Route, correlation_id: int, data: Received, start: int, at: int, end: int
+    ) -> None:
+        """Decode the message, which begins `at` this position, and call its handler.
+
+        If this iteration of the event loop has no time left, the request waits for a later one. Produce requests and
+        pipelined requests of other nodes do not, or they would wait behind the requests of thousands of clients."""
+        is_large = end - start > DECODED_AT_ONCE_BYTES_MAX
+        if not (
+            self._serves_postponed
+            or is_large  # it is decoded in small steps anyway
+            or route.key == _PRODUCE
+            or connection.is_follower_fetch(data, start)
+            or self._slices.has_time()
+            or data.startswith(self.pipelined_keys, start)
+        ):
+            connection.postpone(data, start, end)
+            self._slices.start(single_step(partial(self._serve_postponed, connection)))
             return
-        key, version = header.api_key, header.api_version
-        route = self._routes.get((key, version)) or self._route(key, version)
-        if route is None:
-            self._answer_unserved(connection, key, version, header.correlation_id)
-            return
-        connection.set_client_id(header.client_id or "")
-        context = RequestContext(key, version, header.correlation_id, connection.session)
+        frame, position, version = memoryview(data)[start:end], at - start, route.version
         decoding: asyncio.Future[tuple[Any, int]] | None = None
         request = None if route.api.split is None else route.api.split(version, frame, position)
         try:
             # Extra bytes after the message are ignored, as in Kafka. librdkafka sends three extra bytes when it
             # requests all topics (Metadata v9 and newer).
-            if request is None and len(frame) <= DECODED_AT_ONCE_BYTES_MAX:
+            if request is None and not is_large:
                 request, _ = route.decode(frame, position)
             elif request is None:
                 decoding = self._slices.start(sliced_decoder(route.api.request, version)(frame, position))
@@ -169,53 +161,43 @@ class Dispatcher:
                     request, _ = decoding.result()
                     decoding = None
         except ProtocolError as error:
-            connection.refuse_request(self._describe_malformed(context, error))
+            connection.refuse_request(_describe_malformed(route, error))
             return
-        pending = self.begin_response(connection, key, version, header.correlation_id, len(frame))
+        pending = self.begin_response(connection, route.key, version, correlation_id, end - start)
+        context = RequestContext(route.key, version, correlation_id, connection.session)
+        call = HandlerCall(pending, route, context, self._slices)
         if decoding is None:
-            self._calls.handle(pending, route, context, request)
+            call.run(self._services, request)
         else:
             connection.cancel_on_disconnect(decoding)
-            self._slices.begin_task(self._handle_decoded(pending, route, context, decoding))
+            self._slices.begin_task(self._handle_decoded(call, decoding))
 
     def begin_response(
         self, connection: Connection, key: int, version: int, correlation_id: int, request_bytes: int
     ) -> PendingResponse:
         """Give the request that is being dispatched its place in the order of responses."""
-        route = self._routes[key, version]
+        route = self._routes.get(key << 16 | version) or self._route(key, version)
         pending = route.pending_response(connection, correlation_id, route.encode, route.flexible_header, request_bytes)
         connection.add_pending(pending)
         return pending
 
-    async def _handle_decoded(
-        self,
-        pending: PendingResponse,
-        route: Route,
-        context: RequestContext,
-        decoding: asyncio.Future[tuple[Any, int]],
-    ) -> None:
+    async def _handle_decoded(self, call: HandlerCall, decoding: asyncio.Future[tuple[Any, int]]) -> None:
         try:
             request, _ = await decoding
         except ProtocolError as error:
-            pending.connection.close_with_warning(self._describe_malformed(context, error))
+            call.pending.connection.close_with_warning(_describe_malformed(call.route, error))
             return
-        self._calls.handle(pending, route, context, request)
+        call.run(self._services, request)
         # A produce request that has arrived during the decoding need not wait for this response.
-        pending.connection.start_waiting_requests()
+        call.pending.connection.start_waiting_requests()
 
-    def _route(self, key: int, version: int) -> Route | None:
-        if not self.serves(key, version):
-            return None
-        api = self._apis[key]
-        route = self._routes[key, version] = Route(
-            api,
-            api.response,
-            decoder(api.request, version),
-            response_encoder(api.response, version),
-            response_header_is_flexible(key, version),
-            api.pending_response(version),
-        )
-        return route
+    def _route(self, key: int, version: int) -> Route:
+        api, number = self._apis[key], key << 16 | version
+        if number not in self._routes:
+            codecs = decoder(api.request, version), response_encoder(api.response, version)
+            flexible = request_header_is_flexible(key, version), response_header_is_flexible(key, version)
+            self._routes[number] = Route(api, key, version, *codecs, *flexible, api.pending_response(version))
+        return self._routes[number]
 
     def _answer_unserved(self, connection: Connection, key: int, version: int, correlation_id: int) -> None:
         """Answer UNSUPPORTED_VERSION in the nearest version that is served. An unknown API closes the connection.
@@ -233,18 +215,7 @@ class Dispatcher:
                 f"{api.key.name} v{version} is not served, only v{api.min_version} to v{api.max_version}",
             )
             return
-        pending = api.pending_response(served)(
-            connection,
-            correlation_id,
-            encode=response_encoder(api.response, served),
-            flexible_header=response_header_is_flexible(key, served),
-            request_bytes=0,
-        )
-        connection.add_pending(pending)
-        pending.respond(response)
-
-    def _describe_malformed(self, context: RequestContext, error: ProtocolError) -> str:
-        return f"its {self._apis[context.api_key].key.name} v{context.api_version} request is malformed ({error})"
+        self.begin_response(connection, key, served, correlation_id, 0).respond(response)
 
     # --- sending: the responses of an event-loop iteration share one write for each connection -----------------
 
@@ -260,9 +231,5 @@ class Dispatcher:
             connection.flush()
 
 
-def _fail(connection: Connection, route: Route, version: int) -> None:
-    """Log the exception of a fast path, and close the connection.
-
-    It may have failed before it reserved its place in the order of responses, so there may be no place for an error."""
-    logger.exception("%s v%d from %s failed", route.api.key.name, version, connection.session.client_host)
-    connection.close_with_warning("its request failed with an internal error; the log has the details")
+def _describe_malformed(route: Route, error: ProtocolError) -> str:
+    return f"its {route.api.key.name} v{route.version} request is malformed ({error})"

@@ -8,12 +8,10 @@ cdef int64_t _int32(bytes data, int64_t at) except? -1
 
 @cython.final
 cdef class FastRoutes:
-    cdef object _dispatch_general, _dispatch_measured, _on_failure, _route_of, _services
+    cdef object _dispatch_general, _dispatch_measured, _read_header, _services
     cdef dict _routes
 
     cpdef dispatch(self, Connection connection, data, start, end)
 
-    @cython.locals(frame=bytes, client_id=bytes, position=int64_t, key_and_version=int64_t)
-    cpdef bint serve(self, Connection connection, data, int64_t start, int64_t end) except -1
-
-cdef _read_client_id(connection, data, start, end)
+    @cython.locals(frame=bytes, client_id=bytes, position=int64_t)
+    cpdef serve(self, Connection connection, data, int64_t start, int64_t end)

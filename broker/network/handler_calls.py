@@ -5,12 +5,12 @@ A handler may answer at once, later, or in slices: see `Api`. Its exceptions bec
 
 from __future__ import annotations
 
-import asyncio
 import logging
-from collections.abc import Awaitable, Coroutine
-from functools import partial
+from collections.abc import Coroutine
 from types import CoroutineType, GeneratorType
-from typing import Any, TypeVar
+from typing import Any
+
+import msgspec
 
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, Steps
 from millstream.broker.network.pending_response import PendingResponse
@@ -19,120 +19,101 @@ from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.protocol import sliced_response_encoder
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-T = TypeVar("T")
+# Operators know the whole way of a request by this name.
+logger = logging.getLogger("millstream.broker.network.dispatch")
 
 
-class HandlerCalls:
-    """Calls the handlers of all connections. Failures of handlers are written to `logger`."""
+class HandlerCall(msgspec.Struct):
+    """The call of a handler for one request."""
 
-    def __init__(self, services: object, slices: Slices, logger: logging.Logger) -> None:
-        self._services = services
-        self._slices = slices
-        self._logger = logger
+    pending: PendingResponse
+    route: Route
+    context: RequestContext
+    slices: Slices
 
-    def handle(self, pending: PendingResponse, route: Route, context: RequestContext, request: object) -> None:
+    def run(self, services: object, request: object) -> None:
+        pending = self.pending
         if pending.connection.quotas.are_set:
-            pending.admit(context.api_key, request)
+            pending.admit(self.route.key, request)
         try:
-            result = route.api.handle(self._services, context, request)
+            result = self.route.api.handle(services, self.context, request)
             if isinstance(result, Deferred):
                 pending.deferred = result
-                result.deliver_to(partial(self._respond, pending, route, context))
+                result.deliver_to(self._respond)
             elif isinstance(result, GeneratorType):
-                self._answer_in_slices(pending, route, context, _answer_after(result, pending, route, context))
+                self._in_slices(self._encode_result(result))
             elif isinstance(result, CoroutineType):
-                self._slices.begin_task(self._answer_awaited(result, pending, route, context))
+                self.slices.begin_task(self._respond_awaited(result))
             elif pending.request_bytes > DECODED_AT_ONCE_BYTES_MAX:
-                self._answer_in_slices(pending, route, context, _answer(result, pending, route, context))
+                self._in_slices(self._encode(result))
             else:
                 pending.respond(result)
         except Exception as error:  # noqa: BLE001 - a bug in one handler must not affect other requests
-            self._fail(pending, route, context, error)
+            self._fail(error)
 
-    def _respond(self, pending: PendingResponse, route: Route, context: RequestContext, response: object) -> None:
+    def _respond(self, response: object) -> None:
         try:
-            pending.respond(response)
+            self.pending.respond(response)
         except Exception as error:  # noqa: BLE001 - it must not reach the commit that has resolved the `Deferred`
-            self._fail(pending, route, context, error)
+            self._fail(error)
 
-    def _answer_in_slices(
-        self, pending: PendingResponse, route: Route, context: RequestContext, steps: Steps[None]
-    ) -> None:
-        work = self._in_slices(pending, steps)
-        if not work.done() or work.exception():
-            self._slices.begin_task(self._finish(pending, route, context, work))
-
-    async def _finish(
-        self, pending: PendingResponse, route: Route, context: RequestContext, answering: Awaitable[None]
-    ) -> None:
-        try:
-            await answering
-        except Exception as error:  # noqa: BLE001 - as above
-            self._fail(pending, route, context, error)
-
-    async def _answer_awaited(
-        self, result: Coroutine[Any, Any, object], pending: PendingResponse, route: Route, context: RequestContext
-    ) -> None:
+    async def _respond_awaited(self, result: Coroutine[Any, Any, object]) -> None:
         try:
             response = await result
             if isinstance(response, Deferred):
-                pending.deferred = response
-                response.deliver_to(partial(self._answer_deferred, pending, route, context))
-                pending.connection.start_waiting_requests()
+                self.pending.deferred = response
+                response.deliver_to(self._respond_in_slices)
+                self.pending.connection.start_waiting_requests()
             else:
-                await self._in_slices(pending, _answer(response, pending, route, context))
-        except Exception as error:  # noqa: BLE001 - as above
-            self._fail(pending, route, context, error)
+                self._respond_in_slices(response)
+        except Exception as error:  # noqa: BLE001 - as in `run`
+            self._fail(error)
 
-    def _answer_deferred(
-        self, pending: PendingResponse, route: Route, context: RequestContext, response: object
-    ) -> None:
-        """Send the result of a `Deferred` that an async handler returned. It is encoded in slices: it may be long."""
+    def _respond_in_slices(self, response: object) -> None:
+        """Send the result of an async handler, which may be long."""
         if response is None or isinstance(response, CloseConnection):
-            pending.respond(response)
+            self.pending.respond(response)
         else:
-            self._answer_in_slices(pending, route, context, _answer(response, pending, route, context))
+            self._in_slices(self._encode(response))
 
-    def _in_slices(self, pending: PendingResponse, steps: Steps[T]) -> asyncio.Future[T]:
-        work = self._slices.start(steps)
+    def _encode_result(self, steps: Steps[object]) -> Steps[None]:
+        yield from self._encode((yield from steps))
+
+    def _encode(self, response: object) -> Steps[None]:
+        encode = sliced_response_encoder(self.route.api.response, self.route.version)
+        return self.pending.respond_in_slices(response, encode)
+
+    def _in_slices(self, steps: Steps[None]) -> None:
+        work = self.slices.start(self._or_fail(steps))
         if not work.done():
-            pending.connection.cancel_on_disconnect(work)
-        return work
+            self.pending.connection.cancel_on_disconnect(work)
 
-    def _fail(self, pending: PendingResponse, route: Route, context: RequestContext, error: Exception) -> None:
+    def _or_fail(self, steps: Steps[None]) -> Steps[None]:
+        try:
+            yield from steps
+        except Exception as error:  # noqa: BLE001 - as in `run`
+            self._fail(error)
+
+    def _fail(self, error: Exception) -> None:
         """Answer a request whose handler raised `error`.
 
         CloseConnection closes the connection. A KafkaError is an error of the whole request. For any other exception
         the answer is UNKNOWN_SERVER_ERROR."""
+        pending, api, session = self.pending, self.route.api, self.context.session
         if isinstance(error, CloseConnection):
             pending.connection.close_with_warning(str(error))
             return
         if isinstance(error, KafkaError) and pending.frame is None:
-            refusal = error_response(route.response, error.code, error.message)
+            refusal = error_response(api.response, error.code, error.message)
             if refusal is not None:
                 pending.respond(refusal)
                 return
-        self._logger.error(
-            "%s v%d from client %r at %s failed",
-            route.api.key.name,
-            context.api_version,
-            context.session.client_id,
-            context.session.client_host,
-            exc_info=error,
-        )
-        response = error_response(route.response, ErrorCode.UNKNOWN_SERVER_ERROR)
+        sender = session.client_id, session.client_host
+        logger.error("%s v%d from client %r at %s failed", api.key.name, self.route.version, *sender, exc_info=error)
+        response = error_response(api.response, ErrorCode.UNKNOWN_SERVER_ERROR)
         if response is None or pending.frame is not None:
             pending.connection.close_with_warning(
                 "its request failed with an internal error, which this API's response cannot report"
             )
         else:
             pending.respond(response)
-
-
-def _answer_after(steps: Steps[object], pending: PendingResponse, route: Route, context: RequestContext) -> Steps[None]:
-    response = yield from steps
-    yield from _answer(response, pending, route, context)
-
-
-def _answer(response: object, pending: PendingResponse, route: Route, context: RequestContext) -> Steps[None]:
-    return pending.respond_in_slices(response, sliced_response_encoder(route.response, context.api_version))

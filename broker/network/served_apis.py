@@ -55,12 +55,14 @@ class Api:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """The handler and codecs of one API version."""
+    """The handler and codecs of one API version. `flexible_header` is about the response."""
 
     api: Api
-    response: type[Message]
+    key: int
+    version: int
     decode: Callable[[memoryview, int], tuple[Any, int]]
     encode: Encoder
+    flexible_request: bool
     flexible_header: bool
     pending_response: type[PendingResponse]
 

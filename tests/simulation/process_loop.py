@@ -149,7 +149,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         tasks, self._abandoned_tasks = self._abandoned_tasks, []
         for task in tasks:
             coroutine: Any = task.get_coro()
-            # The arguments of a coroutine that never started may be coroutines, too, as in `HandlerCalls`.
+            # The arguments of a coroutine that never started may be coroutines, too, as in `HandlerCall`.
             for each in [coroutine, *_coroutine_arguments(coroutine)]:
                 try:
                     each.close()
