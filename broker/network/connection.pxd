@@ -6,7 +6,7 @@ cdef int64_t FRAME_BYTES_MIN
 
 @cython.final
 cdef class Connection:
-    cdef public object dispatcher, encoded_client_id, listener, quotas, session
+    cdef public object dispatch, dispatcher, encoded_client_id, listener, quotas, session
     cdef public bint is_active
     cdef readonly object _in_flight, _lingering, _reader, _transport, _unsent, _waiting
     cdef readonly bint _client_reads, _reading_paused

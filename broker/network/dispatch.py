@@ -66,7 +66,7 @@ class Dispatcher:
         self._apis = apis
         self._serves_postponed = False
         self._services = services
-        self._end_of_iteration = end_of_iteration
+        self.end_of_iteration = end_of_iteration
         self._slices = slices
         self.budget = budget or RequestBudget(loop)
         self.bursts = ProduceBursts(loop, clock.monotonic_ms)
@@ -78,7 +78,6 @@ class Dispatcher:
             services, self._routes, self._read_header, self._dispatch_general, self._dispatch_measured
         )
         self.dispatch = self._fast_routes.dispatch
-        self._to_flush: list[Connection] = []
 
     def replace_apis(self, apis: Mapping[int, Api]) -> None:
         """Serve later requests with these handlers."""
@@ -216,19 +215,6 @@ class Dispatcher:
             )
             return
         self.begin_response(connection, key, served, correlation_id, 0).respond(response)
-
-    # --- sending: the responses of an event-loop iteration share one write for each connection -----------------
-
-    def flush_soon(self, connection: Connection) -> None:
-        """Call `connection.flush` at the end of this event-loop iteration."""
-        if not self._to_flush:
-            self._end_of_iteration.add(self._flush)
-        self._to_flush.append(connection)
-
-    def _flush(self) -> None:
-        connections, self._to_flush = self._to_flush, []
-        for connection in connections:
-            connection.flush()
 
 
 def _describe_malformed(route: Route, error: ProtocolError) -> str:

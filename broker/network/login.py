@@ -294,7 +294,7 @@ class Login(asyncio.Protocol):
         identify(connection.session, exchange)
         if self._rules.session_ms(exchange):
             again = Reauthentication(connection, logins.dispatcher, lambda: logins.rules, exchange)
-            connection.dispatcher = connection.session.reauthentication = again
+            connection.dispatch, connection.session.reauthentication = again.dispatch, again
         connection.take_over(rest)
 
     def _answer_failure(self, answer: Callable[[bytes, ErrorCode], None]) -> None:

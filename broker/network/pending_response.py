@@ -15,6 +15,7 @@ from millstream.protocol.encoding import Encoder as MessageEncoder
 from millstream.protocol.messages.produce import ProduceResponse
 
 # Size and correlation id; a flexible response header has one more byte, its empty tagged fields.
+_HEADER_BYTES = 8
 _RESPONSE_PREFIX = struct.Struct(">ii")
 _FLEXIBLE_PREFIX = struct.Struct(">iix")
 _SIZE = struct.Struct(">i")
@@ -109,21 +110,19 @@ class PendingResponse:
             self._throttle(response)
         if isinstance(response, EncodedResponse):
             self._send_encoded(response)
-            return
-        if response is None:
+        elif response is None or isinstance(response, CloseConnection):
+            if response is not None:
+                self.connection.close_with_warning(str(response))
             self.frame = b""
-        elif isinstance(response, CloseConnection):
-            self.connection.close_with_warning(str(response))
-            self.frame = b""
+            self.connection.response_ready()
         else:
-            out = self._header()
+            out = bytearray(_HEADER_BYTES + self.flexible_header)
             detached: list[Detached] = []
             if isinstance(response, PartlyEncoded):
                 finish(response.encode(self.encode, out, detached))
             else:
                 self.encode(response, out, detached)
             self._finish(out, detached)
-        self.connection.response_ready()
 
     def respond_in_slices(self, response: object, encode: SlicedEncoder[Any]) -> Steps[None]:
         """Like `respond`, but encodes in steps. A response above `RESPONSE_BYTES_MAX` closes the connection."""
@@ -132,7 +131,7 @@ class PendingResponse:
             return
         if self.connection.quotas.are_set:
             self._throttle(response)
-        out = self._header()
+        out = bytearray(_HEADER_BYTES + self.flexible_header)
         detached: list[Detached] = []
         if isinstance(response, PartlyEncoded):
             steps = response.encode(self.encode, out, detached)
@@ -144,7 +143,6 @@ class PendingResponse:
                 return
             yield
         self._finish(out, detached)
-        self.connection.response_ready()
 
     def _send_encoded(self, response: EncodedResponse) -> None:
         body = response.body
@@ -156,12 +154,11 @@ class PendingResponse:
         if len(body) > RESPONSE_BYTES_MAX:
             self._refuse_size()
             return
-        out, shared = self._header(), memoryview(body)
+        out, shared = bytearray(_HEADER_BYTES + self.flexible_header), memoryview(body)
         if response.has_throttle_time:
             out += _THROTTLE_TIME.pack(response.throttle_time_ms)
             shared = shared[_THROTTLE_TIME.size :]
         self._finish(out, [(len(out), shared)])
-        self.connection.response_ready()
 
     def _refuse_size(self) -> None:
         self.respond(CloseConnection(f"the response has more than {RESPONSE_BYTES_MAX} bytes; request fewer elements"))
@@ -178,18 +175,11 @@ class PendingResponse:
         if (throttle_ms or self.throttle_ms) and hasattr(response, "throttle_time_ms"):
             response.throttle_time_ms = max(throttle_ms, self.throttle_ms)
 
-    def _header(self) -> bytearray:
-        out = bytearray(_RESPONSE_PREFIX.pack(0, self.correlation_id))
-        if self.flexible_header:
-            out.append(0)
-        return out
-
     def _finish(self, out: bytearray, detached: list[Detached]) -> None:
-        if detached:
-            self.frame = _in_pieces(out, detached)
-        else:
-            _SIZE.pack_into(out, 0, len(out) - 4)
-            self.frame = out
+        """Fill in the header at the start of `out`, and send the response."""
+        _RESPONSE_PREFIX.pack_into(out, 0, len(out) - 4, self.correlation_id)
+        self.frame = _in_pieces(out, detached) if detached else out
+        self.connection.response_ready()
 
 
 def _in_pieces(out: bytearray, detached: list[Detached]) -> list[bytes | memoryview]:

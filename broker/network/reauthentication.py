@@ -34,20 +34,13 @@ _LOGIN_KEYS = tuple(struct.pack(">h", key) for key in (ApiKey.SASL_HANDSHAKE, Ap
 class Reauthentication:
     """Passes the requests of one connection on to `dispatcher`, until the login expires.
 
-    It implements `RequestDispatcher` for the connection, and answers the login requests of the session."""
+    It also answers the login requests of the session."""
 
     def __init__(
         self, connection: Connection, dispatcher: Dispatcher, rules: Callable[[], LoginRules], first: ServerExchange
     ) -> None:
         """Begin to watch the login's expiry. `rules` returns the current ones, and `first` is the first login."""
-        self.clock = dispatcher.clock
-        self.budget = dispatcher.budget
-        self.bursts = dispatcher.bursts
-        self.closing_warnings = dispatcher.closing_warnings
-        self.quotas = dispatcher.quotas
-        self.pipelined_keys = dispatcher.pipelined_keys
-        self.begin_response = dispatcher.begin_response
-        self.flush_soon = dispatcher.flush_soon
+        self._clock = dispatcher.clock
         # None after the connection has ended, so that no reference cycle keeps it.
         self._connection: Connection | None = connection
         self._dispatcher = dispatcher
@@ -62,21 +55,21 @@ class Reauthentication:
         self._connection = None
 
     def _renew(self, exchange: ServerExchange) -> None:
-        self._began_ms = self.clock.monotonic_ms()
+        self._began_ms = self._clock.monotonic_ms()
         self._session_ms = self._rules().session_ms(exchange)
         self._expires_ms = self._began_ms + (self._session_ms or inf)
         self._has_handshake = False
         self._exchange = None
 
     def dispatch(self, connection: Connection, data: bytes | bytearray, start: int, end: int) -> None:
-        if self.clock.monotonic_ms() < self._expires_ms or data.startswith(_LOGIN_KEYS, start):
+        if self._clock.monotonic_ms() < self._expires_ms or data.startswith(_LOGIN_KEYS, start):
             self._dispatcher.dispatch(connection, data, start, end)
         else:
             connection.refuse_request("it did not log in again in time (connections.max.reauth.ms)")
 
     def handshake(self, request: SaslHandshakeRequest) -> SaslHandshakeResponse:
         response = SaslHandshakeResponse(mechanisms=list(self._rules().mechanisms))
-        if self.clock.monotonic_ms() < self._began_ms + INTERVAL_MS_MIN:
+        if self._clock.monotonic_ms() < self._began_ms + INTERVAL_MS_MIN:
             response.error_code = ErrorCode.ILLEGAL_SASL_STATE
         elif request.mechanism != self._mechanism or self._mechanism not in response.mechanisms:
             response.error_code = ErrorCode.UNSUPPORTED_SASL_MECHANISM

@@ -17,7 +17,7 @@ import os
 import socket
 from collections import deque
 from collections.abc import Sequence
-from typing import Protocol, cast
+from typing import Any, Protocol
 
 from millstream.broker.network.pending_response import StartedRequest
 
@@ -76,7 +76,7 @@ def send(transport: asyncio.Transport, pieces: Sequence[Piece]) -> Sequence[Piec
     for piece in pieces:
         if not isinstance(piece, _IN_MEMORY):
             return _send_from_files(transport, pieces)
-    in_memory = cast("Sequence[bytes | bytearray | memoryview]", pieces)
+    in_memory: Any = pieces
     if len(in_memory) == 1:
         transport.write(in_memory[0])
     elif in_memory:
