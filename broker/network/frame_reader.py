@@ -1,6 +1,6 @@
 """Splits what a connection receives into frames, as far as the budget for requests allows (request_budget.py).
 
-The transport reads in one of three ways. In the last two, `_BufferedReads` replaces the connection as its protocol.
+The transport reads in one of three ways. In the last two, `BufferedReads` replaces the connection as its protocol.
 
 | way | when |
 |---|---|
@@ -22,7 +22,7 @@ from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.network.backlog import FIXED_SOCKET_BYTES, Backlog
 from millstream.broker.network.produce_bursts import BURST_BYTES_MIN
 from millstream.broker.network.request_budget import FREE_BYTES_MAX, OVERHEAD_BYTES, Account, RequestBudget
-from millstream.broker.network.short_tls_reads import shorten_tls_reads
+from millstream.broker.network.short_tls_reads import BufferedReads, shorten_tls_reads
 from millstream.protocol.api_keys import ApiKey
 
 # The smallest request is a header without a client id: API key, version, correlation id.
@@ -73,13 +73,7 @@ class FrameReceiver(Protocol):
 
     def refuse_next_frame(self, reason: str) -> None: ...
 
-    def eof_received(self) -> bool: ...
-
-    def connection_lost(self, error: Exception | None) -> None: ...
-
-    def pause_writing(self) -> None: ...
-
-    def resume_writing(self) -> None: ...
+    def as_protocol(self) -> asyncio.Protocol: ...
 
 
 class FrameReader:
@@ -242,7 +236,8 @@ class FrameReader:
         is_buffered = are_short or self._whole is not None
         if is_buffered != self._is_buffered:
             self._is_buffered = is_buffered
-            self._connection.read_by(_BufferedReads(self, self._connection) if is_buffered else None)
+            reads = BufferedReads(self._connection.as_protocol(), self.get_buffer, self.buffer_updated)
+            self._connection.read_by(reads if is_buffered else None)
 
     def limit_buffers(self) -> None:
         """Limit what the kernel and TLS buffer for this connection, because it transfers much data."""
@@ -258,40 +253,15 @@ class FrameReader:
                 connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 2 * FIXED_SOCKET_BYTES)
 
 
-class _BufferedReads(asyncio.BufferedProtocol):
-    """Lets `reader` choose the buffer for each read, and passes all other events to `connection`."""
-
-    def __init__(self, reader: FrameReader, connection: FrameReceiver) -> None:
-        self._reader = reader
-        self._connection = connection
-
-    def get_buffer(self, sizehint: int) -> memoryview:
-        return self._reader.get_buffer()
-
-    def buffer_updated(self, nbytes: int) -> None:
-        self._reader.buffer_updated(nbytes)
-
-    def eof_received(self) -> bool:
-        return self._connection.eof_received()
-
-    def connection_lost(self, error: Exception | None) -> None:
-        self._connection.connection_lost(error)
-
-    def pause_writing(self) -> None:
-        self._connection.pause_writing()
-
-    def resume_writing(self) -> None:
-        self._connection.resume_writing()
-
-
 class _Ended:
     """Takes the place of a connection that has ended, and of its reader."""
 
     is_active = False
     unanswered_requests = received_bytes = 0
-    data_received = join_burst = frame_received = pause_or_resume_reading = read_by = ignore
+    data_received = join_burst = frame_received = pause_or_resume_reading = read_by = as_protocol = produce_rate = (
+        ignore
+    )
     is_node = client_progress = drop_stalled = refuse_next_frame = reservation_changed = shorten_reads = ignore
-    eof_received = connection_lost = pause_writing = resume_writing = produce_rate = ignore
 
 
 _ENDED = _Ended()

@@ -314,27 +314,20 @@ class Login(asyncio.Protocol):
     def _answer_raw_token(self, token: bytes, error: ErrorCode) -> None:
         if error:
             return  # There is no way to send an error. The connection is closed.
-        pending = self._pending(0, SaslAuthenticateResponse, 0)
+        pending = self._pending(RequestHeader(ApiKey.SASL_AUTHENTICATE, 0, 0, None), SaslAuthenticateResponse)
         pending.frame = _SIZE.pack(len(token)) + token
         self._connection.response_ready()
 
     def _answer(self, header: RequestHeader, response: Response) -> None:
-        pending = self._pending(header.correlation_id, type(response), header.api_version)
-        pending.respond(response)
+        self._pending(header, type(response)).respond(response)
 
-    def _pending(self, correlation_id: int, response_type: type[Response], version: int) -> PendingResponse:
+    def _pending(self, header: RequestHeader, response_type: type[Response]) -> PendingResponse:
         """Add a pending response to the connection.
 
         The connection then sends it in request order with its other responses, such as the one to ApiVersions."""
-        key = response_type.__schema__.api
-        assert key is not None
-        pending = PendingResponse(
-            self._connection,
-            correlation_id,
-            encode=encoder(response_type, version),
-            flexible_header=response_header_is_flexible(key, version),
-            request_bytes=0,
-        )
+        encode = encoder(response_type, header.api_version)
+        is_flexible = response_header_is_flexible(header.api_key, header.api_version)
+        pending = PendingResponse(self._connection, header.correlation_id, encode, is_flexible, request_bytes=0)
         self._connection.add_pending(pending)
         return pending
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+from collections.abc import Callable
 
 TLS_READ_BYTES = 16 * 1024
 
@@ -18,29 +19,36 @@ def shorten_tls_reads(transport: asyncio.BaseTransport) -> None:
     # uvloop has no attribute for the transport of the socket.
     for referent in gc.get_referents(tls):
         if hasattr(referent, "is_reading") and referent is not transport and referent.get_protocol() is tls:
-            referent.set_protocol(_ShortReads(tls))
+            reads = BufferedReads(
+                tls, lambda: memoryview(tls.get_buffer(TLS_READ_BYTES))[:TLS_READ_BYTES], tls.buffer_updated
+            )
+            referent.set_protocol(reads)
 
 
-class _ShortReads(asyncio.BufferedProtocol):
-    """Passes all events of the socket to `tls`, but offers only the start of its buffer."""
+class BufferedReads(asyncio.BufferedProtocol):
+    """Reads into the buffer from `get_buffer`, and then calls `on_read`. All other events go to `protocol`."""
 
-    def __init__(self, tls: asyncio.BufferedProtocol) -> None:
-        self._tls = tls
+    def __init__(
+        self, protocol: asyncio.Protocol, get_buffer: Callable[[], memoryview], on_read: Callable[[int], None]
+    ) -> None:
+        self._protocol = protocol
+        self._get_buffer = get_buffer
+        self._on_read = on_read
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        return memoryview(self._tls.get_buffer(TLS_READ_BYTES))[:TLS_READ_BYTES]
+        return self._get_buffer()
 
     def buffer_updated(self, nbytes: int) -> None:
-        self._tls.buffer_updated(nbytes)
+        self._on_read(nbytes)
 
     def eof_received(self) -> bool | None:
-        return self._tls.eof_received()
+        return self._protocol.eof_received()
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._tls.connection_lost(error)
+        self._protocol.connection_lost(error)
 
     def pause_writing(self) -> None:
-        self._tls.pause_writing()
+        self._protocol.pause_writing()
 
     def resume_writing(self) -> None:
-        self._tls.resume_writing()
+        self._protocol.resume_writing()
