@@ -6,7 +6,7 @@
     offset_requests.py  fetches and deletes offsets. offset_store.py has them, until offset_expiry.py ends them
     runtime.py          runs the code of a request on the `__consumer_offsets` partition that stores its group
     shard.py            the groups and offsets of one such partition
-    group.py            what offsets and administration need from a group, whatever its protocol is
+    group.py            a group of any protocol
     records.py          the format of the records
 
 Each group protocol has a package with the same files: `heartbeat.py` (the requests of members), `group.py` (the state),

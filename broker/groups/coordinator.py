@@ -17,19 +17,18 @@ from typing import TYPE_CHECKING
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import GroupConfigs
-from millstream.broker.coordination import CoordinatorPartition, TransactionalProducer
+from millstream.broker.coordination import CoordinatorPartition
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.groups.administration import GroupAdministration
 from millstream.broker.groups.classic.requests import ClassicGroups
+from millstream.broker.groups.common.group import Topics
 from millstream.broker.groups.consumer.heartbeat import ConsumerGroups
-from millstream.broker.groups.group import Group, Topics
+from millstream.broker.groups.group import Group
 from millstream.broker.groups.offset_requests import GroupOffsets
 from millstream.broker.groups.offset_store import Partitions
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.platform.clock import ExpiryClock
-from millstream.protocol.errors import KafkaError
-from millstream.protocol.records import ControlType
 
 if TYPE_CHECKING:
     from millstream.broker.groups.share.heartbeat import ShareGroups
@@ -69,6 +68,7 @@ class GroupCoordinator:
             may_lack_topics=may_lack_topics,
         )
         self.partition_of = self._runtime.partition_of
+        self.end_transaction = self._runtime.end_transaction
         self.classic = ClassicGroups(self._runtime, fresh_id)
         self.consumer = ConsumerGroups(self._runtime, fresh_id)
         self.offsets = GroupOffsets(self._runtime)
@@ -114,14 +114,6 @@ class GroupCoordinator:
         for task in self._adding:
             task.cancel()
         self._runtime.close()
-
-    def end_transaction(
-        self, index: int, producer: TransactionalProducer, control_type: ControlType, coordinator_epoch: int
-    ) -> asyncio.Future[KafkaError | None]:
-        """Append a transaction marker to a partition of `__consumer_offsets`.
-
-        The result is None when the offsets are visible, or an error. Raises KafkaError if nothing was appended."""
-        return self._runtime.end_transaction(index, producer, control_type, coordinator_epoch)
 
     # --- diagnostics -------------------------------------------------------------------------------------------
 

@@ -17,7 +17,7 @@ from millstream.broker.coordination import CoordinatorRuntime, Reply, partition_
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.groups.common.assignment import TargetAssignment, Unassigned
-from millstream.broker.groups.group import Topics
+from millstream.broker.groups.common.group import Topics
 from millstream.broker.groups.records import GroupDecision, GroupLogRecord
 from millstream.broker.groups.shard import GroupShard
 from millstream.broker.metadata import CONSUMER_OFFSETS

@@ -11,11 +11,11 @@ from millstream.broker.config.group_configs import GroupConfigs
 from millstream.broker.coordination import NO_TRANSACTION, TimerKey, TransactionalProducer
 from millstream.broker.groups.classic import rebalance, timers
 from millstream.broker.groups.classic.group import ClassicGroup, GroupState
-from millstream.broker.groups.common.group import AssignedGroup
+from millstream.broker.groups.common.group import AssignedGroup, Topics
 from millstream.broker.groups.common.records import Part, PartRecord
 from millstream.broker.groups.consumer.conversion import downgrade_if_possible
 from millstream.broker.groups.consumer.group import ConsumerGroup
-from millstream.broker.groups.group import Topics
+from millstream.broker.groups.group import Group
 from millstream.broker.groups.offset_expiry import expired_records, orphaned_records
 from millstream.broker.groups.offset_store import OffsetStore
 from millstream.broker.groups.records import (
@@ -57,7 +57,7 @@ class GroupShard:
 
         `clock` decides when offsets expire. `check_new_group` raises KafkaError if the node has too many groups.
         `may_lack_topics`: the metadata is older than the disk, so an unknown topic need not be a deleted one."""
-        self.groups: dict[str, ClassicGroup | AssignedGroup[Any, Any]] = {}
+        self.groups: dict[str, Group] = {}
         # Those of `groups` that are share groups.
         self.share_groups: dict[str, AssignedGroup[Any, Any]] = {}
         self.offsets = OffsetStore()

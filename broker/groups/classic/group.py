@@ -20,8 +20,8 @@ from enum import StrEnum
 
 from millstream.broker.coordination import Reply, TimerKey
 from millstream.broker.group_history import GroupHistory
-from millstream.broker.groups.classic.generations import check_generation
 from millstream.broker.groups.classic.member import CONSUMER_PROTOCOL_TYPE, Member, Protocols, subscribed_topics
+from millstream.broker.groups.common.member import Membership
 from millstream.broker.groups.records import GroupDecision, GroupLogRecord, GroupRecord, Offsets
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
@@ -49,23 +49,19 @@ TRANSITIONS: dict[GroupState, frozenset[GroupState]] = {
 _REPLICATED = frozenset({GroupState.EMPTY, GroupState.STABLE})
 
 
-class ClassicGroup:
-    """A group with the classic protocol: its members, generation and waiting requests.
-
-    Implements `groups.group.Group`."""
+class ClassicGroup(Membership[Member]):
+    """A group with the classic protocol: its members, generation and waiting requests."""
 
     group_type = "classic"
 
     def __init__(self, group_id: str, initial_rebalance_delay_ms: int = 0) -> None:
-        self.group_id = group_id
+        super().__init__(group_id)
         self.initial_rebalance_delay_ms = initial_rebalance_delay_ms
         self.state = GroupState.EMPTY
         self.generation_id = 0
         self.protocol_type: str | None = None
         self.protocol_name: str | None = None
         self.leader_id: str | None = None
-        self.members: dict[str, Member] = {}
-        self.static_members: dict[str, str] = {}
         # When the group last became Empty or Stable. None if it has no group record, or an old one without this time.
         self.state_timestamp_ms: int | None = None
         # The topics that the members subscribe to, or None if they are unknown.
@@ -139,23 +135,12 @@ class ClassicGroup:
             return self.is_consumer_group
         return topic in self.subscribed_topics
 
-    def check_member(self, member_id: str, group_instance_id: str | None) -> Member:
-        """Returns the member that sent a request.
+    def check_generation(self, generation_id: int) -> None:
+        """Raises ILLEGAL_GENERATION for a member that has missed a rebalance, and so may have lost its partitions."""
+        if generation_id != self.generation_id:
+            raise KafkaError(ErrorCode.ILLEGAL_GENERATION, f"{self.group_id} is at generation {self.generation_id}")
 
-        Raises UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another process has taken over its instance id.
-        """
-        if group_instance_id is not None:
-            holder = self.static_members.get(group_instance_id)
-            if holder is None:
-                raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"no member has the instance id {group_instance_id}")
-            if holder != member_id:
-                raise KafkaError(ErrorCode.FENCED_INSTANCE_ID, f"{group_instance_id} is now member {holder}")
-        member = self.members.get(member_id)
-        if member is None:
-            raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"{self.group_id} has no member {member_id!r}")
-        return member
-
-    # --- committed offsets and administration, see `groups.group.Group` ------------------------------------------
+    # --- committed offsets and administration, see `AssignedGroup` -----------------------------------------------
 
     @property
     def is_empty(self) -> bool:
@@ -167,6 +152,7 @@ class ClassicGroup:
 
     @property
     def empty_since_ms(self) -> int | None:
+        """When the last member left. None if the group has members, never had any, or if the time is unknown."""
         return self.state_timestamp_ms if self.is_empty and self.protocol_type is not None else None
 
     def check_commit(
@@ -178,7 +164,7 @@ class ClassicGroup:
         if generation_id < 0 and not request.member_id and request.group_instance_id is None:
             raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"{self.group_id} has members, and only they may commit")
         member = self.check_member(request.member_id, request.group_instance_id)
-        check_generation(self, generation_id)
+        self.check_generation(generation_id)
         if self.state is GroupState.COMPLETING_REBALANCE:
             # The member has joined the new generation, but commits offsets of the old one. It must sync first.
             raise KafkaError(ErrorCode.REBALANCE_IN_PROGRESS, "the group is waiting for its assignment")
@@ -189,10 +175,7 @@ class ClassicGroup:
         if generation_id < 0 and not request.member_id and request.group_instance_id is None:
             return  # TxnOffsetCommit before v3 does not name the member
         self.check_member(request.member_id, request.group_instance_id)
-        check_generation(self, generation_id)
-
-    def check_fetch(self, member_id: str | None, member_epoch: int) -> None:
-        """Accept every OffsetFetch request: anybody may read the offsets of a classic group."""
+        self.check_generation(generation_id)
 
     def check_offset_deletion(self) -> None:
         if not self.is_empty and not self.is_consumer_group:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 
 from millstream.broker.coordination import Reply
-from millstream.broker.groups.classic.generations import check_generation
 from millstream.broker.groups.classic.group import ClassicGroup, GroupState, expect_heartbeat
 from millstream.broker.groups.classic.rebalance import (
     complete_join,
@@ -29,7 +28,7 @@ def heartbeat(group: ClassicGroup, request: HeartbeatRequest, reply: Reply, deci
     Raises KafkaError UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID if the sender is not a member, and ILLEGAL_GENERATION if
     it names another generation than the current one."""
     member = group.check_member(request.member_id, request.group_instance_id)
-    check_generation(group, request.generation_id)
+    group.check_generation(request.generation_id)
     expect_heartbeat(group, member, decision)
     # No error while the group waits for its assignment: clients send heartbeats as soon as they have joined.
     rebalancing = group.state is GroupState.PREPARING_REBALANCE

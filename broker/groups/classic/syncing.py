@@ -5,7 +5,6 @@ from __future__ import annotations
 from functools import partial
 
 from millstream.broker.coordination import Reply
-from millstream.broker.groups.classic.generations import check_generation
 from millstream.broker.groups.classic.group import ClassicGroup, GroupState, expect_heartbeat
 from millstream.broker.groups.classic.rebalance import (
     generation,
@@ -33,7 +32,7 @@ def sync(
     if group.state is GroupState.EMPTY:
         raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"{group.group_id} has no members")
     group.check_member(request.member_id, request.group_instance_id)
-    check_generation(group, request.generation_id)
+    group.check_generation(request.generation_id)
     _check_protocol(request.protocol_type, group.protocol_type)
     _check_protocol(request.protocol_name, group.protocol_name)
     if group.state is GroupState.PREPARING_REBALANCE:

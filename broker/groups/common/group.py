@@ -4,22 +4,20 @@ from __future__ import annotations
 
 import logging
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Hashable, Iterable, Mapping, Set
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Set
 from copy import copy
 from enum import StrEnum
 from hashlib import blake2b
-from typing import Any, ClassVar, Generic, Self, TypeVar
+from typing import Any, ClassVar, Generic, Self, TypeAlias, TypeVar
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.coordination import TimerKey
 from millstream.broker.group_history import GroupHistory, member_text
-from millstream.broker.groups.common.member import LEAVE_FOR_NOW_EPOCH, AssignedMember, MemberState
+from millstream.broker.groups.common.member import LEAVE_FOR_NOW_EPOCH, AssignedMember, Membership, MemberState
 from millstream.broker.groups.common.records import Part, PartRecord, message_classes
-from millstream.broker.groups.group import Topics
 from millstream.broker.groups.records import GroupDecision, GroupLogRecord, Offsets
 from millstream.broker.metadata import TopicImage
 from millstream.protocol import Message
-from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
 
 logger = logging.getLogger(__name__)
@@ -40,13 +38,15 @@ _REASONS = {
     SYNC_DEADLINE: "it did not ask for its assignment in time",
 }
 
+# Returns the existing topics by name.
+Topics: TypeAlias = Callable[[], Mapping[str, TopicImage]]
 M = TypeVar("M", bound=AssignedMember[Any])
 # What is assigned: a partition or a task.
 A = TypeVar("A", bound=Hashable)
 
 
-class AssignedGroup(ABC, Generic[M, A]):
-    """Base class of consumer, share and streams groups. Implements `groups.group.Group`.
+class AssignedGroup(Membership[M], ABC, Generic[M, A]):
+    """Base class of consumer, share and streams groups.
 
     Only `replay` changes the replicated state.
 
@@ -65,16 +65,13 @@ class AssignedGroup(ABC, Generic[M, A]):
     empty_since_ms = None
 
     def __init__(self, group_id: str, cluster_topics: Topics) -> None:
-        self.group_id = group_id
+        super().__init__(group_id)
         self.cluster_topics = cluster_topics
         self.epoch = FIRST_EPOCH
         # A hash of the subscribed topics and their partition counts. A change means that the assignment is out of date.
         self.metadata_hash = 0
         self.assignment_epoch = 0
         self.assigned_ms = 0
-        self.members: dict[str, M] = {}
-        # Member ids by instance id. Share groups have none.
-        self.static_members: dict[str, str] = {}
         self.targets: dict[str, frozenset[A]] = {}
         # Not replicated: the cluster's topics when `metadata_hash` was last checked. While they stay the same object,
         # the hash need not be computed again. A group without members must not keep old metadata in memory.
@@ -102,11 +99,17 @@ class AssignedGroup(ABC, Generic[M, A]):
 
     @property
     def is_disposable(self) -> bool:
+        """Whether the group may be deleted when it expires, or when a member with another protocol joins its id."""
         return self.is_empty
 
     @abstractmethod
     def subscribed_topics(self) -> Set[str]:
         """The topics that any member reads. They need not exist."""
+
+    def topic_names(self) -> dict[bytes, str]:
+        """The names of the subscribed topics that exist, by id."""
+        topics = self.cluster_topics()
+        return {topics[name].topic_id: name for name in self.subscribed_topics() if name in topics}
 
     def known_subscriptions(self) -> Set[str]:
         return self.subscribed_topics()
@@ -126,21 +129,7 @@ class AssignedGroup(ABC, Generic[M, A]):
     @abstractmethod
     def session_timeout_ms(self, member: M, group_config: GroupConfig) -> int: ...
 
-    def check_member(self, member_id: str, instance_id: str | None = None) -> M:
-        """Returns the member that sent a request. Raises UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another process
-        has taken over its instance id."""
-        if instance_id is not None:
-            holder = self.static_members.get(instance_id)
-            if holder is None:
-                raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"no member has the instance id {instance_id}")
-            if holder != member_id:
-                raise KafkaError(ErrorCode.FENCED_INSTANCE_ID, f"{instance_id} is now member {holder}")
-        member = self.members.get(member_id)
-        if member is None:
-            raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"{self.group_id} has no member {member_id!r}")
-        return member
-
-    # --- what depends on the protocol, see `groups.group.Group` ------------------------------------------------------
+    # --- what depends on the protocol --------------------------------------------------------------------------------
 
     @property
     @abstractmethod
@@ -148,15 +137,20 @@ class AssignedGroup(ABC, Generic[M, A]):
     @abstractmethod
     def check_commit(
         self, request: OffsetCommitRequest, offsets: Offsets, decision: GroupDecision, *, api_version: int
-    ) -> None: ...
+    ) -> None:
+        """Check that the sender may commit offsets. Extends its session in a classic group. Raises KafkaError."""
+
     @abstractmethod
-    def check_transactional_commit(self, request: TxnOffsetCommitRequest, offsets: Offsets) -> None: ...
+    def check_transactional_commit(self, request: TxnOffsetCommitRequest, offsets: Offsets) -> None:
+        """Check the member and its generation, if the request names them. Raises KafkaError."""
+
     @abstractmethod
-    def check_fetch(self, member_id: str | None, member_epoch: int) -> None: ...
-    @abstractmethod
-    def check_offset_deletion(self) -> None: ...
-    @abstractmethod
-    def may_expire_offsets_of(self, topic: str) -> bool: ...
+    def check_offset_deletion(self) -> None:
+        """Raises KafkaError to reject a whole OffsetDelete request, if the members' subscriptions are unknown."""
+
+    def may_expire_offsets_of(self, topic: str) -> bool:
+        """Whether offsets of the topic may be deleted when their retention time is over."""
+        return not self.is_subscribed_to(topic)
 
     # --- records -----------------------------------------------------------------------------------------------------
 
@@ -194,7 +188,7 @@ class AssignedGroup(ABC, Generic[M, A]):
         return [self.record(part, None, member_id) for part in (Part.ASSIGNMENT, Part.TARGET, Part.MEMBER)]
 
     def tombstones(self) -> list[GroupLogRecord]:
-        """Records that delete the group."""
+        """Records that delete the group, but not its offsets."""
         return [
             *(record for member_id in self.members for record in self.member_tombstones(member_id)),
             self.record(Part.TARGET_EPOCH, None),

@@ -1,4 +1,4 @@
-"""A member of a group whose partitions or tasks the coordinator assigns."""
+"""The members of any group, and a member of a group whose partitions or tasks the coordinator assigns."""
 
 from __future__ import annotations
 
@@ -7,11 +7,42 @@ from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Generic, Self, TypeVar
 
+from millstream.protocol.errors import ErrorCode, KafkaError
+
 # Special member epochs, with which a heartbeat asks to join or leave the group.
 JOIN_EPOCH = 0
 LEAVE_EPOCH = -1
 # A static member stops for a short time, and keeps its assignment. Its own epoch has this value until it is back.
 LEAVE_FOR_NOW_EPOCH = -2
+
+M = TypeVar("M")
+
+
+class Membership(Generic[M]):
+    """Base class of the groups of all protocols."""
+
+    def __init__(self, group_id: str) -> None:
+        self.group_id = group_id
+        self.members: dict[str, M] = {}
+        # Member ids by instance id. Share groups have none.
+        self.static_members: dict[str, str] = {}
+
+    def check_member(self, member_id: str, instance_id: str | None = None) -> M:
+        """Returns the member that sent a request. Raises UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another process
+        has taken over its instance id."""
+        if instance_id is not None:
+            holder = self.static_members.get(instance_id)
+            if holder is None:
+                raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"no member has the instance id {instance_id}")
+            if holder != member_id:
+                raise KafkaError(ErrorCode.FENCED_INSTANCE_ID, f"{instance_id} is now member {holder}")
+        member = self.members.get(member_id)
+        if member is None:
+            raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"{self.group_id} has no member {member_id!r}")
+        return member
+
+    def check_fetch(self, member_id: str | None, member_epoch: int) -> None:
+        """Raises KafkaError to refuse OffsetFetch. Only consumer and streams groups check the sender."""
 
 
 def sender_problem(instance_id: str | None, rack_id: str | None, epoch: int) -> str | None:

@@ -78,7 +78,7 @@ class ReconcilingGroup(AssignedGroup[M, A]):
             raise KafkaError(ErrorCode.UNRELEASED_INSTANCE_ID, reason)
         return found
 
-    # --- committed offsets, see `groups.group.Group` -----------------------------------------------------------------
+    # --- committed offsets, see `AssignedGroup` ----------------------------------------------------------------------
 
     def check_commit(
         self, request: OffsetCommitRequest, offsets: Offsets, decision: GroupDecision, *, api_version: int
@@ -115,9 +115,6 @@ class ReconcilingGroup(AssignedGroup[M, A]):
         """Never reject an OffsetDelete request as a whole.
 
         All subscriptions of this group are known, so the caller can refuse just the offsets of subscribed topics."""
-
-    def may_expire_offsets_of(self, topic: str) -> bool:
-        return not self.is_subscribed_to(topic)
 
 
 G = TypeVar("G", bound=ReconcilingGroup[Any, Any])

@@ -17,12 +17,12 @@ from millstream.broker.groups.classic import rebalance, timers
 from millstream.broker.groups.classic.group import ClassicGroup
 from millstream.broker.groups.classic.member import CONSUMER_PROTOCOL_TYPE
 from millstream.broker.groups.classic.member import Member as ClassicMember
-from millstream.broker.groups.common.group import FIRST_EPOCH
+from millstream.broker.groups.common.group import FIRST_EPOCH, Topics
 from millstream.broker.groups.common.reconciliation import ReconcilingGroupState
 from millstream.broker.groups.common.records import Part, PartRecord, by_topic
 from millstream.broker.groups.consumer.group import ConsumerGroup
 from millstream.broker.groups.consumer.member import ClassicSettings, Member, Subscription
-from millstream.broker.groups.group import Group, Topics
+from millstream.broker.groups.group import Group
 from millstream.broker.groups.records import GroupDecision, GroupLogRecord
 from millstream.broker.metadata import TopicImage
 from millstream.protocol import TopicIdPartition

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, Self
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.groups.common.group import Topics
 from millstream.broker.groups.common.reconciliation import ReconcilingGroup
 from millstream.broker.groups.common.records import Part, PartRecord, by_topic
 from millstream.broker.groups.consumer.member import (
@@ -18,7 +19,6 @@ from millstream.broker.groups.consumer.member import (
     write_assignment,
     write_subscription,
 )
-from millstream.broker.groups.group import Topics
 from millstream.broker.groups.records import Offsets
 from millstream.broker.metadata import TopicImage
 from millstream.protocol import TopicIdPartition
@@ -78,11 +78,6 @@ class ConsumerGroup(ReconcilingGroup[Member, TopicIdPartition]):
             different = {self.topics_of(member.subscription) for member in self.members.values()}
             self._subscribed_topics = frozenset().union(*different)
         return self._subscribed_topics
-
-    def topic_names(self) -> dict[bytes, str]:
-        """The names of the subscribed topics that exist, by id."""
-        topics = self.cluster_topics()
-        return {topics[name].topic_id: name for name in self.subscribed_topics() if name in topics}
 
     def session_timeout_ms(self, member: Member, group_config: GroupConfig) -> int:
         """The session timeout of a member. In the classic protocol, the client chooses it."""
@@ -205,8 +200,8 @@ def describe(group: ConsumerGroup, assignor: str) -> Steps[messages.DescribedGro
             client_host=subscription.client_host,
             subscribed_topic_names=sorted(subscription.topics),
             subscribed_topic_regex=subscription.expression or "",
-            assignment=_describe_partitions([*member.assigned, *member.revoking], names),
-            target_assignment=_describe_partitions(target, names),
+            assignment=describe_partitions([*member.assigned, *member.revoking], names),
+            target_assignment=describe_partitions(target, names),
             member_type=messages.CLASSIC_MEMBER if member.is_classic else messages.CONSUMER_MEMBER,
         )
         description.members.append(described)
@@ -214,12 +209,10 @@ def describe(group: ConsumerGroup, assignor: str) -> Steps[messages.DescribedGro
     return description
 
 
-def _describe_partitions(
+def describe_partitions(
     partitions: Iterable[TopicIdPartition], names: Mapping[bytes, str]
 ) -> messages.DescribedAssignment:
-    """The partitions by topic, for ConsumerGroupDescribe.
-
-    Omits topics that are not in `names`, such as deleted ones."""
+    """The partitions by topic. Omits topics that are not in `names`, such as deleted ones."""
     return messages.DescribedAssignment(
         topic_partitions=[
             messages.DescribedTopicPartitions(topic_id=topic_id, topic_name=names[topic_id], partitions=indexes)

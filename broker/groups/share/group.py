@@ -14,9 +14,9 @@ from typing import Any
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.groups.common.group import AssignedGroup, existing_topics
+from millstream.broker.groups.common.group import AssignedGroup, Topics, existing_topics
 from millstream.broker.groups.common.records import Part, PartRecord, by_topic
-from millstream.broker.groups.group import Topics
+from millstream.broker.groups.consumer.group import describe_partitions
 from millstream.broker.groups.records import GroupDecision, Offsets
 from millstream.broker.groups.share.member import (
     Member,
@@ -31,7 +31,6 @@ from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_groups as messages
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
-from millstream.protocol.messages.consumer_groups import DescribedAssignment, DescribedTopicPartitions
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.messages.share_group_records import (
     ShareGroupStatePartitionMetadataValue,
@@ -146,7 +145,7 @@ class ShareGroup(AssignedGroup[Member, TopicIdPartition]):
         }
         return frozenset(partition for partition in self.states.initializing if partition[0] in existing)
 
-    # --- committed offsets, see `groups.group.Group` ---------------------------------------------------------------
+    # --- committed offsets, see `AssignedGroup` --------------------------------------------------------------------
 
     def check_commit(
         self, request: OffsetCommitRequest, offsets: Offsets, decision: GroupDecision, *, api_version: int
@@ -155,9 +154,6 @@ class ShareGroup(AssignedGroup[Member, TopicIdPartition]):
 
     def check_transactional_commit(self, request: TxnOffsetCommitRequest, offsets: Offsets) -> None:
         raise self._no_offsets()
-
-    def check_fetch(self, member_id: str | None, member_epoch: int) -> None:
-        """Accept every OffsetFetch request. A share group has no committed offsets, but asking is not an error."""
 
     def check_offset_deletion(self) -> None:
         raise self._no_offsets()
@@ -254,8 +250,7 @@ def _read_states(value: ShareGroupStatePartitionMetadataValue) -> StatePartition
 
 
 def describe(group: ShareGroup) -> Steps[messages.DescribedGroup]:
-    topics = group.cluster_topics()
-    names = {topics[name].topic_id: name for name in group.subscribed_topics() if name in topics}
+    names = group.topic_names()
     description = messages.DescribedGroup(
         group_id=group.group_id,
         group_state=group.state.value,
@@ -272,13 +267,7 @@ def describe(group: ShareGroup) -> Steps[messages.DescribedGroup]:
             client_id=subscription.client_id,
             client_host=subscription.client_host,
             subscribed_topic_names=sorted(subscription.topics),
-            assignment=DescribedAssignment(
-                topic_partitions=[
-                    DescribedTopicPartitions(topic_id=topic_id, topic_name=names[topic_id], partitions=indexes)
-                    for topic_id, indexes in by_topic(member.assigned).items()
-                    if topic_id in names  # the topic may have been deleted
-                ]
-            ),
+            assignment=describe_partitions(member.assigned, names),
         )
         description.members.append(described)
         yield

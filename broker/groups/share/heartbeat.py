@@ -81,7 +81,8 @@ class ShareGroups:
         session = context.session
         heartbeat = Heartbeat(request, session.client_id, f"/{session.client_host}")
         try:
-            _check_request(request)
+            if problem := _problem(request):
+                raise KafkaError(ErrorCode.INVALID_REQUEST, problem)
             first = await self._heartbeat(heartbeat)
             if not first.must_initialize:
                 return first.response
@@ -115,13 +116,6 @@ class ShareGroups:
 
         answer: _Answer = await self._runtime.ask_assigned(group_id, rule)
         return answer
-
-
-def _check_request(request: ShareGroupHeartbeatRequest) -> None:
-    """Check the fields of a heartbeat. Raises KafkaError INVALID_REQUEST."""
-    problem = _problem(request)
-    if problem is not None:
-        raise KafkaError(ErrorCode.INVALID_REQUEST, problem)
 
 
 def _problem(request: ShareGroupHeartbeatRequest) -> str | None:

@@ -8,11 +8,10 @@ from typing import Any, Self, TypeAlias
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.coordination import TimerKey
-from millstream.broker.groups.common.group import FIRST_EPOCH
+from millstream.broker.groups.common.group import FIRST_EPOCH, Topics
 from millstream.broker.groups.common.member import JOIN_EPOCH
 from millstream.broker.groups.common.reconciliation import ReconcilingGroup, ReconcilingGroupState
 from millstream.broker.groups.common.records import Part, PartRecord
-from millstream.broker.groups.group import Topics
 from millstream.broker.groups.records import GroupDecision, Offsets
 from millstream.broker.groups.streams.member import (
     ACTIVE,

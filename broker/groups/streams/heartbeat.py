@@ -131,18 +131,12 @@ class StreamsGroups:
             _decide(shard, heartbeat, decision, reply)
 
         try:
-            _check_request(request)
+            if problem := _problem(request):
+                raise KafkaError(ErrorCode.INVALID_REQUEST, problem)
             answer: Answer = await self._runtime.ask_assigned(request.group_id, rule)
         except KafkaError as error:
             return Answer(StreamsGroupHeartbeatResponse(error_code=error.code, error_message=error.message))
         return answer
-
-
-def _check_request(request: StreamsGroupHeartbeatRequest) -> None:
-    """Check the fields of a heartbeat. Raises INVALID_REQUEST."""
-    problem = _problem(request)
-    if problem is not None:
-        raise KafkaError(ErrorCode.INVALID_REQUEST, problem)
 
 
 def _problem(request: StreamsGroupHeartbeatRequest) -> str | None:
@@ -335,7 +329,7 @@ def _answer(
         heartbeat_interval_ms=group_config.streams_heartbeat_interval_ms,
         task_offset_interval_ms=group_config.streams_task_offset_interval_ms,
         acceptable_recovery_lag=group_config.streams_acceptable_recovery_lag,
-        status=[_status(problem) for problem in problems if problem is not None],
+        status=[Status(status_code=each.code, status_detail=each.detail) for each in problems if each is not None],
         endpoint_information_epoch=group.endpoints_epoch,
     )
     if _shows_tasks(member, former, heartbeat):
@@ -372,7 +366,3 @@ def _missing_tags(group: StreamsGroup, member: Member, api_version: int) -> Prob
         return None
     settings = ", ".join([f"client.tag.{key}" for key in missing])
     return Problem(StatusCode.MISSING_CLIENT_TAGS, f"set {settings}: the group places its standbys by these tags")
-
-
-def _status(problem: Problem) -> Status:
-    return Status(status_code=problem.code, status_detail=problem.detail)
