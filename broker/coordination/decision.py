@@ -26,6 +26,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
 
+import msgspec
+
 # Identifies a timer within one partition's coordinator. The first element is the kind of timer. Further elements say
 # what it belongs to, such as a transactional id.
 TimerKey: TypeAlias = tuple[str, ...]
@@ -53,22 +55,19 @@ class DataNeeded:
     __slots__ = ()
 
 
-class Decision(Generic[R]):
-    __slots__ = ("committed", "may_be_split", "now_ms", "producer", "records", "refused", "replies", "then", "timers")
-
-    def __init__(self, now_ms: int) -> None:
-        self.now_ms = now_ms
-        self.records: list[R] = []
-        # Whether each record is valid without the others, so that they may go into several batches.
-        self.may_be_split = False
-        # Write the records as a part of this producer's transaction.
-        self.producer: TransactionalProducer | None = None
-        self.replies: list[tuple[Reply, object]] = []
-        self.timers: list[tuple[TimerKey, int | None]] = []
-        self.then: Callable[[Decision[R]], None] | None = None
-        self.committed: Callable[[Decision[R]], None] | None = None
-        # Called with the error code for the client if the append fails.
-        self.refused: Callable[[Decision[R], Any], None] | None = None
+class Decision(msgspec.Struct, Generic[R], eq=False):
+    now_ms: int
+    records: list[R] = []
+    # Whether each record is valid without the others, so that they may go into several batches.
+    may_be_split: bool = False
+    # Write the records as a part of this producer's transaction.
+    producer: TransactionalProducer | None = None
+    replies: list[tuple[Reply, object]] = []
+    timers: list[tuple[TimerKey, int | None]] = []
+    then: Callable[[Decision[R]], None] | None = None
+    committed: Callable[[Decision[R]], None] | None = None
+    # Called with the error code for the client if the append fails.
+    refused: Callable[[Decision[R], Any], None] | None = None
 
     def reply(self, to: Reply, response: object) -> None:
         """Reply with a response message, or with a KafkaError, which is then raised at the caller of `ask`."""

@@ -136,7 +136,7 @@ class PartitionRuntime(Generic[S, R]):
         self._commit_timer: asyncio.TimerHandle | None = None
         self._appended_end = 0
         # The error of the last append. It is kept so that an error is logged once, not for every request.
-        self._append_error = ErrorCode.NONE
+        self._append_error = NO_ERROR
         # The functions that were passed to `run_when_loaded` while the partition was loading.
         self._rules_after_load: list[Callable[[S, Decision[R]], None]] = []
 
@@ -321,7 +321,7 @@ class PartitionRuntime(Generic[S, R]):
         """Append a batch to the log. Returns the offset of the first record."""
         result = self.partition.append(batch, now_ms=now_ms, origin=AppendOrigin.COORDINATOR)
         assert not result.is_duplicate, "the log must not check the sequences of a coordinator"
-        self._append_error = ErrorCode.NONE
+        self._append_error = NO_ERROR
         self._appended_end = result.last_offset + 1
         self.partition.when_committed(self._appended_end, partial(self._committed, self._appended_end))
         return result.base_offset

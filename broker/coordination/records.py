@@ -159,5 +159,5 @@ def _batch(block: bytes, count: int, now_ms: int, producer: TransactionalProduce
         attributes |= Compression.ZSTD
         block = compress(Compression.ZSTD, block)
     producer_id, epoch = producer or NO_TRANSACTION
-    header = BatchHeader(0, 0, -1, 2, 0, attributes, count - 1, now_ms, now_ms, producer_id, epoch, sequence, count)
-    return assemble(header, block)
+    header = (0, 0, -1, 2, 0, attributes, count - 1, now_ms, now_ms, producer_id, epoch, sequence, count)
+    return assemble(tuple.__new__(BatchHeader, header), block)

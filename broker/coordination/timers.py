@@ -36,9 +36,6 @@ class Timers:
     def __len__(self) -> int:
         return len(self._deadlines)
 
-    def __contains__(self, key: TimerKey) -> bool:
-        return key in self._deadlines
-
     def schedule(self, key: TimerKey, delay_ms: int) -> None:
         if self._closed:
             return

@@ -33,12 +33,14 @@ class Commit(Deferred):
     If a partition is named several times, the last offset counts, as in Kafka. A topic id in the request is stored with
     the offsets. They then do not apply to a topic that is recreated under the same name."""
 
+    __slots__ = ("_api_version", "_finished_count", "_message", "_request", "_runtime", "accepted")
+
     overlapping_keys: tuple[bytes, ...] = (ApiKey.OFFSET_COMMIT.to_bytes(2), ApiKey.PRODUCE.to_bytes(2))
     _response_class: Any = messages.OffsetCommitResponse
     _topic_class: Any = messages.OffsetCommitResponseTopic
 
     def __init__(self, runtime: GroupRuntime, request: Any, api_version: int) -> None:
-        super().__init__()
+        Deferred.__init__(self)
         self._runtime = runtime
         self._request = request
         self._api_version = api_version
@@ -81,7 +83,8 @@ class Commit(Deferred):
                     accepted[key] = offset, answer
                 answered.partitions.append(answer)
                 yield
-            yield
+            if not topic.partitions:
+                yield
 
     def append(self) -> Steps[None]:
         """Append the accepted offsets. The request is answered when all of them are committed."""
@@ -89,9 +92,10 @@ class Commit(Deferred):
         if not entries:
             self.resolve(self._message)
         for start in range(0, len(entries), PARTITIONS_AT_ONCE):
+            if start:
+                yield
             part = entries[start : start + PARTITIONS_AT_ONCE]
             self._runtime.submit(index, partial(self._decide, part), partial(self._finish, part))
-            yield
 
     def refuse(self, code: ErrorCode) -> None:
         """Answer with this error for all accepted offsets."""

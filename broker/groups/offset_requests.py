@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
+from functools import partial
 
 from millstream.broker.coordination import Reply
 from millstream.broker.event_loop.slices import Steps
@@ -15,7 +16,6 @@ from millstream.broker.groups.shard import GroupShard
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import (
-    OffsetCommitRequest,
     OffsetDeleteRequest,
     OffsetDeleteResponse,
     OffsetDeleteResponsePartition,
@@ -25,7 +25,6 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetFetchResponseGroup,
     OffsetFetchResponsePartitions,
     OffsetFetchResponseTopics,
-    TxnOffsetCommitRequest,
 )
 from millstream.protocol.primitives import ZERO_UUID
 
@@ -36,10 +35,9 @@ NO_LEADER_EPOCH = -1
 class GroupOffsets:
     def __init__(self, runtime: GroupRuntime) -> None:
         self._runtime = runtime
-
-    def begin_commit(self, request: OffsetCommitRequest | TxnOffsetCommitRequest, api_version: int) -> Commit:
-        kind = TransactionalCommit if isinstance(request, TxnOffsetCommitRequest) else Commit
-        return kind(self._runtime, request, api_version)
+        # Both take the request and its version.
+        self.begin_commit = partial(Commit, runtime)
+        self.begin_transactional_commit = partial(TransactionalCommit, runtime)
 
     async def fetch(
         self, request: OffsetFetchRequestGroup, *, require_stable: bool = False

@@ -20,10 +20,10 @@ from millstream.broker.groups.offset_expiry import expired_records, orphaned_rec
 from millstream.broker.groups.offset_store import OffsetStore
 from millstream.broker.groups.records import (
     CommittedOffset,
+    DeletedOffset,
     GroupDecision,
     GroupLogRecord,
     GroupRecord,
-    OffsetRecord,
     decode_record,
     encode_record,
 )
@@ -82,7 +82,7 @@ class GroupShard:
         return None
 
     def replay(self, record: GroupLogRecord, offset: int, producer: TransactionalProducer) -> None:
-        if isinstance(record, OffsetRecord):
+        if isinstance(record, (CommittedOffset, DeletedOffset)):
             if record.group_id not in self.groups and isinstance(record, CommittedOffset):
                 # Create the group for its first offset: a group that never had members has no group record.
                 self.groups[record.group_id] = self._new_classic_group(record.group_id)

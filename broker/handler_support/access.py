@@ -25,7 +25,7 @@ from millstream.broker.security import (
     word_of,
 )
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey, PrivateApiKey
-from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.errors import NO_ERROR, ErrorCode, KafkaError
 
 T = TypeVar("T")
 
@@ -74,15 +74,14 @@ def check(services: Services, context: RequestContext, permission: Permission, n
     allowed = is_allowed(services, context, permission, name)
     if not allowed or (services.authorizer is not None and services.authorizer.logs_allowed()):
         _log(services, context, permission, name)
-    return ErrorCode.NONE if allowed else DENIED[permission.resource]
+    return NO_ERROR if allowed else DENIED[permission.resource]
 
 
 def require(services: Services, context: RequestContext, permission: Permission, name: str = CLUSTER_NAME) -> None:
     """Raise KafkaError unless the sender has `permission` for the resource `name`.
 
     If the handler does not catch it, the whole request fails."""
-    code = check(services, context, permission, name)
-    if code is not ErrorCode.NONE:
+    if code := check(services, context, permission, name):
         resource = permission.resource.name.lower().replace("_", " ")
         what = resource if permission.resource is Resource.CLUSTER else f"{resource} '{name}'"
         message = f"{context.session.principal} has no {permission.operation.name} permission for the {what}"

@@ -70,7 +70,6 @@ class ShareSender:
             if known is not None:
                 require(services, self._context, READ_TOPIC, known.name)
         partition = find_by_id(services, topic_id, index)
-        error = partition.check_leader()
-        if error is not ErrorCode.NONE:
+        if error := partition.check_leader():
             raise KafkaError(error, f"this broker does not lead {partition}")
         return partition

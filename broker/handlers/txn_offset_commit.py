@@ -25,7 +25,7 @@ TOPIC_ID_MIN_VERSION = 6
 
 async def handle(services: Services, context: RequestContext, request: TxnOffsetCommitRequest) -> Deferred:
     version = context.api_version
-    commit = services.groups.offsets.begin_commit(request, version)
+    commit = services.groups.offsets.begin_transactional_commit(request, version)
     refusal = check(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
     refusal = refusal or check(services, context, READ_GROUP, request.group_id)
     uses_topic_ids = version >= TOPIC_ID_MIN_VERSION

@@ -296,7 +296,9 @@ class GroupWorld:
 
     async def commit_request(self, request, version: int) -> Mapping[tuple[str, int], ErrorCode]:
         """Commits as if all partitions existed."""
-        commit = self.coordinator.offsets.begin_commit(request, version)
+        offsets = self.coordinator.offsets
+        begin = offsets.begin_transactional_commit if hasattr(request, "transactional_id") else offsets.begin_commit
+        commit = begin(request, version)
         finish(commit.read(lambda topic: (2**31, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)))
         finish(commit.append())
         topics = (await response_of(commit)).topics
