@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
+from typing import NamedTuple
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.coordination import (
@@ -55,8 +56,7 @@ class DescribedTransaction:
     partitions: frozenset[TopicPartition]
 
 
-@dataclass(frozen=True, slots=True)
-class _Obtained:
+class _Obtained(NamedTuple):
     """What a rule has asked for with `DataNeeded`."""
 
     producer_id: int | None = None
@@ -222,8 +222,8 @@ class TransactionCoordinator:
         async def obtain(obtained: _Obtained, needed: DataNeeded) -> _Obtained:
             if needed is SPACE_NEEDED:
                 await self._make_space(transactional_id)
-                return replace(obtained, has_space=True)
-            return replace(obtained, producer_id=await self._next_producer_id())
+                return obtained._replace(has_space=True)
+            return obtained._replace(producer_id=await self._next_producer_id())
 
         if transactional_id:
             self._runtime.submit_with(self.partition_of(transactional_id), _Obtained(), rule, obtain, reply)

@@ -7,9 +7,10 @@ that repeats InitProducerId. The tag is far above Kafka's, and Kafka ignores it.
 from __future__ import annotations
 
 from collections import defaultdict
-from dataclasses import dataclass
 from struct import Struct
 from typing import Any
+
+import msgspec
 
 from millstream.broker.transactions.transaction import NO_PRODUCER_EPOCH, V1, Transaction, TransactionState
 from millstream.protocol.messages.transaction_records import (
@@ -26,8 +27,7 @@ _LAST_PRODUCER_EPOCH_TAG = 1000
 _LAST_PRODUCER_EPOCH = Struct(">h")
 
 
-@dataclass(frozen=True, slots=True)
-class TransactionRecord:
+class TransactionRecord(msgspec.Struct, frozen=True):
     """The new state of a transactional id. `transaction=None` deletes it."""
 
     transactional_id: str

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import TypeAlias
+
+from msgspec.structs import replace
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.coordination import DataNeeded, Decision, Reply, TimerKey, TransactionalProducer

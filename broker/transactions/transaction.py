@@ -24,8 +24,10 @@ Rules are pure: they get the present state and return the next one, or raise Kaf
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
 from enum import IntEnum
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from millstream.broker.platform.clock import Dated, as_written
 from millstream.protocol import TopicPartition
@@ -62,8 +64,7 @@ class TransactionState(IntEnum):
         return "".join(word.title() for word in self.name.split("_"))
 
 
-@dataclass(frozen=True, slots=True)
-class Transaction:
+class Transaction(Struct, frozen=True):
     """The state of one transactional id. `start_ms` is -1 before the first transaction.
 
     `last_producer_epoch`: the epoch that the producer had before the present one. A request with it may be a retry.

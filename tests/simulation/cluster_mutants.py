@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from millstream.broker.controller import brokers
 from millstream.broker.controller.proposals import Proposals
@@ -183,7 +184,7 @@ def fenced_producers_keep_their_epoch(patch: pytest.MonkeyPatch) -> None:
 
     def fence(ongoing: Transaction, now_ms: int, *, transaction_version: int) -> Transaction:
         fenced = real(ongoing, now_ms, transaction_version=transaction_version)
-        return replace(fenced, producer_epoch=ongoing.producer_epoch)
+        return structs.replace(fenced, producer_epoch=ongoing.producer_epoch)
 
     patch.setattr(transaction, "fence", fence)
 
@@ -193,7 +194,7 @@ def new_producers_get_the_epoch_of_the_previous_one(patch: pytest.MonkeyPatch) -
 
     def bump_epoch(previous: Transaction, timeout_ms: int, now_ms: int, *, keep_last: bool) -> Transaction:
         bumped = real(previous, timeout_ms, now_ms, keep_last=keep_last)
-        return replace(bumped, producer_epoch=previous.producer_epoch)
+        return structs.replace(bumped, producer_epoch=previous.producer_epoch)
 
     patch.setattr(transaction, "bump_epoch", bump_epoch)
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 import pytest
+from msgspec import structs
 
 from millstream.broker.transactions import Transaction as CoordinatedTransaction
 from millstream.broker.transactions import TransactionState
@@ -178,7 +179,7 @@ def hide_a_committed_record(run: Run) -> None:
 
 
 def forget_a_decision(run: Run) -> None:
-    run.live = replace(run.live, producer_epoch=3)
+    run.live = structs.replace(run.live, producer_epoch=3)
 
 
 @pytest.mark.parametrize(

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from millstream.broker.transactions import transaction as rules
 from millstream.broker.transactions.records import TransactionRecord, decode_record, encode_record
