@@ -17,18 +17,26 @@ from millstream.protocol.errors import NO_ERROR, ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
 
 
-async def handle(
-    services: Services, context: RequestContext, request: AddOffsetsToTxnRequest
-) -> AddOffsetsToTxnResponse | Deferred:
+def handle(services: Services, context: RequestContext, request: AddOffsetsToTxnRequest) -> object:
     require(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
     require(services, context, READ_GROUP, request.group_id)
-    producer = TransactionalProducer(request.producer_id, request.producer_epoch)
+    if CONSUMER_OFFSETS not in services.metadata.image.topics_by_name:
+        return _create_topic_and_add(services, request)
+    return _add(services, request)
+
+
+async def _create_topic_and_add(services: Services, request: AddOffsetsToTxnRequest) -> object:
     try:
         # Create `__consumer_offsets` first. If the transaction coordinator did not know that topic, it would write no
         # marker for the offsets.
         await services.controller.ensure_internal_topic(CONSUMER_OFFSETS)
     except KafkaError:
         return AddOffsetsToTxnResponse(error_code=ErrorCode.COORDINATOR_NOT_AVAILABLE)
+    return _add(services, request)
+
+
+def _add(services: Services, request: AddOffsetsToTxnRequest) -> Deferred:
+    producer = TransactionalProducer(request.producer_id, request.producer_epoch)
     partition = (CONSUMER_OFFSETS, services.groups.partition_of(request.group_id))
     response = CoordinatorResponse(lambda error: AddOffsetsToTxnResponse(error_code=error.code if error else NO_ERROR))
     services.transactions.add_partitions(

@@ -10,6 +10,7 @@ from __future__ import annotations
 from functools import partial
 
 from millstream.broker.coordination import TransactionalProducer
+from millstream.broker.event_loop.slices import Steps, count_elements
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check
 from millstream.broker.handler_support.locating import find_by_name
@@ -23,24 +24,37 @@ from millstream.protocol.messages.committed_offsets import TxnOffsetCommitReques
 TOPIC_ID_MIN_VERSION = 6
 
 
-async def handle(services: Services, context: RequestContext, request: TxnOffsetCommitRequest) -> Deferred:
+def handle(services: Services, context: RequestContext, request: TxnOffsetCommitRequest) -> object:
+    return services.slices.finish_or_run(_commit(services, context, request), count_elements(request.topics))
+
+
+def _commit(services: Services, context: RequestContext, request: TxnOffsetCommitRequest) -> Steps[object]:
+    """Returns a `Deferred`, or a coroutine if the transaction's coordinator must be asked first."""
     version = context.api_version
     commit = services.groups.offsets.begin_transactional_commit(request, version)
     refusal = check(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
     refusal = refusal or check(services, context, READ_GROUP, request.group_id)
-    uses_topic_ids = version >= TOPIC_ID_MIN_VERSION
-    await services.slices.run(commit.read(partial(check_topic, services, context, refusal, uses_topic_ids)))
-    if commit.accepted:
-        producer = TransactionalProducer(request.producer_id, request.producer_epoch)
-        try:
-            partition = find_by_name(services, CONSUMER_OFFSETS, services.groups.partition_of(request.group_id))
-            await services.transaction_verifier.verify_offsets(version, request.transactional_id, producer, partition)
-        except KafkaError as error:
-            commit.refuse(coordinator_error(error.code))
-            return commit
-    if appending := services.slices.finish_or_run(commit.append(), len(commit.accepted)):
-        await appending
-    return commit
+    yield from commit.read(partial(check_topic, services, context, refusal, version >= TOPIC_ID_MIN_VERSION))
+    try:
+        partition = find_by_name(services, CONSUMER_OFFSETS, services.groups.partition_of(request.group_id))
+    except KafkaError as error:
+        commit.refuse(coordinator_error(error.code))
+        return commit
+    verifier = services.transaction_verifier
+    sender = version, request.transactional_id, TransactionalProducer(request.producer_id, request.producer_epoch)
+    unverified = verifier.unverified_offsets(*sender, partition) if commit.accepted else None
+    if unverified is None:
+        yield from commit.append()
+        return commit
+
+    async def verify_and_append() -> Deferred:
+        if code := await verifier.verify_offsets(*sender, unverified):
+            commit.refuse(coordinator_error(code))
+        elif appending := services.slices.finish_or_run(commit.append(), len(commit.accepted)):
+            await appending
+        return commit
+
+    return verify_and_append()
 
 
 def coordinator_error(code: ErrorCode) -> ErrorCode:

@@ -60,6 +60,8 @@ class HandlerCall(msgspec.Struct):
     async def _respond_awaited(self, result: Coroutine[Any, Any, object]) -> None:
         try:
             response = await result
+            if isinstance(response, CoroutineType):
+                response = await response
             if isinstance(response, Deferred):
                 self.pending.deferred = response
                 response.deliver_to(self._respond_in_slices)

@@ -27,7 +27,7 @@ class Api:
     `handle(services, context, request)` returns one of:
     - the response,
     - a `Deferred`. Frequent requests use this, because it needs no task,
-    - a coroutine that returns the response or a `Deferred`,
+    - a coroutine that returns the response, a `Deferred`, or one further coroutine,
     - a generator that returns the response and yields between steps. Handlers whose work grows with the size of the
       request use this, so that other clients are served meanwhile (broker/event_loop/slices.py).
     """

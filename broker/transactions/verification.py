@@ -131,25 +131,23 @@ class TransactionVerifier:
                     refused[key] = KafkaError(produce_error(code, version), describe_refusal(code))
         return refused
 
-    async def verify_offsets(
+    def unverified_offsets(
         self, version: int, transactional_id: str, producer: TransactionalProducer, partition: Partition
-    ) -> None:
-        """Verify the transaction of a TxnOffsetCommit request.
-
-        `partition` is that of the group in `__consumer_offsets`. Raises KafkaError."""
+    ) -> Unverified | None:
+        """What `verify_offsets` must check for TxnOffsetCommit, if anything. `partition` stores the group."""
+        unverified = Unverified((partition.topic, partition.index), partition.log, first_sequence=0)
         if not _needs_verification(partition, producer):
-            return
-        key = (partition.topic, partition.index)
-        unverified = Unverified(key, partition.log, first_sequence=0)
+            return None
+        is_verified = version < OFFSETS_V2_MIN_VERSION and self._is_verified(transactional_id, producer, unverified)
+        return None if is_verified else unverified
+
+    async def verify_offsets(
+        self, version: int, transactional_id: str, producer: TransactionalProducer, unverified: Unverified
+    ) -> ErrorCode:
         client_version = V2 if version >= OFFSETS_V2_MIN_VERSION else V1
-        if client_version == V1 and self._is_verified(transactional_id, producer, unverified):
-            return
         codes = await self.verify(transactional_id, producer, [unverified], client_version=client_version)
-        if key in codes:
-            is_fenced = codes[key] is ErrorCode.PRODUCER_FENCED
-            raise KafkaError(
-                ErrorCode.INVALID_PRODUCER_EPOCH if is_fenced else codes[key], describe_refusal(codes[key])
-            )
+        code = codes.get(unverified.partition, ErrorCode.NONE)
+        return ErrorCode.INVALID_PRODUCER_EPOCH if code is ErrorCode.PRODUCER_FENCED else code
 
     # --- the coordinator ---------------------------------------------------------------------------------------------
 
