@@ -115,18 +115,7 @@ class Slices:
 
     async def run(self, steps: Steps[T]) -> T:
         """Run `steps` to the end. Returns its result or raises its exception. Cancellation closes the generator."""
-        if self._new or self._begun or not self.has_time():
-            return await self.start(steps)
-        assert self._ends_at_ms is not None, "`has_time` sets it"
-        try:
-            future = self._run_slice(steps, self._ends_at_ms)
-        except StopIteration as end:
-            result: T = end.value
-            return result
-        rest: asyncio.Future[T] = self._loop.create_future()
-        self._pause(_Work(steps, rest, self.measure), future)
-        self._continue_soon()
-        return await rest
+        return await self.start(steps)
 
     def finish_or_run(self, steps: Steps[T], element_count: int) -> T | Coroutine[Any, Any, T]:
         """What a handler returns for `steps`: their result if the request is short, and otherwise a coroutine."""
@@ -211,26 +200,19 @@ class Slices:
             work.steps.close()
             return
         try:
-            future = self._run_slice(work.steps, ends_at_ms)
+            future = next(work.steps)
+            while future is None and self._now_ms() < ends_at_ms:
+                future = next(work.steps)
         except StopIteration as end:
             work.result.set_result(end.value)
         except Exception as error:  # noqa: BLE001 - the caller of `run` gets it
-            work.result.set_exception(error)
+            # Without this frame, which refers to the future: only a garbage collection would free that cycle.
+            work.result.set_exception(error.with_traceback(error.__traceback__ and error.__traceback__.tb_next))
         else:
-            self._pause(work, future)
-
-    def _run_slice(self, steps: Steps[Any], ends_at_ms: int) -> asyncio.Future[Any] | None:
-        """Returns the future that a step has yielded, or None if the time is up. Raises StopIteration at the end."""
-        future: asyncio.Future[Any] | None = next(steps)
-        while future is None and self._now_ms() < ends_at_ms:
-            future = next(steps)
-        return future
-
-    def _pause(self, work: _Work, future: asyncio.Future[Any] | None) -> None:
-        if future is None:
-            self._begun.append(work)
-        else:
-            future.add_done_callback(partial(self._resume, work))
+            if future is None:
+                self._begun.append(work)
+            else:
+                future.add_done_callback(partial(self._resume, work))
 
     def _resume(self, work: _Work, _: asyncio.Future[Any]) -> None:
         self._begun.append(work)

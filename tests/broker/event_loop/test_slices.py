@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import sys
+import weakref
+from contextlib import suppress
 
 import pytest
 
@@ -200,3 +203,24 @@ def test_paced_work_is_closed_when_it_is_cancelled_during_a_pause() -> None:
         assert (work.done, list(steps)) == (["paced"], [])
 
     asyncio.run(scenario())
+
+
+def test_failed_work_is_freed_without_a_garbage_collection():
+    references = []
+
+    def fail():
+        request = {"large"}
+        references.append(weakref.ref(request))
+        yield
+        raise ValueError
+
+    async def run():
+        with suppress(ValueError):
+            await Slices(asyncio.get_running_loop(), now_ms=lambda: 0).run(fail())
+        return references[0]()
+
+    gc.disable()
+    try:
+        assert asyncio.run(run()) is None
+    finally:
+        gc.enable()
