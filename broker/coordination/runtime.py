@@ -16,8 +16,6 @@ from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import ControlType
 
-__all__ = ["CoordinatorPartition", "CoordinatorRuntime", "Shard"]
-
 logger = logging.getLogger(__name__)
 
 # Minimum time between two loads of a partition. It doubles with every failed load in a row, so that an unreadable

@@ -8,7 +8,7 @@ import pytest
 from support.log.batches import batch
 
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages import transactions
+from millstream.protocol.messages import committed_offsets, transactions
 
 
 @pytest.fixture
@@ -127,6 +127,23 @@ def test_transaction_has_no_effect_on_a_partition_before_its_state_is_committed(
     states.change(leader=2)
     late = node.send(transactions.EndTxnRequest(transactional_id="id", committed=True, **producer), 3)
     assert late.error is ErrorCode.NOT_COORDINATOR
+
+
+@pytest.mark.parametrize("count", [1, 200])
+@pytest.mark.parametrize(("version", "error"), [(4, ErrorCode.TRANSACTION_ABORTABLE), (5, ErrorCode.NONE)])
+def test_offsets_are_stored_only_when_their_transaction_includes_the_group(scripted_node, count, version, error):
+    node = scripted_node()
+    offsets, *_ = [node.create(name, replicas=[1]) for name in ("__consumer_offsets", "__transaction_state", "orders")]
+    begun = node.send(transactions.InitProducerIdRequest(transactional_id="id", transaction_timeout_ms=60_000), 2)
+    producer = {"producer_id": begun.response.producer_id, "producer_epoch": begun.response.producer_epoch}
+    partitions = [committed_offsets.TxnOffsetCommitRequestPartition(partition_index=0)] * count
+    topics = [committed_offsets.TxnOffsetCommitRequestTopic(name="orders", partitions=partitions)]
+    request = committed_offsets.TxnOffsetCommitRequest(transactional_id="id", group_id="g", topics=topics, **producer)
+
+    response = node.send(request, version).response
+
+    assert [each.error_code for each in response.topics[0].partitions] == [error] * count
+    assert len(offsets.stored()) == (0 if error else 1)
 
 
 def test_client_cannot_write_into_the_log_of_a_coordinator(scripted_node):
