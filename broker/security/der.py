@@ -91,6 +91,12 @@ def hosts_of(certificate: bytes) -> list[str]:
     ]
 
 
+def key_type_of(certificate: bytes) -> str:
+    """The object id of the public key's algorithm."""
+    algorithm = next(_fields(certificate)[5].children())
+    return object_id(next(algorithm.children()).content)
+
+
 def usages_of(certificate: bytes) -> frozenset[str]:
     """The object ids of the extended key usages. Empty if the certificate is not limited to some."""
     return frozenset(object_id(each.content) for each in _extension(certificate, _EXTENDED_KEY_USAGE))

@@ -7,13 +7,13 @@ import ssl
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, fields, replace
-from functools import partial
+from functools import cache, partial
 from typing import Any, TypeVar, cast
 
 from millstream.broker.config import ConfigError, SecuritySettings
 from millstream.broker.config.security_settings import suites_by_version
 from millstream.broker.security.der import subject_of, validity_of
-from millstream.broker.security.key_choice import KeyChoice, Usage
+from millstream.broker.security.key_choice import CURVE, RSA, KeyChoice, Usage
 from millstream.broker.security.key_stores import (
     KeyStore,
     StoreError,
@@ -51,28 +51,41 @@ def server_context(settings: SecuritySettings, host: str = "") -> ssl.SSLContext
     Of several keys, each client gets the one for the name that it asks for (SNI), or else for the advertised `host`."""
     keys = _read_keys(settings)
     if len(keys) <= 1:
-        return _server_context(settings, keys[0] if keys else None)
-    choice = KeyChoice(keys)
-    contexts = {key: _server_context(settings, key) for key in keys}
+        return _server_context(settings, *keys)
+    choice = _server_choice(settings, keys)
+    # The choice changes with the date, so contexts are made when they are needed. That must read no file.
+    settings = with_stores_read(settings) if settings.ssl_client_auth.lower() != "none" else settings
+    context_with = cache(partial(_server_context, settings))
 
     def choose(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, context: ssl.SSLContext) -> None:
-        connection.context = contexts[choice.best(Usage.SERVER, name or host, host)]
+        connection.context = context_with(*choice.offered(name or host, host))
 
-    context = _server_context(settings, choice.best(Usage.SERVER, host))
+    context = _server_context(settings, *choice.offered(host))
     context.sni_callback = choose
     return context
 
 
-def _server_context(settings: SecuritySettings, key: KeyStore | None) -> ssl.SSLContext:
+def _server_choice(settings: SecuritySettings, keys: list[KeyStore]) -> KeyChoice:
+    if len(keys) == 1:
+        return KeyChoice(keys)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _set_versions(context, settings)
-    if key is None:
+    types = {suite["auth"] for suite in context.get_ciphers()}
+    # The suites of TLS 1.3 name no type, and that version has no DSA.
+    return KeyChoice(keys, types if context.maximum_version is ssl.TLSVersion.TLSv1_2 else (RSA, CURVE))
+
+
+def _server_context(settings: SecuritySettings, *keys: KeyStore) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    _set_versions(context, settings)
+    if not keys:
         raise ConfigError(
             "a listener with TLS needs a certificate: set ssl.keystore.location to a file with a key and its "
             "certificates (PEM, PKCS12 or JKS)",
             key="ssl.keystore.location",
         )
-    _load_certificate(context, settings, key)
+    for key in keys:
+        _load_certificate(context, settings, key)
     context.verify_mode = _CLIENT_AUTH[settings.ssl_client_auth.lower()]
     if context.verify_mode is not ssl.CERT_NONE:
         if not (settings.ssl_truststore_certificates or settings.ssl_truststore_location):
@@ -179,7 +192,7 @@ def _missing(store: KeyStore) -> str:
 def with_stores_read(settings: SecuritySettings) -> SecuritySettings:
     """The settings with the present content of their files, which later changes do not affect. Raises ConfigError."""
     keys = _read_keys(settings)
-    own = KeyChoice(keys).best(Usage.SERVER) if keys else KeyStore()
+    own = _server_choice(settings, keys).best(Usage.SERVER) if keys else KeyStore()
     if len(keys) > 1:
         values = {each.name: getattr(settings, each.name) for each in fields(SecuritySettings)}
         settings = SettingsWithKeys(**values, ssl_keys=tuple(keys))
@@ -305,7 +318,7 @@ def used_certificates(settings: SecuritySettings) -> tuple[UsedCertificate, ...]
     Raises ConfigError if a store cannot be read.
     """
     keys, trusted = _read_keys(settings), read_trust_store(settings)
-    chains = "".join(each.chain for each in KeyChoice(keys).in_use()) if keys else ""
+    chains = "".join(each.chain for each in _server_choice(settings, keys).in_use()) if keys else ""
     return (
         *dict.fromkeys(_certificates(chains, settings.ssl_keystore_location, is_presented=True)),
         *_certificates(trusted, settings.ssl_truststore_location, is_presented=False),

@@ -3,9 +3,11 @@
 import ssl
 import struct
 from contextlib import suppress
+from dataclasses import replace
 from hashlib import sha1
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from support.network.certificates import CLIENT, SERVER, Identity
 
@@ -38,7 +40,7 @@ def jks_entry(identity, password):
     hidden = (
         bytes(20) + bytes(byte ^ stream[20 + index] for index, byte in enumerate(key)) + sha1(secret + key).digest()
     )
-    der = bytes([0x30, 0x81, len(hidden) + 5, 0x30, 0, 4, 0x81, len(hidden)]) + hidden
+    der = struct.pack(">5H", 0x3082, len(hidden) + 6, 0x3000, 0x0482, len(hidden)) + hidden
     return struct.pack(">IHQI", 1, 0, 0, len(der)) + der + struct.pack(">IHI", 1, 0, len(identity.der)) + identity.der
 
 
@@ -115,3 +117,33 @@ def test_expired_key_is_reported_unless_it_has_a_successor(store_of, uses, expec
     settings = store_of(Identity("new", ROOT, uses=[SERVER]), Identity("old", ROOT, uses=uses, days=(-9, -2)))
 
     assert [each.subject for each in used_certificates(settings) if each.is_presented] == expected
+
+
+@pytest.fixture(scope="module")
+def of_rsa():
+    return Identity("node", ROOT, key=rsa.generate_private_key(65537, 2048))
+
+
+def only_for(key_type, settings):
+    suite = f"TLS_ECDHE_{key_type}_WITH_AES_128_GCM_SHA256"
+    return replace(settings, ssl_enabled_protocols=("TLSv1.2",), ssl_cipher_suites=(suite,))
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_client_gets_the_type_of_key_that_it_supports(store_of, of_rsa, order):
+    settings = store_of(*[NODE, of_rsa][::order])
+    server = server_context(settings)
+
+    assert presented(server, only_for("RSA", settings))[0] == of_rsa.der
+    assert presented(server, only_for("ECDSA", settings))[0] == NODE.der
+
+
+def test_key_that_the_cipher_suites_cannot_use_is_not_chosen(store_of, of_rsa):
+    server = server_context(only_for("ECDSA", store_of(NODE, Identity("node", key=of_rsa.key))))
+
+    assert presented(server, store_of(NODE))[0] == NODE.der
+
+
+@pytest.mark.parametrize("other", [Identity("stranger"), OTHERS["expired"]], ids=["stranger", "expired"])
+def test_curve_that_clients_may_refuse_does_not_displace_an_rsa_key(store_of, of_rsa, other):
+    assert presented(server_context(store_of(other, of_rsa)), store_of(NODE))[0] == of_rsa.der

@@ -26,8 +26,9 @@ class Identity:
         days=(-1, 365),
         ip="127.0.0.1",
         host="localhost",
+        key=None,
     ):
-        self.key = ec.generate_private_key(ec.SECP256R1())
+        self.key = key or ec.generate_private_key(ec.SECP256R1())
         self.name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
         issuer, dates = issuer or self, [datetime.now(UTC) + timedelta(each) for each in days]
         made = (
