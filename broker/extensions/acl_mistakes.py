@@ -14,6 +14,7 @@ from itertools import product
 
 from msgspec.structs import replace
 
+from millstream.broker.hosts import parse_host
 from millstream.broker.metadata import topic_name_problem
 from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource, host_problem
 
@@ -110,9 +111,12 @@ def host_mistake(host: str) -> str | None:
     if host == _ALL or "/" in host:
         return host_problem(host)
     try:
-        address = ip_address(host)
+        address = ip_address(parse_host(host))
     except ValueError:
         return (
             f"the host '{host}' matches no client: give an address such as 10.0.0.7, or a network such as 10.0.0.0/24"
         )
-    return f"the host '{host}' matches no client: * means all hosts" if address.is_unspecified else None
+    if address.is_unspecified:
+        return f"the host '{host}' matches no client: * means all hosts"
+    # Brackets match nothing in Kafka either. Ignoring them would let existing entries and files allow more.
+    return None if host == parse_host(host) else f"the host '{host}' matches no client: write it as {address}"

@@ -1,6 +1,7 @@
 """Every spelling of a host, on every setting and option that takes one."""
 
 import asyncio
+import socket
 from concurrent.futures import Future
 from contextlib import nullcontext
 
@@ -11,6 +12,7 @@ from support.network.certificates import Identity
 from millstream.broker.blocking_http import HttpClient
 from millstream.broker.client.client import parse_addresses
 from millstream.broker.client.connection import ClientError, open_socket
+from millstream.broker.client.registry import _Node
 from millstream.broker.cluster.formatting import parse_first_controllers
 from millstream.broker.cluster.quorum_config import stands_alone
 from millstream.broker.config import BrokerConfig
@@ -18,6 +20,8 @@ from millstream.broker.config.listener_security import security_of
 from millstream.broker.config.listeners import on_every_interface
 from millstream.broker.controller.client_quotas import read_entity
 from millstream.broker.controller.configs import decide_config_changes
+from millstream.broker.extensions.acl_mistakes import host_mistake
+from millstream.broker.extensions.console.connect.connect_worker import Worker
 from millstream.broker.hosts import (
     comparable_host,
     host_and_port,
@@ -31,8 +35,11 @@ from millstream.broker.metadata import RESOURCE_BROKER, MetadataImage
 from millstream.broker.network.http import is_expected_host
 from millstream.broker.network.http_client import exchange
 from millstream.broker.node.connection_overrides import ConnectionOverrides
+from millstream.broker.security.acls import is_at
 from millstream.broker.security.client import ClientSecurity
+from millstream.broker.security.oauth_client import TokenSource
 from millstream.broker.security.tls import client_context, server_context
+from millstream.broker.tools.cli import health
 from millstream.broker.tools.cli.configs import example
 from millstream.broker.tools.processes.plan import plan_processes
 from millstream.protocol.errors import KafkaError
@@ -168,6 +175,50 @@ def test_override_that_earlier_releases_cannot_read_needs_the_metadata_version(t
     assert len(records_at(35, text)) == len(records_at(34, "::1:5, 127.0.0.1:2")) == 1
     with pytest.raises(KafkaError, match="version 35"):
         records_at(34, text)
+
+
+@every_spelling
+def test_acl_matches_its_address_or_is_named_as_a_mistake(text, host):
+    if not ip_address_of(host):
+        assert "give an address" in host_mistake(text)
+    elif text.startswith("["):
+        assert not is_at(text, host)  # as in Kafka
+        assert is_at(host_mistake(text).partition("write it as ")[2], host)
+    else:
+        assert is_at(text, host)
+        assert host_mistake(text) is None
+
+
+@every_spelling
+def test_settings_take_a_url_with_the_host(text, host):
+    url = f"http://{host_and_port(parse_host(text), 1)}/a"
+    oauth = ("sasl.oauthbearer.jwks.endpoint.url", "sasl.oauthbearer.token.endpoint.url")
+    keys = ("connect.url", "telemetry.otlp.endpoint", *oauth)
+
+    config = BrokerConfig.from_properties(dict.fromkeys(keys, url))
+
+    assert all(url in getattr(config, key.replace(".", "_")) for key in keys)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("text", [*SPELLINGS["localhost"], *SPELLINGS["127.0.0.1"], *SPELLINGS["::1"]])
+def test_health_and_urls_reach_the_host(text, monkeypatch):
+    monkeypatch.setenv("no_proxy", "*")
+    if ":" in text:
+        try:
+            socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+        except OSError:
+            pytest.skip("this machine has no IPv6")
+    bound = "::1" if text in SPELLINGS["::1"] else "127.0.0.1"
+
+    with serving(*[answer(b'{"access_token": "a", "expires_in": 60}')] * 4, host=bound) as server:
+        url = f"http://{host_and_port(parse_host(text), server.server_port)}"
+        assert health.check(text, server.server_port) == health.HEALTHY
+        assert _Node(url, 30, None, "").ask("GET", "/subjects", None)
+        assert asyncio.run(Worker(url).read("/", dict, 30))
+        assert TokenSource(url, {"clientId": "a", "clientSecret": "b"}).token() == "a"
+
+    assert all(is_expected_host(each.headers["Host"], bound) for each in server.requests)
 
 
 def connect_as_command(port, tls):

@@ -1,8 +1,11 @@
 """An HTTP server on loopback that sends prepared bytes."""
 
+import socket
 import threading
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
+
+from millstream.broker.hosts import host_text
 
 
 def answer(content=b"{}", status="200 OK", header="Server: test"):
@@ -19,12 +22,16 @@ class Handler(BaseHTTPRequestHandler):
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = do_CONNECT = respond
 
 
+class Ipv6Server(HTTPServer):
+    address_family = socket.AF_INET6
+
+
 @contextmanager
-def serving(*answers, tls=None):
+def serving(*answers, tls=None, host="127.0.0.1"):
     """A server that sends these bytes, one answer for each request."""
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+    with (Ipv6Server if ":" in host else HTTPServer)((host, 0), Handler) as server:
         server.answers, server.requests = list(answers), []
-        server.url = f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
+        server.url = f"{'https' if tls else 'http'}://{host_text(host)}:{server.server_port}"
         if tls:
             server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=(0.005,), daemon=True).start()
