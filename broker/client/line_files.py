@@ -6,7 +6,7 @@ is removed, and UTF-16 becomes UTF-8.
 | in a named file | what happens |
 |---|---|
 | blank lines at the end, or between lines of JSON | they are skipped, with a warning |
-| a value of JSON that takes several lines | it is refused. The console then tries `json_values` |
+| a value of JSON that takes several lines | it is one record, or one for each item of a list, with a warning |
 | a row of a .csv or .tsv file with a line break in a quoted cell | it is one record, with a warning |
 
 Each line of standard input is a record, as with Kafka's console producer. So is each line of a file that is read
@@ -22,6 +22,7 @@ import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import chain, islice, repeat
 
 from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.producer import InvalidRecord
@@ -36,11 +37,14 @@ LINE_BYTES_MAX = 1 << 30
 BLANK_END_LINES_MAX = 100_000
 # If so many lines continue one value of JSON, the file is not a list of lines of which the first is broken.
 JSON_LINES_MIN = 4
+# Indented JSON is checked as a whole before its first record, so it must fit into memory.
+INDENTED_BYTES_MAX = 32 * 1024 * 1024
+INDENTED_CHUNK_LINES = 10_000
 ONE_LINE_EACH = (
     "each record needs a line of its own, as `jq -c` writes it; for the records of a list, use `jq -c '.[]'`"
 )
 _LIST_OF_OBJECTS = re.compile(rb"\s*\[\s*\{.*\}\s*,\s*\{")
-_JSON_START = re.compile(r"[^\s,]")
+_JSON_START = re.compile(r"[^ \t\r\n,\x1a]")
 _INDENTATION = re.compile(r"[\r\n][ \t\r\n]*")
 # Logs begin their lines with a time or a process id in brackets, which is a list of JSON, too.
 _LOG_LINE = re.compile(rb"\[[ 0-9.]+\].")
@@ -81,6 +85,10 @@ class LineChecks:
     keeps_blank: bool = False
     # A schema decides whether a list is one value.
     has_schema: bool = False
+    # Whether the lines of an indented value are one record. For kcat, they are not.
+    joins_json: bool = True
+    # Whether each record is an object of JSON. Then a list stands for its items, even if it takes only one line.
+    needs_objects: bool = False
 
     def with_escape(self, sentence: str) -> str:
         return f"{sentence}. If each line is meant as a record, {self.escape}"
@@ -118,32 +126,6 @@ def read_numbered_lines(file: str, checks: LineChecks | None, bytes_max: int) ->
 def numbered_lines_of(content: bytes, file: str, checks: LineChecks | None) -> Iterator[tuple[int, bytes]]:
     """`read_numbered_lines` for a file whose content is in memory."""
     return _numbered(_lines_of(iter([content]), file, checks, lambda: LINE_BYTES_MAX))
-
-
-def json_values(content: bytes) -> list[tuple[int, bytes]]:
-    """The values of indented JSON, each in one line, with the number of its first line. Empty if it is not JSON.
-
-    A list that takes several lines stands for its items. Only the indentation is removed, so numbers keep their digits.
-    """
-    encoding, mark = marked_encoding(content)
-    values, number, counted = [], 1, 0
-    try:
-        text = content[len(mark) :].decode(encoding)
-        for start, end in _json_spans(text, 0, len(text)):
-            is_list = text[start] == "[" and _INDENTATION.search(text, start, end)
-            for first, last in _json_spans(text, start + 1, end - 1) if is_list else [(start, end)]:
-                number, counted = number + text.count("\n", counted, first), first
-                values.append((number, _INDENTATION.sub("", text[first:last]).encode()))
-    except (ValueError, RecursionError):
-        return []
-    return values
-
-
-def _json_spans(text: str, position: int, end: int) -> Iterator[tuple[int, int]]:
-    decoder = json.JSONDecoder(parse_int=str)
-    while found := _JSON_START.search(text, position, end):
-        position = decoder.raw_decode(text, found.start())[1]
-        yield found.start(), position
 
 
 def _numbered(chunks: Iterator[Chunk]) -> Iterator[tuple[int, bytes]]:
@@ -272,6 +254,7 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, check
     keeps_blank = checks.keeps_blank
     count = skipped = first_skipped = 0
     is_json: bool | None = None  # the first line that is neither blank nor a comment decides
+    has_comment = False
     blanks: list[bytes] = []
     for lines, size in chunks:
         found: list[bytes | None] = []
@@ -281,17 +264,23 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, check
                 blanks.append(line)
                 continue
             may_continue = is_json is None or (is_json and text in (b"[", b"{"))
-            if is_json is None and not text.startswith(b"//"):
+            if is_json is None and text.startswith(b"//"):
+                has_comment = True
+            elif is_json is None:
                 is_json = _json_lines([line]) == 1 and not _LOG_LINE.match(text)
+            is_list = may_continue and checks.needs_objects and _json_lines([line]) == 1 and text.startswith(b"[")
+            if is_list or (may_continue and checks.joins_json and _json_lines(lines[index:]) > 1):
+                yield [*found, *[None] * len(blanks)], size
+                if has_comment:
+                    raise InvalidRecord(checks.with_escape(ONE_LINE_EACH))
+                yield from _indented_json(chain([(lines[index:], 0)], chunks), file, count + index, checks)
+                return
             if blanks:
                 found += [None] * len(blanks) if is_json else blanks
                 if is_json:
                     skipped += len(blanks)
                     first_skipped = first_skipped or count + index - len(blanks) + 1
                 blanks = []
-            if may_continue and _json_lines(lines[index:]) > 1:
-                yield found, size
-                raise InvalidRecord(checks.with_escape(ONE_LINE_EACH))
             # Concatenated files can have a byte order mark in any line.
             found.append(line.removeprefix(codecs.BOM_UTF8) if is_json else line)
         count += len(lines)
@@ -315,6 +304,61 @@ def _json_lines(lines: list[bytes]) -> int:
         return len(lines) + 1 if is_indented or is_cut or error.lineno >= JSON_LINES_MIN else 0
     except (ValueError, RecursionError):  # too many digits or levels for Python
         return 0
+
+
+def _indented_json(
+    chunks: Iterator[tuple[list[bytes], int]], file: str, lines_before: int, checks: LineChecks
+) -> Iterator[Chunk]:
+    """The rest of a file as values of JSON. Raises InvalidRecord before the first if one of them is invalid."""
+    parts, length, size = [], 0, 0
+    for lines, read_bytes in chunks:
+        # Latin-1 keeps all bytes, whatever their encoding.
+        parts.append(b"".join([line.removeprefix(codecs.BOM_UTF8) + b"\n" for line in lines]).decode("latin-1"))
+        length, size = length + len(parts[-1]), size + read_bytes
+        if length > INDENTED_BYTES_MAX:
+            raise InvalidRecord(checks.with_escape(f"above {INDENTED_BYTES_MAX >> 20} MiB, {ONE_LINE_EACH}"))
+    text = "".join(parts)
+    parts.clear()
+    try:
+        count = sum(1 for _ in _record_spans(text, checks))
+    except (json.JSONDecodeError, RecursionError) as error:
+        line = lines_before + getattr(error, "lineno", 1)
+        reason = f"each record needs a line of its own, or valid JSON, but that has a mistake in line {line}"
+        raise InvalidRecord(checks.with_escape(reason)) from None
+    if not checks.needs_objects:
+        finding = f"the indented JSON became {count_text(count, 'record')}"
+        checks.warn(checks.with_escape(f"{file}, line {lines_before + 1}: {finding}"))
+    records = _unindented(text, checks)
+    while some := list(islice(records, INDENTED_CHUNK_LINES)):
+        yield some, 0
+    yield [], size
+
+
+def _unindented(text: str, checks: LineChecks) -> Iterator[bytes | None]:
+    """Each value in the place of its first line. Only the indentation is removed, so numbers keep their digits.
+
+    If values share a line, the later ones take the next places, so that `--skip-lines` can continue after any."""
+    free_places = counted = 0
+    for start, end in _record_spans(text, checks):
+        free_places, counted = free_places + text.count("\n", counted, start), start
+        yield from repeat(None, free_places)
+        yield _INDENTATION.sub("", text[start:end]).encode("latin-1")
+        free_places = min(free_places, 0) - 1
+
+
+def _record_spans(text: str, checks: LineChecks) -> Iterator[tuple[int, int]]:
+    """Where each value begins and ends. A list that takes several lines stands for its items."""
+    for start, end in _json_spans(text, 0, len(text)):
+        is_list = text[start] == "[" and (checks.needs_objects or _INDENTATION.search(text, start, end))
+        yield from _json_spans(text, start + 1, end - 1) if is_list else [(start, end)]
+
+
+def _json_spans(text: str, position: int, end: int) -> Iterator[tuple[int, int]]:
+    # Only the positions matter, so objects and numbers are not built.
+    decoder = json.JSONDecoder(parse_int=len, parse_float=len, object_pairs_hook=len)
+    while found := _JSON_START.search(text, position, end):
+        position = decoder.raw_decode(text, found.start())[1]
+        yield found.start(), position
 
 
 def _blocks(file: str | None) -> Iterator[bytes]:
@@ -355,6 +399,9 @@ def _split(
     if size:
         last = b"".join(parts)
         if checks and file is not None and has_one_line and b"\r" in last.rstrip(b"\r"):
+            if _json_lines(lines := last.splitlines()) > 1:
+                yield lines, 0
+                return
             reason = "all lines end with a carriage return: convert the file with tr '\\r' '\\n'"
             raise InvalidRecord(checks.with_escape(reason))
         yield [last.removesuffix(b"\r")], 0

@@ -46,6 +46,7 @@ _LIBRDKAFKA_PEM = {
     "ssl.key": "ssl.keystore.key",
     "ssl.certificate": "ssl.keystore.certificate.chain",
 }
+_VERIFICATION = "enable.ssl.certificate.verification"
 _SAME_IN_LIBRDKAFKA = (
     "security.protocol", "sasl.mechanism", "sasl.mechanisms", "sasl.username", "sasl.password",
     "sasl.kerberos.service.name", "ssl.key.password", "ssl.keystore.location", "ssl.keystore.password",
@@ -67,9 +68,13 @@ def with_librdkafka_settings(path: str | None, given: Mapping[str, str]) -> Clie
             settings[_LIBRDKAFKA_PEM[name]] = value if form == "pem" else Path(value).read_text("latin-1")
         elif key in _SAME_IN_LIBRDKAFKA:
             settings[key] = value
-        else:
+        elif key != _VERIFICATION:
             raise ConfigError(f"-X {key} is not supported: use --command-config with Kafka's settings", key=None)
-    return client_security(_with_kafka_keys(settings, "-X"), "-X")
+    security = client_security(_with_kafka_keys(settings, "-X"), "-X")
+    if security.context is not None and given.get(_VERIFICATION, "").lower() in ("false", "f", "0"):
+        logger.warning("with %s=false, any server can pose as the broker", _VERIFICATION)
+        security.context.check_hostname, security.context.verify_mode = False, ssl.CERT_NONE
+    return security
 
 
 def client_security(given: Mapping[str, str], origin: str) -> ClientSecurity:

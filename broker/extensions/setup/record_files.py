@@ -14,7 +14,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.line_files import InvalidLine, LineChecks, read_numbered_lines
 from millstream.broker.client.producer import BATCH_BYTES, InvalidRecord
 from millstream.broker.client.resumable_producer import size_of
-from millstream.broker.extensions.schemas.record_lines import Encoders, InputRecord, line_parser
+from millstream.broker.extensions.schemas.record_lines import Encoders, InputFormat, InputRecord, line_parser
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
 from millstream.protocol.partitioner import partition_of
@@ -164,7 +164,12 @@ def _parsed(
     checks = (
         None
         if file.is_as_written
-        else LineChecks(f"put {AS_WRITTEN} before the file's name", warn, has_schema=encoders.value is not None)
+        else LineChecks(
+            f"put {AS_WRITTEN} before the file's name",
+            warn,
+            has_schema=encoders.value is not None,
+            needs_objects=file.format is InputFormat.JSON,
+        )
     )
     try:
         for number, line in read_numbered_lines(file.path, checks, FILE_BYTES_MAX):

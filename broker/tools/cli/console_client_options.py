@@ -42,6 +42,11 @@ _ACKS = {"-1": "all"}
 _STARTS = {"earliest": "beginning", "latest": "end"}
 _STARTS |= {"smallest": "beginning", "beginning": "beginning", "largest": "end", "end": "end"}  # librdkafka's
 _LIBRDKAFKA_NAMES = {"request.required.acks": "acks", "compression.codec": "compression.type"}
+_OF_GROUPS = ("group.id", "auto.offset.reset", "enable.auto.commit", "enable.auto.offset.store")
+# Like kcat, each command passes over the settings of the other, so that both can use one file.
+_LIBRDKAFKA_TUNING = ("debug", "log", "statistics.", "compression.level", "enable.partition.eof", "check.crcs")
+_UNUSED_BY_PRODUCERS = (*_LIBRDKAFKA_TUNING, *_OF_GROUPS, "group.", "isolation.level", "partition.assignment.")
+_UNUSED_BY_CONSUMERS = (*_LIBRDKAFKA_TUNING, *_OF_PRODUCERS, "enable.idempotence", "partitioner", "transaction")
 
 
 def consumer_options(arguments: Sequence[str]) -> list[str]:
@@ -80,13 +85,13 @@ def consumer_options(arguments: Sequence[str]) -> list[str]:
             rest[0] = rest[0].removeprefix("s")
         elif argument == "-o" and rest and rest[0].startswith("e@"):
             argument, rest[0] = "--until", rest[0].removeprefix("e")
-        elif argument == "-X" and rest and "auto.offset.reset=" in rest[0] and "-o" in (*translated, *rest):
-            say_no_effect(rest.pop(0), "-o overrules it")
+        elif argument == "-X" and rest and (reason := _why_unused_by_kcat(rest[0], [*translated, *rest])):
+            say_no_effect(rest.pop(0).partition("=")[0], reason)
             continue
         elif argument == "-K" and "-C" in arguments and not has_format:
             translated += ["--format", "key-value"]
         translated.append(argument)
-    return _without_properties(translated, ("--consumer-property", "--command-property", "-X"), _consumer_setting)
+    return _without_properties(translated, "--consumer-property", _consumer_setting, _UNUSED_BY_CONSUMERS)
 
 
 def producer_options(arguments: Sequence[str]) -> list[str]:
@@ -94,12 +99,21 @@ def producer_options(arguments: Sequence[str]) -> list[str]:
     rest = with_file_options(spelled_out(arguments))
     _refuse_template(rest)
     _report_settings_in_file(rest, _OF_PRODUCERS)
-    return _without_properties(rest, ("--producer-property", "--command-property", "-X"), _producer_setting)
+    return _without_properties(rest, "--producer-property", _producer_setting, _UNUSED_BY_PRODUCERS)
 
 
 def names_registry(arguments: Sequence[str]) -> bool:
     """Whether an option, a property or the environment has the address of a schema registry."""
     return bool(os.environ.get(SCHEMA_REGISTRY_VARIABLE)) or any(map(_REGISTRY.match, arguments))
+
+
+def _why_unused_by_kcat(setting: str, arguments: Sequence[str]) -> str:
+    """A file of settings often names an application's group. `kcat -C` neither joins it, nor moves its offsets."""
+    name = setting.partition("=")[0].removeprefix("topic.")
+    has_group = any(each.partition("=")[0] in ("-g", "--group") for each in arguments)
+    if name in _OF_GROUPS and "-C" in arguments and not has_group:
+        return "only -G reads as a group"
+    return "-o overrules it" if name == "auto.offset.reset" and "-o" in arguments else ""
 
 
 def _report_settings_in_file(arguments: Sequence[str], options: Mapping[str, str]) -> None:
@@ -139,16 +153,16 @@ def _instead_of(template: str) -> str:
 
 
 def _without_properties(
-    arguments: list[str], options: Sequence[str], translate: Callable[[str, str], list[str]]
+    arguments: list[str], own_option: str, translate: Callable[[str, str], list[str]], unused: tuple[str, ...]
 ) -> list[str]:
-    """Replace each of `options` and its NAME=VALUE with the arguments that `translate` returns.
+    """Replace each option for a setting, and its NAME=VALUE, with the arguments that `translate` returns.
 
     Tuning settings get a note. `translate` raises KeyError for an unsupported setting, which becomes a usage error."""
     translated: list[str] = []
     rest = iter(arguments)
     for argument in rest:
         option, has_value, setting = argument.partition("=")
-        if option not in options:
+        if option not in (own_option, "--command-property", "-X"):
             translated.append(argument)
             continue
         name, _, value = (setting if has_value else next(rest, "")).partition("=")
@@ -157,6 +171,9 @@ def _without_properties(
             name = _LIBRDKAFKA_NAMES.get(name, name)
             if name.startswith(CONNECTION_SETTINGS):
                 translated += ["-X", f"{name}={value}"]
+                continue
+            if name.startswith(unused) or (name, value) == ("enable.idempotence", "false"):
+                say_no_effect(name, "this command does not use it")
                 continue
         if name.startswith(_TUNING):
             say_no_effect(name, NOT_TUNED)

@@ -98,6 +98,7 @@ def consume_topic(
         IsolationLevel,
         typer.Option("--isolation-level", help="read_committed omits records of open and aborted transactions."),
     ] = IsolationLevel.READ_UNCOMMITTED,
+    shows_null: Annotated[bool, typer.Option("-Z", hidden=True, help="Print NULL for nothing, as kcat does.")] = False,
     schema_registry: SchemaRegistry = None,
     as_json: Json = False,
 ) -> None:
@@ -132,7 +133,8 @@ def consume_topic(
     kind = Format.JSON if as_json else parse_format(format)
     if key_separator != "\t" and kind is Format.VALUE:
         say_no_effect("--key-separator", "keys are printed with --format key-value")
-    line_of = _line_formatter(kind, unescaped(key_separator), _decoder(client, schema_registry))
+    null = b"NULL" if shows_null else b""
+    line_of = _line_formatter(kind, unescaped(key_separator), _decoder(client, schema_registry), null)
     read_committed = isolation_level is IsolationLevel.READ_COMMITTED
     interrupts = Interrupts()
     topics = chosen_topics(client, None, [pattern_of(topic)], internal=False) if regex else [topic]
@@ -182,9 +184,9 @@ def _decoder(client: Client, schema_registry: str | None) -> Decode:
     return ValueDecoder(registry_of(client, schema_registry))
 
 
-def _line_formatter(kind: Format | Template, key_separator: str, decode: Decode) -> Formatter:
+def _line_formatter(kind: Format | Template, key_separator: str, decode: Decode, null: bytes) -> Formatter:
     """The formatter for one record. It adds a newline at the end, unless a template has its own."""
-    text_of = formatter(kind, key_separator, decode=decode, for_terminal=sys.stdout.isatty())
+    text_of = formatter(kind, key_separator, decode=decode, for_terminal=sys.stdout.isatty(), null=null)
     return text_of if isinstance(kind, Template) else lambda *record: text_of(*record) + b"\n"
 
 

@@ -175,7 +175,7 @@ TRANSLATIONS: Mapping[str, Translation] = {
         rewrite=consumer_options,
     ),
     "produce": Translation(
-        flags={"-q": (), "-Z": ("--tombstones",)},
+        flags={"-e": (), "-q": (), "-Z": ("--tombstones",)},
         ignored_flags={"--sync": "records are sent in batches, and the command waits for them before it ends"},
         options={
             "--topic": (),

@@ -6,11 +6,12 @@ import os
 import re
 from collections.abc import Iterator, Sequence
 
-from millstream.broker.config.properties import read_properties_file
+from millstream.broker.config import ConfigError
+from millstream.broker.config.text_files import TextFileError, read_latin_1_file
 
 MODES = frozenset({"-C", "-P", "-L", "-Q", "-G"})
 BROKER_SETTINGS = ("bootstrap.servers", "metadata.broker.list")
-CONNECTION_SETTINGS = ("security.protocol", "sasl.", "ssl.")
+CONNECTION_SETTINGS = ("security.protocol", "sasl.", "ssl.", "enable.ssl.")
 _FLAGS, _WITH_VALUE = "CPLQJZequl", "GtpocKkfsrzHbDXF"
 # Flags can be joined, and the last option of a word can have its value attached: -Ceqc5.
 _WORD = re.compile(f"-(?=.)([{_FLAGS}]*)(?:([{_WITH_VALUE}])(.*))?", re.DOTALL)
@@ -84,9 +85,25 @@ def _with_settings_of_files(options: list[list[str]]) -> list[list[str]]:
     given = {option[-1].partition("=")[0] for option in options if option[0] == "-X"}
     result = []
     for option in options:
-        if option[0] == "-F" and option[-1] not in _OUR_FORMATS and os.path.isfile(option[-1]):
-            settings = read_properties_file(option[-1])
-            result += [["-X", f"{name}={value.strip()}"] for name, value in settings.items() if name not in given]
+        if option[0] == "-F" and option[-1] not in _OUR_FORMATS and os.path.exists(option[-1]):
+            settings = _settings_in(option[-1])
+            result += [["-X", f"{name}={value}"] for name, value in settings.items() if name not in given]
         else:
             result.append(option)
     return result
+
+
+def _settings_in(path: str) -> dict[str, str]:
+    """Unlike Java's properties, kcat's file has no escapes, so a password keeps its backslashes. Raises ConfigError."""
+    try:
+        lines = [line.strip() for line in read_latin_1_file(path).split("\n")]
+    except (OSError, TextFileError) as error:
+        raise ConfigError(f"cannot read {path}: {getattr(error, 'strerror', error)}", key=None) from None
+    settings = {}
+    for number, line in enumerate(lines, 1):
+        if line and not line.startswith("#"):
+            name, separator, value = line.partition("=")
+            if not separator:
+                raise ConfigError(f"{path}, line {number}: write a setting as NAME=VALUE", key=None)
+            settings[name.strip()] = value.strip()
+    return settings

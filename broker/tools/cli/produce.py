@@ -175,7 +175,14 @@ def produce(
         format, encoders, typed_separator=key_separator, key=key, tombstones=tombstones, like_kcat=like_kcat
     )
     keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
-    checks = None if as_written else LineChecks("add --as-written", warn, keeps_blank, encoders.value is not None)
+    checks = LineChecks(
+        "add --as-written",
+        warn,
+        keeps_blank,
+        has_schema=encoders.value is not None,
+        joins_json=not like_kcat,
+        needs_objects=format is InputFormat.JSON,
+    )
     started_s = time.monotonic()
     with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
         producer = Producer(
@@ -193,7 +200,7 @@ def produce(
             chunks = (
                 whole_files(value_file, min(bytes_max(), LINE_BYTES_MAX))
                 if value_file
-                else read_lines(file, checks, bytes_max)
+                else read_lines(file, None if as_written else checks, bytes_max)
             )
             lines.write(chunks, advance)
         is_confirmed = producer.confirm()

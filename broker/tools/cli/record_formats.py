@@ -45,20 +45,28 @@ def parse_format(text: str) -> Format | Template:
 
 
 def formatter(
-    kind: Format | Template, separator: str, *, decode: Decode = no_schema, for_terminal: bool = False
+    kind: Format | Template,
+    separator: str,
+    *,
+    decode: Decode = no_schema,
+    for_terminal: bool = False,
+    null: bytes = b"",
 ) -> Formatter:
     """A function that formats (topic, partition, record), without a newline at the end.
 
     Only KEY_VALUE uses `separator`. `decode` is for data with a schema. With `for_terminal`, characters that would
-    change the terminal are escaped; otherwise keys and values are printed as they are."""
+    change the terminal are escaped; otherwise keys and values are printed as they are. `null` stands for an empty or
+    null key or value, and for a null header."""
 
     def shown(data: bytes | None) -> bytes:
-        return _for_terminal(data or b"") if for_terminal else data or b""
+        if data is None:
+            return null
+        return _for_terminal(data) if for_terminal else data
 
     def content(record: Record, side: Side) -> bytes:
         decoded = decode(record, side)
         data = record.key if side == "key" else record.value
-        return shown(decoded.text.encode("utf-8", "surrogatepass") if decoded else data)
+        return shown(decoded.text.encode("utf-8", "surrogatepass") if decoded else data or None)
 
     separator_bytes = separator.encode("utf-8", "surrogateescape")
     if isinstance(kind, Template):

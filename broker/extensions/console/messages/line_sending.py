@@ -11,7 +11,7 @@ from http import HTTPStatus
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.line_files import InvalidLine, LineChecks, json_values, numbered_lines_of
+from millstream.broker.client.line_files import InvalidLine, LineChecks, numbered_lines_of
 from millstream.broker.client.producer import InvalidRecord, Producer
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.own_thread import on_own_thread
@@ -28,7 +28,6 @@ from millstream.broker.extensions.schemas.record_lines import (
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import WRITE_TOPIC
-from millstream.broker.text import count_text
 from millstream.protocol.errors import KafkaError
 
 CLIENT_TIMEOUT_S = 10.0
@@ -105,7 +104,7 @@ def _records(
     elif is_as_written:
         lines = list(numbered_lines_of(text, "", None))
     else:
-        lines = [each for each in _checked_lines(text, form.get("file_name") or "the text", encoders, warn) if each[1]]
+        lines = [each for each in _checked_lines(text, form, encoders, warn) if each[1]]
     parser = partial(line_parser, key_separator=separator, tombstones=False, encoders=encoders, warn=warn)
     if not (form.get("format") or separator or is_as_written) and lines and all(is_exported(line) for _, line in lines):
         # A download that needs a schema, and got none, becomes values with a warning. Only the form sends an empty
@@ -123,20 +122,19 @@ def _records(
     return _read(lines, parser(InputFormat(form.get("format") or InputFormat.VALUE)), partitions)
 
 
-def _checked_lines(text: bytes, file: str, encoders: Encoders, warn: Warn) -> Lines:
+def _checked_lines(text: bytes, form: Mapping[str, str], encoders: Encoders, warn: Warn) -> Lines:
     """The records by the rules for files. What those refuse gets a warning, because this form has always taken it."""
+    file = form.get("file_name") or "the text"
     checks = LineChecks(
         'choose "As written"',
         warn,
         keeps_blank=not text.lstrip().startswith((b"[", b"{")),
         has_schema=encoders.value is not None,
+        needs_objects=form.get("format") == InputFormat.JSON,
     )
     try:
         return list(numbered_lines_of(text, file, checks))
     except InvalidLine as error:
-        if values := json_values(text):
-            warn(checks.with_escape(f"the indented JSON became {count_text(len(values), 'message')}"))
-            return values
         warn(f"each line became a message, but check line {error.number}: {error}")
         return list(numbered_lines_of(text, file, None))
 

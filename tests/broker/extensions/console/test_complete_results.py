@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import random
+from urllib.request import urlopen
 
 import pytest
 
 from millstream.broker.extensions.console.cluster.cluster_views import TOPICS_MAX, _first_ones
-from millstream.broker.extensions.console.messages.messages import SEARCH_PARTITIONS_MAX
+from millstream.broker.extensions.console.messages.messages import BYTES_MAX, SEARCH_PARTITIONS_MAX
 from millstream.broker.extensions.console.messages.positions import parse_positions, positions_text
 from millstream.broker.network.http_connection import HEADER_BYTES_MAX
 
@@ -16,14 +17,14 @@ from millstream.broker.network.http_connection import HEADER_BYTES_MAX
 @pytest.mark.parametrize(
     ("form", "values", "warning"),
     [
-        ({"lines": '\n[\r\n  {\n    "a": 1.10\n  }, {"b": 2}\n]'}, [b'{"a": 1.10}', b'{"b": 2}'], "became 2 messages"),
-        ({"lines": '{\n  "a": 1\n}\n{\n  "a": 2\n}'}, [b'{"a": 1}', b'{"a": 2}'], "became 2 messages"),
+        ({"lines": '\n[\r\n  {\n    "a": 1.10\n  }, {"b": 2}\n]'}, [b'{"a": 1.10}', b'{"b": 2}'], "became 2 records"),
+        ({"lines": '{\n  "a": 1\n}\n{\n  "a": 2\n}'}, [b'{"a": 1}', b'{"a": 2}'], "became 2 records"),
         ({"lines": "{\n  a\n}"}, [b"{", b"  a", b"}"], "check line 1"),
         ({"lines": "[\n\n 1]", "as_written": "true"}, [b"[", b"", b" 1]"], ""),
         ({"lines": '\ufeff1,"a\nb"\n2,c', "file_name": "a.csv"}, [b'1,"a\nb"', b"2,c"], "has a line break"),
         ({"lines": '{"value": "a", "unit": "C"}', "format": "json"}, [b"a"], '"unit"'),
         ({"lines": '[1]\n{"value": "a"}\n'}, [b"[1]", b'{"value": "a"}'], ""),
-        ({"lines": "[\r 1,\r 2\r]"}, [b"1", b"2"], "became 2 messages"),
+        ({"lines": "[\r 1,\r 2\r]"}, [b"1", b"2"], "became 2 records"),
         ({"lines": "[{},{}]", "file_name": "A.JSON"}, [b"[{},{}]"], "the whole list is one record"),
         ({"lines": '{"value": "a", "timestamp": 1500000000000}', "format": "json"}, [b"a"], "older than retention.ms"),
     ],
@@ -49,6 +50,22 @@ def test_download_of_a_search_has_all_partitions_and_is_imported_with_its_keys(c
 
     assert len(console.view(f"/topics/{topic}?find=refund&count=200")["messages"]) == 52
     assert [int(each.key) for each in cluster.records(f"{topic}-copy")] == list(range(52))
+
+
+@pytest.mark.slow
+def test_download_has_partial_in_its_name_only_if_a_limit_ended_the_reading(cluster, console, topic):
+    cluster.create_topic(topic)
+    for _ in range(12):
+        console.change(f"/topics/{topic}/lines", lines="a" * (BYTES_MAX // 10))
+
+    def download(query):
+        with urlopen(f"{console.url}/topics/{topic}/download?{query}", timeout=60) as response:
+            return response.headers.get_filename(), response.read().count(b"\n")
+
+    name, count = download("count=12")
+    assert name == f"{topic}.partial.jsonl"
+    assert 0 < count < 12
+    assert download("count=2") == (f"{topic}.jsonl", 2)
 
 
 def test_positions_of_a_wide_search_fit_into_an_address_and_its_referrer():

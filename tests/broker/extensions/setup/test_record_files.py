@@ -13,7 +13,7 @@ from dataclasses import replace
 
 import pytest
 
-from millstream.broker.client.line_files import CHUNK_BYTES, ROW_BYTES_MAX, LineChecks, read_lines
+from millstream.broker.client.line_files import CHUNK_BYTES, INDENTED_BYTES_MAX, ROW_BYTES_MAX, LineChecks, read_lines
 from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, InputFormat
 from millstream.broker.extensions.setup.description import Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.record_files import PackedRecords, read_records
@@ -69,13 +69,51 @@ def test_text_that_only_begins_like_json_keeps_its_blank_lines(saved, text):
     assert values(saved(text)) == text.encode().splitlines()
 
 
+INDENTED = {
+    "list": (json.dumps(ORDERS, indent=2), 1),
+    "long list": (json.dumps(ORDERS * 12_000, indent=0), 12_000),
+    "wrapped": ('[{"id": 1},\n {"id": 2}]', 1),
+    "later": ('{"id": 1}\n' + json.dumps(ORDERS[1], indent=2), 1),
+    "windows": (f"\n{json.dumps(ORDERS, indent=2)}\n\x1a".replace("\n", "\r\n").encode("utf-16"), 1),
+    "concatenated": (f"\ufeff{json.dumps(ORDERS, indent=2)}\n" * 2, 2),
+    "empty": ("[\n]", 0),
+}
+
+
+@pytest.mark.parametrize("name", INDENTED)
+def test_each_value_of_indented_json_is_one_record(saved, name):
+    content, repeats = INDENTED[name]
+
+    assert values(saved(content)) == LINES.encode().splitlines() * repeats
+
+
+def test_indented_values_keep_their_bytes_and_each_has_its_own_line_number(saved):
+    file = saved(b'[\n 1.10, "\xe9\xc3\xa0", {\n "a":\n 1e999\n },\n 4\n]')
+
+    found = [line for lines, _ in read_lines(file.path, LineChecks("", print)) for line in lines]
+
+    assert found == [None, b"1.10", b'"\xe9\xc3\xa0"', b'{"a":1e999}', None, b"4"]
+
+
+@pytest.mark.parametrize("indent", [2, None])
+def test_list_in_the_format_json_stands_for_its_records(saved, indent):
+    assert values(saved(json.dumps([{"value": "a"}, {"value": None}], indent=indent), kind=InputFormat.JSON)) == [
+        b"a",
+        None,
+    ]
+
+
+def test_indented_json_that_is_too_large_for_the_memory_is_refused(saved):
+    with pytest.raises(SetupError, match="line 1: above 32 MiB"):
+        values(saved(b"[\n" + b' "%b",\n' % (b"a" * (INDENTED_BYTES_MAX // 512)) * 512 + b" 1]"))
+
+
 REFUSED = {
-    "list": (json.dumps(ORDERS, indent=2), "line 1: each record needs a line"),
-    "long list": (json.dumps(ORDERS * 20_000, indent=0), "line 1: each record needs a line"),
-    "wrapped": ('[{"id": 1},\n {"id": 2}]', "line 1: each record needs a line"),
+    "list": (json.dumps(ORDERS, indent=2).replace("2", "two"), "line 1: each record needs a line.*mistake in line 6"),
+    "wrapped": ('[{"id": 1},\n {"id": 2}', "line 1: each record needs a line"),
     "comment": ('\n{\n  // the first\n  "id": 1\n}\n', "line 2: each record needs a line"),
     "heading": ("// orders\n" + json.dumps(ORDERS, indent=2), "line 2: each record needs a line"),
-    "later": (LINES + json.dumps(ORDERS[0], indent=2), "line 3: each record needs a line"),
+    "later": (LINES + json.dumps(ORDERS[0], indent=2)[:-1], "line 3: each record needs a line"),
     "gzip": (gzip.compress(b"a"), "gzip"),
     "bzip2": (bz2.compress(b"a"), "bzip2"),
     "xz": (lzma.compress(b"a", preset=0), "with xz"),
@@ -112,6 +150,7 @@ def warnings(file):
     [
         ("r.json", json.dumps(ORDERS), 1, "line 1: the whole list is one record"),
         ("r.json", "{}\n\n\n{}\n\n", 2, "line 2: skipped 3 blank lines"),
+        ("r.json", json.dumps(ORDERS, indent=2), 2, "line 1: the indented JSON became 2 records"),
         ("r.txt", "a\n\nb\n \n", 3, "line 4: skipped 1 blank line"),
         ("r.CSV", 'a\n1,"b\nc"\n2,"d\ne"', 3, "line 2: a quoted cell has a line break"),
         ("r.csv", '1,"a\n2,b\n', 2, "line 1: a quoted cell is not closed"),

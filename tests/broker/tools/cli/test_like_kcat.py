@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+import ssl
 from contextlib import closing
 
 import pytest
 
 from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, InputFormat, InputRecord, line_parser
+from millstream.broker.security.client_config import with_librdkafka_settings
 from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.kcat_options import spelled_out
 from millstream.broker.tools.cli.produce_input import input_parser
 from millstream.broker.tools.testing import ClusterClient
 
@@ -96,3 +99,30 @@ def test_end_time_inside_a_batch_leaves_the_rest_to_the_group(broker, topic, tmp
     assert printed("-Ct", topic, "-K", r"\t", "-o", "s@1700000000001", "-o", "e@1700000000002") == "k\t1\n"
     assert printed("-G", topic, topic, "-o", "e@1700000000002") == "0\n1\n"
     assert printed("-G", topic, topic, "-e") == "2\n"
+
+
+def test_file_of_settings_has_no_escapes(tmp_path):
+    (tmp_path / "kcat.conf").write_text("# login\r\nsasl.password=a\\tb=\\\r\n")
+
+    assert spelled_out(["-L", "-F", f"{tmp_path}/kcat.conf"]) == ["-L", "-X", "sasl.password=a\\tb=\\"]
+
+
+@pytest.mark.slow
+def test_file_of_an_application_serves_both_modes_and_its_group_is_left_alone(broker, topic, tmp_path, capfd):
+    settings = f"bootstrap.servers={broker.bootstrap}\ngroup.id={topic}\nauto.offset.reset=latest\nacks=all\n"
+    (tmp_path / "kcat.conf").write_text(settings)
+    (tmp_path / "lines").write_text('{\n "a":\n1}\n')
+    options = ["-F", f"{tmp_path}/kcat.conf", "-t", topic, "-e", "-Z", "-K:"]
+    assert run(["-P", *options, "-l", f"{tmp_path}/lines"]) == 0
+    capfd.readouterr()
+
+    assert run(["-C", *options]) == run(["-C", *options]) == 0
+
+    assert capfd.readouterr().out == 'NULL:{\n "a":NULL\nNULL:1}\n' * 2
+
+
+@pytest.mark.parametrize(("value", "mode"), [("false", ssl.CERT_NONE), ("true", ssl.CERT_REQUIRED)])
+def test_certificates_are_verified_unless_that_is_turned_off(value, mode):
+    given = {"security.protocol": "ssl", "enable.ssl.certificate.verification": value}
+
+    assert with_librdkafka_settings(None, given).context.verify_mode == mode
