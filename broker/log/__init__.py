@@ -47,7 +47,6 @@ from millstream.broker.log.files.cold_reads import ColdRead, awaited, until_cach
 from millstream.broker.log.files.disk import Disk, NotCached
 from millstream.broker.log.files.own_files import (
     METADATA_FILE,
-    classify_names,
     is_deleted_partition,
     is_node_file,
     is_partition_file,
@@ -56,7 +55,7 @@ from millstream.broker.log.files.own_files import (
     partition_files,
 )
 from millstream.broker.log.files.partition_directory import decode_metadata, has_damaged_metadata_version, remove_paths
-from millstream.broker.log.log_config import LogConfig
+from millstream.broker.log.log_config import LogConfig, LogConfigs
 from millstream.broker.log.log_manager import LogManager
 from millstream.broker.log.producers.producer_entry import ActiveProducer
 from millstream.broker.log.producers.producer_snapshots import replay_batches
@@ -85,7 +84,6 @@ from millstream.broker.log.segments.reading import ReadResult, TimestampOffset, 
 from millstream.broker.log.segments.segment import Damage, Segment, offsets_text
 from millstream.broker.log.segments.segment_check import STEP_BYTES, check_segment, is_damaged_at, sync_damage_markers
 from millstream.broker.log.segments.stored_slices import NEVER_STORED, StoredSlice
-from millstream.broker.log.segments.synced_entries import SegmentSync
 from millstream.broker.log.segments.validation import (
     AppendOrigin,
     InvalidRecords,
@@ -129,6 +127,7 @@ __all__ = [
     "LeaderEpochs",
     "LogCleaner",
     "LogConfig",
+    "LogConfigs",
     "LogManager",
     "LogState",
     "NewSegment",
@@ -139,7 +138,6 @@ __all__ = [
     "ReadResult",
     "Segment",
     "SegmentSource",
-    "SegmentSync",
     "StoredSlice",
     "TimestampOffset",
     "TopicIdPartition",
@@ -149,7 +147,6 @@ __all__ = [
     "awaited",
     "check_in_place",
     "check_segment",
-    "classify_names",
     "closed_segments",
     "dated_segment",
     "decode_aborted",

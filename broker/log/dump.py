@@ -38,7 +38,7 @@ NOT_RISING = "the entry is not greater than the one before it"
 
 
 def is_log_file(name: str) -> bool:
-    return _dumper_of(name) is not None
+    return name.endswith((".log", *_DUMPERS))
 
 
 def dump_file(name: str, data: Buffer, *, records: bool = False) -> Iterator[Item | Record]:
@@ -48,9 +48,8 @@ def dump_file(name: str, data: Buffer, *, records: bool = False) -> Iterator[Ite
     base_offset = int(stem) if stem.isdigit() else 0
     if suffix == "log":
         return _batches(data, base_offset=base_offset, records=records)
-    dumper = _dumper_of(name)
-    assert dumper is not None, name
-    return iter(dumper(data, base_offset))
+    dumper = next(dumper for ending, dumper in _DUMPERS.items() if name.endswith(ending))
+    return _or_lines(dumper(data, base_offset), data)
 
 
 def dump_journal_entry(kind: int, payload: Buffer, *, records: bool = False) -> Iterator[Item | Record]:
@@ -195,31 +194,19 @@ def _producers(data: Buffer, _: int) -> Iterator[Item]:
 
 
 def _leader_epochs(data: Buffer, _: int) -> Iterator[Item]:
-    try:
-        epochs = LeaderEpochs.decode(bytes(data), "the file")
-    except CorruptionError as error:
-        yield from _unreadable_lines(data, error)
-        return
+    epochs = LeaderEpochs.decode(bytes(data), "the file")
     for epoch, start_offset in epochs.entries:
         yield {"leader_epoch": epoch, "start_offset": start_offset}
 
 
 def _checkpoint(data: Buffer, _: int) -> Iterator[Item]:
-    try:
-        offsets = decode_checkpoint(bytes(data), "the file")
-    except CorruptionError as error:
-        yield from _unreadable_lines(data, error)
-        return
+    offsets = decode_checkpoint(bytes(data), "the file")
     for (topic, partition), offset in offsets.items():
         yield {"topic": topic, "partition": partition, "offset": offset}
 
 
 def _tables(data: Buffer, _: int) -> Iterator[Item]:
-    try:
-        tables = decode_tables(bytes(data), "the file")
-    except CorruptionError as error:
-        yield from _unreadable_lines(data, error)
-        return
+    tables = decode_tables(bytes(data), "the file")
     for name, table in tables.items():
         for (topic, partition), value in table.items():
             yield {"table": name, "topic": topic, "partition": partition, "value": value}
@@ -231,11 +218,7 @@ def _summary(data: Buffer, _: int) -> Iterator[Item]:
 
 
 def _partition_metadata(data: Buffer, _: int) -> Iterator[Item]:
-    try:
-        topic_id = decode_metadata(bytes(data), "the file")
-    except CorruptionError as error:
-        yield from _unreadable_lines(data, error)
-        return
+    topic_id = decode_metadata(bytes(data), "the file")
     # Show the topic id in hexadecimal too, as in journal entries and names of deleted directories.
     yield from _lines(data)
     yield {"topic_id": topic_id.hex()}
@@ -246,9 +229,13 @@ def _lines(data: Buffer) -> Iterator[Item]:
         yield {"line": line}
 
 
-def _unreadable_lines(data: Buffer, error: CorruptionError) -> Iterator[Item]:
-    yield _problem(0, str(error), bytes=len(data))
-    yield from _lines(data)
+def _or_lines(items: Iterator[Item], data: Buffer) -> Iterator[Item]:
+    """Shows a text file as it is, if it cannot be decoded."""
+    try:
+        yield from items
+    except CorruptionError as error:
+        yield _problem(0, str(error), bytes=len(data))
+        yield from _lines(data)
 
 
 def _problem(position: int, problem: str, **fields: int) -> Item:
@@ -277,9 +264,3 @@ _DUMPERS: dict[str, Callable[[Buffer, int], Iterator[Item]]] = {
     "-checkpoint": _checkpoint,
     METADATA_FILE: _partition_metadata,
 }
-
-
-def _dumper_of(name: str) -> Callable[[Buffer, int], Iterator[Any]] | None:
-    if name.endswith(".log"):
-        return lambda data, base_offset: _batches(data, base_offset=base_offset, records=False)
-    return next((dumper for suffix, dumper in _DUMPERS.items() if name.endswith(suffix)), None)

@@ -252,7 +252,10 @@ class LogManager:
         opened: list[LogReplay] = []
         for replay in self._opening.finish():
             try:
-                self._take_over(replay, now_ms)
+                if replay.is_removed:
+                    self.delete(replay.log, now_ms)
+                else:
+                    self._adopt(replay.log)
                 opened.append(replay)
             except StorageError as error:
                 self._opening.refuse_log(replay.log, error)
@@ -269,12 +272,6 @@ class LogManager:
                 self._opening.opened((replay.log.topic, replay.log.partition))
         if isinstance(failure, SyncFailed):
             raise failure
-
-    def _take_over(self, replay: LogReplay, now_ms: int) -> None:
-        if replay.is_removed:
-            self.delete(replay.log, now_ms)
-        else:
-            self._adopt(replay.log)
 
     def _make_durable(self, logs: list[PartitionLog]) -> StorageError | None:
         """Sync these logs. If that fails, take them offline and return the error."""

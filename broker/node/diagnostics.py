@@ -60,7 +60,7 @@ def _describe_partitions(partitions: PartitionTable) -> Iterator[str]:
     found = list(partitions)
     led = sum(partition.is_leader for partition in found)
     followed = sum(partition.following is not None for partition in found)
-    yield f"partitions: {led} led, {followed} followed, {partitions.offline_count} offline"
+    yield f"partitions: {led} led, {followed} followed, {len(partitions.offline)} offline"
     yield f"produce requests waiting for the disk: {partitions.commit_waiter_count}"
     yield from _limited(filter(None, map(_describe_waiters, found)))
 

@@ -393,7 +393,7 @@ class Node:
             config.node_id,
             self._disk,
             self._state,
-            offline_count=lambda: self._partitions.offline_count,
+            offline_count=lambda: len(self._partitions.offline),
             certificates=self._security.certificates.used,
             now_ms=self._core.clock.machine_ms,
             of_clocks=partial(clock_findings, config.node_id, self._core.clock, self._metadata_services.clocks),

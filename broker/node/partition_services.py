@@ -14,13 +14,13 @@ from millstream.broker.event_loop.background import BackgroundTasks, WorkerQueue
 from millstream.broker.health.findings import Finding
 from millstream.broker.health.replicas import damage_findings, stalled_findings
 from millstream.broker.health.tiering import tiering_findings
+from millstream.broker.log import LogConfigs
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.housekeeping import Housekeeping
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.storage import Storage
 from millstream.broker.partition import (
     LargeBatches,
-    LogConfigs,
     LogDirectorySync,
     Partition,
     PartitionTable,

@@ -73,7 +73,7 @@ class StorageWatch:
             self._failures.recovered(cause)
 
     def _observe_offline_logs(self) -> None:
-        offline, known = self._partitions.offline_keys, self._failures.replicas(Cause.OFFLINE_LOG).keys()
+        offline, known = set(self._partitions.offline), self._failures.replicas(Cause.OFFLINE_LOG).keys()
         for key in known - offline:
             self._failures.replica_recovered(Cause.OFFLINE_LOG, key)
         for key in offline - known:

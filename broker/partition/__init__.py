@@ -1,14 +1,8 @@
 """The partitions of this node. `Partition` is one of them; `PartitionTable` creates them from the metadata image."""
 
-from millstream.broker.log.log_config import LogConfigs
 from millstream.broker.partition.bulk_records import BulkRecords
 from millstream.broker.partition.follower import FollowerRole
-from millstream.broker.partition.high_watermark_file import (
-    HIGH_WATERMARKS,
-    HighWatermarkCheckpoint,
-    high_watermarks_of,
-    incomplete_partitions,
-)
+from millstream.broker.partition.high_watermark_file import HIGH_WATERMARKS, HighWatermarkCheckpoint, high_watermarks_of
 from millstream.broker.partition.isolation import IsolationLevel
 from millstream.broker.partition.isr import FollowerProgress
 from millstream.broker.partition.large_batches import LargeBatches
@@ -19,7 +13,7 @@ from millstream.broker.partition.remote_records import RemoteBatches, RemoteReco
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.table import PartitionTable
 from millstream.broker.partition.truncation import require_accepted, restart_at, truncate_to_leader
-from millstream.broker.partition.truncation_queue import TruncationQueue, truncate_now
+from millstream.broker.partition.truncation_queue import TruncationQueue
 from millstream.broker.partition.whole_log import WholeLog
 
 __all__ = [
@@ -32,7 +26,6 @@ __all__ = [
     "IsrState",
     "LargeBatches",
     "LeaderRole",
-    "LogConfigs",
     "LogDirectorySync",
     "Partition",
     "PartitionTable",
@@ -44,9 +37,7 @@ __all__ = [
     "TruncationQueue",
     "WholeLog",
     "high_watermarks_of",
-    "incomplete_partitions",
     "require_accepted",
     "restart_at",
-    "truncate_now",
     "truncate_to_leader",
 ]

@@ -12,12 +12,11 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache
-from typing import Protocol
 
 from millstream.broker.durability import SEGMENT_ONLY_BYTES_MIN
 from millstream.broker.event_loop.background import result_of_thread
 from millstream.broker.partition.partition import Partition
-from millstream.broker.partition.record_writer import WriterHost
+from millstream.broker.partition.table import PartitionTable
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.disk_estimate import CONCURRENT_SYNCS
 from millstream.broker.platform.volume_budget import Work
@@ -25,16 +24,10 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import StorageError
 
 
-class BulkHost(WriterHost, Protocol):
-    """What `BulkRecords` needs from its node. `PartitionTable` implements it."""
-
-    def schedule_write(self, partition: Partition) -> None: ...
-
-
 class BulkRecords:
     __slots__ = ("_appended_end", "_host", "_partition", "_unjournalled_bytes", "_work")
 
-    def __init__(self, partition: Partition, host: BulkHost, work: Work) -> None:
+    def __init__(self, partition: Partition, host: PartitionTable, work: Work) -> None:
         self._partition = partition
         self._host = host
         self._work = work

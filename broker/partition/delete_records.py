@@ -66,13 +66,19 @@ class RecordDeletions:
         # Advance the log start even if it is already at `offset`: an earlier request's change may not be durable yet.
         await self.advance_log_start(offset)
         self._on_moved()
-        try:
-            async with asyncio.timeout(timeout_ms / 1000):
-                return await self._wait_for_replicas(offset)
-        except TimeoutError:
-            raise KafkaError(
-                ErrorCode.REQUEST_TIMED_OUT, f"not every replica of {self._log} has deleted its records"
-            ) from None
+        if self._least_log_start() < offset:
+            done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            self._unreplicated[done] = offset
+            try:
+                async with asyncio.timeout(timeout_ms / 1000):
+                    await done
+            except TimeoutError:
+                raise KafkaError(
+                    ErrorCode.REQUEST_TIMED_OUT, f"not every replica of {self._log} has deleted its records"
+                ) from None
+            finally:
+                del self._unreplicated[done]
+        return self._least_log_start()
 
     def delete_here(self, offset: int) -> None:
         try:
@@ -104,17 +110,6 @@ class RecordDeletions:
             # Mark the error as retrieved. A follower does not await its deletions, so asyncio would otherwise log it.
             durable.exception()
         self._on_stored()
-
-    async def _wait_for_replicas(self, offset: int) -> int:
-        """Wait until every live replica starts at `offset` or later. Returns their lowest log start offset."""
-        if self._least_log_start() < offset:
-            done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            self._unreplicated[done] = offset
-            try:
-                await done
-            finally:
-                self._unreplicated.pop(done, None)
-        return self._least_log_start()
 
     def check_replicas(self) -> None:
         """Complete the deletions that all live replicas have made.

@@ -30,13 +30,10 @@ class HighWatermarkCheckpoint:
 
     def read(self) -> dict[TopicIdPartition, int]:
         """Return the high watermarks. Empty if the file is missing or damaged. Raises StorageError."""
-        disk = Disk(self._filesystem, 1)
         try:
-            self._written = read_by_topic_id(disk, self._path)
+            self._written = read_by_topic_id(Disk(self._filesystem, 1), self._path)
         except CorruptionError as error:
             logger.warning("%s: the high watermarks are rebuilt from the followers' fetches", error)
-        finally:
-            disk.close()
         return dict(self._written)
 
     def is_written(self, offsets: Mapping[TopicIdPartition, int]) -> bool:
@@ -45,11 +42,7 @@ class HighWatermarkCheckpoint:
 
     def write(self, offsets: dict[TopicIdPartition, int]) -> None:
         """Write and sync the file. Blocks, so call it on a worker thread. Raises StorageError."""
-        disk = Disk(self._filesystem, 1)
-        try:
-            write_by_topic_id(disk, self._path, offsets, has_checksum=self.has_checksum)
-        finally:
-            disk.close()
+        write_by_topic_id(Disk(self._filesystem, 1), self._path, offsets, has_checksum=self.has_checksum)
         self._written = offsets
 
 

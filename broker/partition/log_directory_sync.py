@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Collection
-from contextlib import closing
 from itertools import islice
 from posixpath import dirname
 
@@ -63,7 +62,7 @@ class LogDirectorySync:
             names = {log: paths for log in logs if (paths := log.new_files.current())}
             for log in logs:
                 del self._waiting[log]
-            for log, error in (await in_worker(self._sync, names)).items():
+            for log, error in (await in_worker(_synced, Disk(self._filesystem, 1), names)).items():
                 _finished(log, names[log], error)
             self._syncing = ()
             for log in logs:
@@ -71,13 +70,9 @@ class LogDirectorySync:
                 for callback in () if log in self._waiting else self._callbacks.pop(log, ()):
                     callback()
 
-    def _sync(self, names: dict[PartitionLog, tuple[str, ...]]) -> dict[PartitionLog, StorageError | None]:
-        """Sync these files and their directories, on the worker thread. Returns the error of each log, or None."""
-        with closing(Disk(self._filesystem, 4)) as disk:
-            return _synced(disk, names)
-
 
 def _synced(disk: Disk, names: dict[PartitionLog, tuple[str, ...]]) -> dict[PartitionLog, StorageError | None]:
+    """Sync these files and their directories, on the worker thread. Returns the error of each log, or None."""
     outcomes: dict[PartitionLog, StorageError | None] = {}
     for log, paths in names.items():
         try:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from millstream.broker.event_loop.background import BackgroundTasks
@@ -11,19 +11,13 @@ from millstream.broker.partition.isolation import IsolationLevel
 from millstream.broker.partition.partition import Partition
 
 
-class RemoteBatches(Protocol):
-    """Whole batches, and the aborted transactions that have records in them."""
+@dataclass(slots=True)
+class RemoteBatches:
+    """Whole batches, and the aborted transactions that have records in them. The next read is at `end_offset`."""
 
-    @property
-    def records(self) -> bytes | memoryview: ...
-
-    @property
-    def end_offset(self) -> int:
-        """The offset of the next read."""
-        ...
-
-    @property
-    def aborted(self) -> Sequence[AbortedTransaction]: ...
+    records: bytes | memoryview
+    end_offset: int
+    aborted: list[AbortedTransaction] = field(default_factory=list)
 
 
 class RemoteRecords(Protocol):

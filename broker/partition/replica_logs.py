@@ -18,12 +18,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Container, Iterable, Sequence
 from functools import partial
 
 from millstream.broker.durability import Durability
 from millstream.broker.event_loop.background import WorkerQueue
+from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log import LogConfig, LogManager, PartitionLog, TopicIdPartition, journal_entries
@@ -44,21 +44,18 @@ class ReplicaLogs:
         durability: Durability,
         end_of_iteration: EndOfIteration,
         checkpoint_writes: WorkerQueue,
-        on_opened: Callable[[PartitionLog], None],
         on_named: Callable[[TopicIdPartition], None],
     ) -> None:
-        """`on_opened` is called with each log that was created or opened.
-
-        `on_named` is called for a replica that returns to this node, once the journal entry that names its new
+        """`on_named` is called for a replica that returns to this node, once the journal entry that names its new
         directory is durable. `open` can then create the log."""
         self._logs = logs
         self._files = files
         self._node_id = node_id
         self._durability = durability
         self._end_of_iteration = end_of_iteration
-        self.offline = OfflineReplicas()
+        # The replicas whose log could not be opened, and whether that is retried.
+        self.offline: dict[TopicIdPartition, bool] = {}
         self._checkpoint_writes = checkpoint_writes
-        self._on_opened = on_opened
         self._on_named = on_named
         # The random ids of the directories that will be created for replicas that were on this node before. An id is in
         # `_announced` until its journal entry is durable, and in `_named` during the call of `on_named`.
@@ -110,16 +107,25 @@ class ReplicaLogs:
             elif is_missing or (is_new and self._logs.had_directory(key)):  # a mirror brings back a deleted topic's id
                 self._journal_restart(log)
         except StorageError as error:
-            by_start, waits = (topic.name, index) in self._logs.offline, self._logs.will_reopen(topic.name, index)
-            self.offline.add(topic, index, error, by_start=by_start, waits=waits)
+            self._open_failed(topic.name, key, error)
             return None
         self._unfinished.discard(key)
-        self.offline.opened(topic, index)
-        self._on_opened(log)
+        if self.offline.pop(key, None) is not None:
+            logger.warning("partition %s is online again", log)
         if is_missing:
             self._files.missing.discard(key)
             _log_missing_directory(log, assigned.replicas)
         return log
+
+    def _open_failed(self, topic: str, key: TopicIdPartition, error: StorageError) -> None:
+        if (topic, key[1]) in self._logs.offline:  # the start has logged the error
+            self.offline[key] = self._logs.will_reopen(topic, key[1])
+            return
+        is_retriable = not isinstance(error, SyncFailed)
+        if key not in self.offline:
+            until = "; retrying until it can be opened" if is_retriable else ""
+            logger.error("partition %s-%d is offline%s: %s", topic, key[1], until, error)
+        self.offline[key] = is_retriable
 
     def wait_for_files(self, topic: str, index: int) -> Steps[None]:
         """Wait until this log can be created or deleted without a wait for the checkpoint files."""
@@ -213,7 +219,7 @@ class ReplicaLogs:
             self._logs.delete(log, now_ms)
             # Journal the removal, so that a replay does not restore the records, even if the replica comes back later.
             self._logs.journalled_without_log.add(key)
-            self._durability.append(journal_entries.REMOVED, [journal_entries.encode_removed(*key)], _ignore_durable)
+            self._durability.append(journal_entries.REMOVED, [journal_entries.encode_removed(*key)], ignore)
         except StorageError as error:
             logger.error("%s is deleted, but its files stay until the next start: %s", log, error)
 
@@ -221,9 +227,9 @@ class ReplicaLogs:
         """Delete or set aside an offline replica that was deleted or moved.
 
         The journal kept the replica's entries while it was offline, and may drop them after this."""
-        if not self.offline.forget(topic, assigned.partition):
-            return
         key = (topic.topic_id, assigned.partition)
+        if self.offline.pop(key, None) is None:
+            return
         self._unfinished.discard(key)
         log = self._logs.find(*key)
         if log is not None:
@@ -237,7 +243,7 @@ class ReplicaLogs:
 
     def set_aside_failed(self, topic: TopicImage, index: int) -> str:
         """See `LogManager.set_aside_failed`."""
-        self.offline.forget(topic, index)
+        self.offline.pop((topic.topic_id, index), None)
         self._unfinished.discard((topic.topic_id, index))
         return self._logs.set_aside_failed(topic.name, topic.topic_id, index)
 
@@ -249,61 +255,6 @@ class ReplicaLogs:
         keys, self._to_name_after_start = self._to_name_after_start, []
         if keys:
             self._logs.name_directories(keys)
-
-
-@dataclass(frozen=True, slots=True)
-class _Offline:
-    topic_id: bytes
-    index: int
-    is_retriable: bool
-
-
-class OfflineReplicas:
-    """Replicas of this node whose log could not be opened."""
-
-    def __init__(self) -> None:
-        # Each replica has two entries: by topic name and index, and by topic id and index.
-        self._found: dict[tuple[str | bytes, int], _Offline] = {}
-
-    def __contains__(self, partition: tuple[str | bytes, int]) -> bool:
-        return partition in self._found
-
-    def __len__(self) -> int:
-        return len(self.keys())
-
-    def keys(self) -> set[TopicIdPartition]:
-        return {(found.topic_id, found.index) for found in self._found.values()}
-
-    def add(self, topic: TopicImage, index: int, error: StorageError, *, by_start: bool, waits: bool) -> None:
-        """Record why the partition is offline.
-
-        `by_start`: the log already failed to open at startup, which has logged the error. `waits`: that startup error
-        may be temporary, so opening is retried.
-        """
-        is_retriable = waits if by_start else not isinstance(error, SyncFailed)
-        if (topic.topic_id, index) not in self._found and not by_start:
-            until = "; retrying until it can be opened" if is_retriable else ""
-            logger.error("partition %s-%d is offline%s: %s", topic.name, index, until, error)
-        found = _Offline(topic.topic_id, index, is_retriable)
-        self._found[topic.name, index] = self._found[topic.topic_id, index] = found
-
-    def opened(self, topic: TopicImage, index: int) -> None:
-        if self.forget(topic, index):
-            logger.warning("partition %s-%d is online again", topic.name, index)
-
-    def forget(self, topic: TopicImage, index: int) -> bool:
-        """Remove a replica from the offline ones. Returns whether it was offline."""
-        self._found.pop((topic.name, index), None)
-        return self._found.pop((topic.topic_id, index), None) is not None
-
-    def is_final(self, key: TopicIdPartition) -> bool:
-        return key in self._found and not self._found[key].is_retriable
-
-    def retriable(self) -> Iterator[tuple[bytes, int]]:
-        """Yield topic id and index of each partition whose error may be temporary."""
-        for (topic, _), found in list(self._found.items()):
-            if found.is_retriable and isinstance(topic, bytes):
-                yield found.topic_id, found.index
 
 
 def _log_missing_directory(log: PartitionLog, replicas: Sequence[int]) -> None:
@@ -322,7 +273,3 @@ def _log_missing_directory(log: PartitionLog, replicas: Sequence[int]) -> None:
             "directory back",
             log,
         )
-
-
-def _ignore_durable() -> None:
-    """A journal callback that does nothing: the metadata log has already acknowledged the deletion."""

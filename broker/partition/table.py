@@ -15,7 +15,7 @@ from millstream.broker.durability import Committer, Durability
 from millstream.broker.event_loop.background import WorkerQueue
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.log import LogConfig, LogManager, PartitionLog, TopicIdPartition, Truncation
+from millstream.broker.log import LogConfig, LogManager, PartitionLog, TopicIdPartition
 from millstream.broker.metadata import (
     ELIGIBLE_REPLICAS_MIN_LEVEL,
     EMPTY_IMAGE,
@@ -85,7 +85,7 @@ class PartitionTable:
         the journal must get copies of all records meanwhile.
         `report_replicas` is called when a follower is ahead of its leader, which the controller must learn."""
         self.directory_sync = directory_sync
-        self._truncations = truncations
+        self.run_truncation = truncations.add
         self._changing_files = changing_files
         self._report_replicas = report_replicas
         self.may_lose_records = may_lose_records
@@ -105,9 +105,9 @@ class PartitionTable:
             durability=durability,
             end_of_iteration=end_of_iteration,
             checkpoint_writes=checkpoint_writes,
-            on_opened=directory_sync.add,
             on_named=self._open_named,
         )
+        self.offline: Mapping[TopicIdPartition, bool] = self._logs.offline
         self._group_commit = GroupCommit(durability, end_of_iteration, clock.monotonic_ms)
         # These are the bound methods of `GroupCommit`, which saves produce requests a call.
         self.schedule_write = self._group_commit.schedule_write
@@ -151,7 +151,9 @@ class PartitionTable:
 
     def absence(self, topic: str | bytes, index: int) -> ErrorCode:
         """Return why a partition is not here: its disk failed, or the topic is unknown."""
-        if (topic, index) in self._logs.offline:
+        if isinstance(topic, str) and (known := self._image.topics_by_name.get(topic)) is not None:
+            topic = known.topic_id
+        if (topic, index) in self.offline:
             return ErrorCode.KAFKA_STORAGE_ERROR
         return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
@@ -212,7 +214,7 @@ class PartitionTable:
         # Remove all deleted topics before this generator first yields to the event loop. The image may already have a
         # new topic of the same name, and a client must not write to the old one.
         deleted = [self._forget_topic(topic.topic_id) for topic in delta.deleted_topics]
-        for topic in delta.deleted_topics if self._logs.offline else ():
+        for topic in delta.deleted_topics if self.offline else ():
             for assigned in topic.partitions:
                 self._logs.forget_offline(topic, assigned, self.clock.monotonic_ms())
         for partitions in deleted:
@@ -286,7 +288,8 @@ class PartitionTable:
 
         Called if this node is stopping or has failed."""
         self._has_resigned_all = True
-        self._assign_roles()
+        for partition, assigned in self._assignments():
+            self._assign_role(partition, assigned)
 
     def prepare_shutdown(self) -> None:
         """This node is shutting down: do not follow the new leaders of the partitions whose ISR it has left.
@@ -348,10 +351,6 @@ class PartitionTable:
         is_outdated = assigned.partition_epoch < partition.resigned_partition_epoch
         return not is_outdated and self._has_lease(partition.topic_id, assigned)
 
-    def _assign_roles(self) -> None:
-        for partition, assigned in self._assignments():
-            self._assign_role(partition, assigned)
-
     def _assignments(self) -> Iterator[tuple[Partition, PartitionImage]]:
         for partition in list(self):
             topic = self._image.topics_by_id.get(partition.topic_id)
@@ -385,17 +384,9 @@ class PartitionTable:
         if topic is not None and not self._is_shutting_down:
             self._apply(topic, topic.partitions[key[1]])
 
-    @property
-    def offline_count(self) -> int:
-        return len(self._logs.offline)
-
-    @property
-    def offline_keys(self) -> set[TopicIdPartition]:
-        return self._logs.offline.keys()
-
     def reopen_offline(self) -> None:
         """Try to open offline partitions again, if their error may be temporary."""
-        for topic_id, index in self._logs.offline.retriable():
+        for topic_id, index in [key for key, is_retriable in self.offline.items() if is_retriable]:
             topic = self._image.topics_by_id[topic_id]
             self._apply(topic, topic.partitions[index])
 
@@ -406,7 +397,7 @@ class PartitionTable:
 
     def has_failed_for_good(self, key: TopicIdPartition) -> bool:
         partition = self.find_by_id(*key)
-        return self._logs.offline.is_final(key) if partition is None else not partition.log.is_open
+        return self.offline.get(key) is False if partition is None else not partition.log.is_open
 
     def copy_again(self, key: TopicIdPartition) -> str:
         """Replace a failed follower by an empty one. Returns and raises as `LogManager.set_aside_failed`."""
@@ -422,9 +413,6 @@ class PartitionTable:
     def write_failed(self, partition: Partition, error: StorageError) -> None:
         for callback in self._on_write_failed:
             callback(partition, error)
-
-    def run_truncation(self, partition: Partition, steps: Truncation) -> None:
-        self._truncations.add(partition, steps)
 
     def after_directory_sync(self, log: PartitionLog, callback: Callable[[], None]) -> None:
         self.directory_sync.add(log)
@@ -485,6 +473,7 @@ class PartitionTable:
         log = self._logs.open(topic, assigned, self.log_config_of(topic.name), self._image.remote_logs.get(key))
         if log is None:
             return None
+        self.directory_sync.add(log)
         # Ignore the checkpointed high watermark if an operator has restored this partition's directory. The value
         # belongs to the directory that the node used while the original was missing.
         high_watermark = None if key in self._put_back else self._high_watermarks.get(key)

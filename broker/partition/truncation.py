@@ -134,8 +134,6 @@ def truncation_offset(
     compares that epoch. So the follower steps back through its history until both logs agree.
     """
     end_offset, epochs = log.log_end_offset, epochs or log.leader_epochs
-    if leader_epoch == UNDEFINED:
-        return min(leader_end_offset, end_offset)
     epoch, own_end_offset = epochs.end_offset_for(min(leader_epoch, epochs.latest), end_offset)
     if epoch == UNDEFINED:
         return min(leader_end_offset, end_offset)

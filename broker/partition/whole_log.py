@@ -40,16 +40,9 @@ class WholeLog:
 
     @property
     def leader_epochs(self) -> LeaderEpochs:
-        epochs, local_start = LeaderEpochs(), self.local.log_start_offset
-        for segment in self.remote.readable:
-            for epoch, first_offset in segment.epochs:
-                if first_offset < local_start:
-                    epochs.assign(epoch, first_offset)
-        if not epochs.entries:
-            return self.local.leader_epochs
-        for epoch, first_offset in self.local.leader_epochs.entries:
-            epochs.assign(epoch, first_offset)
-        return epochs
+        local_start, local_epochs = self.local.log_start_offset, self.local.leader_epochs
+        earlier = [entry for segment in self.remote.readable for entry in segment.epochs if entry[1] < local_start]
+        return LeaderEpochs(earlier + local_epochs.entries) if earlier else local_epochs
 
     @property
     def shared_end_offset(self) -> int:

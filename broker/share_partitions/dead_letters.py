@@ -300,7 +300,7 @@ class DeadLetters:
                 return _Originals(offset, partition.log_start_offset)
             else:
                 read_here = partial(partition.read, offset, max_bytes=1, isolation=isolation, at_least_one_batch=True)
-                data = (await awaited(partition.log.without_blocking(read_here))).records.records
+                data = (await awaited(partition.log.without_blocking(read_here))).records
                 require_intact(partition.log, data, offset, 1)
             for position, header in iterate_batches(data):
                 if header.next_offset <= offset:

@@ -40,7 +40,7 @@ async def find_holes(partition: Partition, start_offset: int, config: GroupConfi
     later_count = 0
     while (offset := max(start_offset, log.log_start_offset)) < end_offset:
         read = partial(partition.read, offset, max_bytes=READ_BYTES, isolation=isolation, at_least_one_batch=True)
-        data = (await awaited(log.without_blocking(read))).records.records
+        data = (await awaited(log.without_blocking(read))).records
         if not data:
             break
         require_intact(log, data, offset, end_offset - offset)

@@ -107,7 +107,7 @@ class LogReader:
     ) -> tuple[bytes | memoryview, Sequence[AbortedTransaction]]:
         read = self._partition.read(
             offset, max_bytes=max_bytes, isolation=isolation, at_least_one_batch=at_least_one_batch
-        ).records
+        )
         require_intact(self._partition.log, read.records, offset, records_max)
         if not read.records or isolation is not IsolationLevel.READ_COMMITTED:
             return read.records, ()

@@ -263,7 +263,7 @@ class Checker:
                     max_bytes=READ_BYTES[offset % len(READ_BYTES)],
                     isolation=IsolationLevel.READ_COMMITTED,
                     at_least_one_batch=True,
-                ).records
+                )
                 aborted = partition.log.aborted_transactions(offset, read.end_offset)
                 records, next_offset = visible_records(
                     bytes(read.records), offset, [(each.first_offset, each.producer_id) for each in aborted]

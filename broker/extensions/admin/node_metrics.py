@@ -73,7 +73,7 @@ def node_families(sources: MetricsSources, replicas: Replicas, idle: float) -> I
 
 
 def _replica_manager(sources: MetricsSources, replicas: Replicas) -> Iterator[str]:
-    offline = sources.services.partitions.offline_count
+    offline = len(sources.services.partitions.offline)
     manager = "kafka_server_replicamanager_"
     yield from single(f"{manager}partitioncount", "Replicas on this node.", len(replicas.labelled) + offline)
     yield from single(f"{manager}leadercount", "Partitions that this node leads.", replicas.led)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 from functools import partial
 
 from millstream.broker.config import BrokerConfig
@@ -36,7 +35,7 @@ from millstream.broker.log import (
     replay_batches,
 )
 from millstream.broker.metadata import RemoteLog, RemoteSegment
-from millstream.broker.partition import IsolationLevel, Partition, WholeLog
+from millstream.broker.partition import IsolationLevel, Partition, RemoteBatches, WholeLog
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import iterate_batches, read_records
@@ -48,15 +47,6 @@ DECOMPRESSED_BYTES_MAX = 256 * 1024 * 1024
 CACHE_BYTES_MAX = 64 * 1024 * 1024
 # How much a search for a timestamp reads at once.
 SEARCH_BYTES = 64 * 1024
-
-
-@dataclass(slots=True)
-class RemoteRead:
-    """Whole batches. `end_offset` is the offset of the next read."""
-
-    records: bytes | memoryview
-    end_offset: int
-    aborted: list[AbortedTransaction] = field(default_factory=list)
 
 
 class RemoteReader:
@@ -112,7 +102,7 @@ class RemoteReader:
 
     async def read(
         self, partition: Partition, offset: int, *, max_bytes: int, isolation: IsolationLevel, at_least_one_batch: bool
-    ) -> RemoteRead:
+    ) -> RemoteBatches:
         """Read whole batches of one segment, starting with the one that contains `offset`.
 
         Offsets may have gaps. If the remote segments have no batch at or after `offset`, the local log is read instead.
@@ -133,7 +123,7 @@ class RemoteReader:
                     following=None if following is None else self._segment_objects(partition, following),
                 )
                 if records or next_offset == offset:
-                    read = RemoteRead(records, next_offset)
+                    read = RemoteBatches(records, next_offset)
                     if records and isolation is IsolationLevel.READ_COMMITTED:
                         read.aborted = await self._aborted_transactions(partition, log, offset, next_offset)
                     return read
@@ -148,7 +138,7 @@ class RemoteReader:
 
     def _read_locally(
         self, partition: Partition, offset: int, max_bytes: int, isolation: IsolationLevel, at_least_one_batch: bool
-    ) -> RemoteRead | None:
+    ) -> RemoteBatches | None:
         """Returns None if the records have moved to the object store during a wait for the disk."""
         if self.covers(partition, offset):
             return None
@@ -156,7 +146,7 @@ class RemoteReader:
         local = partition.log.read(
             offset, max_bytes=max_bytes, max_offset=end_offset, at_least_one_batch=at_least_one_batch
         )
-        read = RemoteRead(local.records, local.end_offset)
+        read = RemoteBatches(local.records, local.end_offset)
         if local.records and isolation is IsolationLevel.READ_COMMITTED:
             read.aborted = partition.log.aborted_transactions(offset, local.end_offset)
         return read

@@ -287,19 +287,16 @@ class CheckpointFiles:
 
     def forget(self, key: TopicPartition) -> None:
         with self.lock:
-            self._forget(key)
-
-    def _forget(self, key: TopicPartition) -> None:
-        # Before its first checkpoint, the files have nothing about a log that would not apply to any new one.
-        is_listed = self._unwritten or key in self.recovery_points
-        for offsets in self._tables().values():
-            is_listed |= bool(offsets.pop(key, 0))
-        if is_listed:
-            self._outdated.add(key)
+            # Before its first checkpoint, the files have nothing about a log that would not apply to any new one.
+            is_listed = self._unwritten or key in self.recovery_points
+            for offsets in self._tables().values():
+                is_listed |= bool(offsets.pop(key, 0))
+            if is_listed:
+                self._outdated.add(key)
 
     def forget_all_but(self, known: set[TopicPartition]) -> None:
         for key in {key for _, offsets in self._files() for key in offsets} - known:
-            self._forget(key)
+            self.forget(key)
 
     def set_creation(self, key: TopicIdPartition, creation_id: int) -> None:
         """Record the creation id of the directory that a partition uses now. The next checkpoint writes it."""
@@ -406,19 +403,19 @@ class CheckpointFiles:
 
     def record_synced(self, checkpoint: LogCheckpoint) -> None:
         """Record one log that was synced. The caller holds the lock."""
-        log, changes = checkpoint.log, checkpoint.changes
+        log = checkpoint.log
         key = (log.topic, log.partition)
         self.log_starts[key] = checkpoint.finish()
         self.recovery_points[key] = log.recovery_point
         is_as_begun = (self.log_starts[key], self.recovery_points[key]) == (
-            changes.log_start_offset,
-            changes.end_offset,
+            checkpoint.log_start_offset,
+            checkpoint.end_offset,
         )
-        if is_as_begun and changes.leader_epochs_crc is not None:
-            self.epoch_checksums[key] = changes.leader_epochs_crc
+        if is_as_begun and checkpoint.leader_epochs_crc is not None:
+            self.epoch_checksums[key] = checkpoint.leader_epochs_crc
         else:
             self.epoch_checksums.pop(key, None)
-        if changes.empty_until >= 0:
-            self.empty_until[key] = changes.empty_until
+        if checkpoint.empty_until >= 0:
+            self.empty_until[key] = checkpoint.empty_until
         else:
             self.empty_until.pop(key, None)

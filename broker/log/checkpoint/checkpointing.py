@@ -56,7 +56,7 @@ class Checkpoint:
         disk = Disk(self._filesystem, 4)
         try:
             self._sync_logs()
-            if self.sync_root or any(work.changes.new_files for work in self.work):
+            if self.sync_root or any(work.new_files for work in self.work):
                 disk.sync_directory(self._files.directory)
             if failure := self._volume.sync_failure:
                 # Another sync has failed and may have lost records. The kernel reports that only once, so the success

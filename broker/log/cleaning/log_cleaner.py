@@ -73,7 +73,7 @@ class LogCleaner:
 
         def read(log: PartitionLog) -> None:
             if log.is_open:
-                cleanable(log, self._first_dirty_offset(log), now_ms, high_watermark_of(log), log.written_end_offset)
+                self._cleanable(log, now_ms, high_watermark_of(log), log.written_end_offset)
 
         for log in self._compactable(now_ms):
             yield from log.load_producers()
@@ -98,7 +98,7 @@ class LogCleaner:
     ) -> Iterator[Cleanable]:
         """The logs that can be compacted, of all logs or `among` some."""
         for log in self._compactable(now_ms, among):
-            work = cleanable(log, self._first_dirty_offset(log), now_ms, high_watermark_of(log), log.recovery_point)
+            work = self._cleanable(log, now_ms, high_watermark_of(log), log.recovery_point)
             yield replace(work, is_unfinished=True) if log in self._unfinished else work
 
     def waiting_for_checkpoint(
@@ -108,11 +108,7 @@ class LogCleaner:
         return [
             log
             for log in self._compactable(now_ms)
-            if (
-                work := cleanable(
-                    log, self._first_dirty_offset(log), now_ms, high_watermark_of(log), log.written_end_offset
-                )
-            ).is_due
+            if (work := self._cleanable(log, now_ms, high_watermark_of(log), log.written_end_offset)).is_due
             and work.end_offset > log.recovery_point
         ]
 
@@ -130,11 +126,11 @@ class LogCleaner:
         free_bytes = self._logs.disk.free_bytes(self._logs.data_directory) - FREE_BYTES_MIN
         return abs(now_ms - self._failed_ms[log]) >= RETRY_MS and free_bytes >= log.size_bytes
 
-    def _first_dirty_offset(self, log: PartitionLog) -> int:
+    def _cleanable(self, log: PartitionLog, now_ms: int, high_watermark: int, synced_end_offset: int) -> Cleanable:
         offset = self._logs.files.cleaned_until.get((log.topic, log.partition), 0)
         # A compacted offset beyond the log's end means that an operator has restored an older copy of the directory.
         # Compact such a log from its start.
-        return offset if offset <= log.log_end_offset else 0
+        return cleanable(log, offset if offset <= log.log_end_offset else 0, now_ms, high_watermark, synced_end_offset)
 
     def start_over(self, log: PartitionLog) -> None:
         """Durably mark the whole log as not compacted. Runs on a worker thread. Raises StorageError."""

@@ -311,12 +311,10 @@ class Disk:
         if written.error is not None:
             raise written.error
 
+    @_reports("write")
     def write_atomically(self, path: str, data: bytes) -> None:
         self._discard(path)
-        try:
-            write_atomically(self.filesystem, path, data)
-        except OSError as error:
-            raise storage_error(error, "write", path) from error
+        write_atomically(self.filesystem, path, data)
 
     @_reports("create")
     def create(self, path: str) -> None:
@@ -361,31 +359,34 @@ class Disk:
     def make_directory_durably(self, path: str) -> None:
         make_directory_durably(self.filesystem, path)
 
+    @_reports("remove")
     def remove(self, path: str) -> None:
         """Remove a file if it exists."""
         self._discard(path)
-        try:
+        with suppress(FileNotFoundError):
             self.filesystem.remove(path)
-        except FileNotFoundError:
-            return
-        except OSError as error:
-            raise storage_error(error, "remove", path) from error
 
+    @_reports("rename")
     def rename(self, source: str, target: str) -> None:
         if source in self._written:
             self.forget_directory(source)
         self._discard(source)
         self._discard(target)
         try:
-            try:
-                self.filesystem.rename(source, target)
-            except OSError as error:
-                if not is_out_of_space(error):
-                    raise
-                self.make_room()  # a name may need space, too, and a swap of segments cannot end halfway
-                self.filesystem.rename(source, target)
+            self.filesystem.rename(source, target)
         except OSError as error:
-            raise storage_error(error, "rename", source) from error
+            if not is_out_of_space(error):
+                raise
+            self.make_room()  # a name may need space, too, and a swap of segments cannot end halfway
+            self.filesystem.rename(source, target)
+
+    def unused_name(self, path: str, suffix: str) -> str:
+        """Returns `path` with `suffix`, and with a number between them if that name is taken."""
+        name, number = path + suffix, 1
+        while self.exists(name):
+            number += 1
+            name = f"{path}.{number}{suffix}"
+        return name
 
     def rename_if_exists(self, source: str, target: str) -> None:
         if self.exists(source):
@@ -481,7 +482,7 @@ class LogFilesystem:
 
     Open files stay usable. They belong to the log, even if its directory was renamed."""
 
-    __slots__ = ("_filesystem", "_is_closed", "_lock", "written")
+    __slots__ = ("_filesystem", "_lock", "is_closed", "written")
 
     def __init__(self, filesystem: Filesystem, written: dict[str, WrittenFile]) -> None:
         self._filesystem = filesystem
@@ -489,18 +490,14 @@ class LogFilesystem:
         self.written = written
         # Held during each operation, so that `close` waits for running operations.
         self._lock = threading.Lock()
-        self._is_closed = False
-
-    @property
-    def is_closed(self) -> bool:
-        return self._is_closed
+        self.is_closed = False
 
     def close(self) -> None:
         with self._lock:
-            self._is_closed = True
+            self.is_closed = True
 
     def _check(self, path: str) -> None:
-        if self._is_closed:
+        if self.is_closed:
             raise FileNotFoundError(errno.ENOENT, "the log was closed", path)
 
     def _locked(self, operation: Callable[Concatenate[str, P], R], path: str, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -513,7 +510,7 @@ class LogFilesystem:
 
     def exists(self, path: str) -> bool:
         with self._lock:
-            return not self._is_closed and self._filesystem.exists(path)
+            return not self.is_closed and self._filesystem.exists(path)
 
     def list(self, directory: str) -> list[str]:
         return self._locked(self._filesystem.list, directory)

@@ -92,23 +92,11 @@ encode_append_header = _APPEND.pack
 
 
 def encode_truncate(topic_id: bytes, partition: int, offset: int, creation_id: int = UNKNOWN_CREATION) -> bytes:
-    return _OFFSET.pack(topic_id, partition, offset) + _creation(creation_id)
-
-
-def encode_log_start(topic_id: bytes, partition: int, offset: int) -> bytes:
-    return _OFFSET.pack(topic_id, partition, offset)
-
-
-def encode_restarted(topic_id: bytes, partition: int, offset: int, creation_id: int = UNKNOWN_CREATION) -> bytes:
-    return _OFFSET.pack(topic_id, partition, offset) + _creation(creation_id)
+    return _OFFSET.pack(topic_id, partition, offset) + (_CREATION_ID.pack(creation_id) if creation_id else b"")
 
 
 def encode_continued(topic_id: bytes, partition: int, offset: int, earlier: bytes) -> bytes:
     return _OFFSET.pack(topic_id, partition, offset) + earlier
-
-
-def _creation(creation_id: int) -> bytes:
-    return _CREATION_ID.pack(creation_id) if creation_id else b""
 
 
 def encode_synced(
@@ -128,8 +116,9 @@ def encode_owner(topic_id: bytes, partition: int) -> bytes:
     return _PARTITION.pack(topic_id, partition)
 
 
-def encode_removed(topic_id: bytes, partition: int) -> bytes:
-    return _PARTITION.pack(topic_id, partition)
+# These kinds share a layout.
+encode_restarted = encode_log_start = encode_truncate
+encode_removed = encode_owner
 
 
 def decode(kind: int, payload: Buffer) -> LogEntry:

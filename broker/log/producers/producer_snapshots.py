@@ -27,7 +27,7 @@ from sortedcontainers import SortedList
 from millstream.broker.log.files.disk import Buffer, Disk, LogDisk
 from millstream.broker.log.producers.idle_producers import ProducerLimit
 from millstream.broker.log.producers.producer_snapshot_format import EncodedProducers, snapshot_file
-from millstream.broker.log.producers.producer_state import ENCODED_AT_ONCE, CompletedTransaction, ProducerStates
+from millstream.broker.log.producers.producer_state import ENCODED_AT_ONCE, ProducerStates
 from millstream.broker.log.segments.aborted_transactions import check_transaction_index
 from millstream.broker.log.segments.indexes import AbortedTransaction
 from millstream.broker.log.segments.log_segments import LogSegments
@@ -168,9 +168,8 @@ class ProducerSnapshots:
             return
         if states.ongoing:
             self._marker_offset = base_offset
-        completed = _end_transaction(states, BatchHeader._make(header), base_offset, lambda: batch)
-        if completed is not None and completed.aborted:
-            segments.add_aborted_transaction(states.aborted_entry(completed))
+        if aborted := _end_transaction(states, BatchHeader._make(header), base_offset, lambda: batch):
+            segments.add_aborted_transaction(aborted)
 
     def aborted_in(self, segment: Segment, segments: Sequence[Segment], end_offset: int) -> list[AbortedTransaction]:
         """Returns the transactions that were aborted in `segment`, which ends at `end_offset`. Raises StorageError."""
@@ -186,9 +185,8 @@ class ProducerSnapshots:
         for position, header in segment.scan_below(end_offset):
             if header.producer_id >= 0:
                 read = partial(segment.disk.pread, segment.log_path, header.size_bytes, position)
-                completed = _replay_batch(states, header, read)
-                if completed is not None and completed.aborted:
-                    aborted.append(states.aborted_entry(completed))
+                if entry := _replay_batch(states, header, read):
+                    aborted.append(entry)
         return aborted
 
     # --- snapshots -------------------------------------------------------------------------------------------------
@@ -375,10 +373,8 @@ def _part(records: Buffer, position: int, header: BatchHeader) -> Buffer:
     return records[position : position + header.size_bytes]
 
 
-def _replay_batch(
-    states: ProducerStates, header: BatchHeader, read: Callable[[], Buffer]
-) -> CompletedTransaction | None:
-    """Update `states` with one batch. Returns the transaction that it ends, if any. `read` returns its bytes."""
+def _replay_batch(states: ProducerStates, header: BatchHeader, read: Callable[[], Buffer]) -> AbortedTransaction | None:
+    """Update `states` with one batch. Returns the transaction that it aborts, if any. `read` returns its bytes."""
     if header.is_control:
         return _end_transaction(states, header, header.base_offset, read)
     # Record the batch even if compaction has emptied it: its header still has the producer's sequence.
@@ -388,7 +384,7 @@ def _replay_batch(
 
 def _end_transaction(
     states: ProducerStates, header: BatchHeader, offset: int, read: Callable[[], Buffer]
-) -> CompletedTransaction | None:
+) -> AbortedTransaction | None:
     if not header.record_count:
         return None  # Compaction removed the record of the marker, because its transaction has no data left.
     batch = read()

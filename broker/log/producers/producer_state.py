@@ -21,7 +21,6 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping
 from itertools import chain, islice
 from operator import itemgetter
-from typing import NamedTuple
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.producers.idle_producers import Expiration, IdleProducers
@@ -29,6 +28,7 @@ from millstream.broker.log.producers.producer_entry import NO_OFFSET, ActiveProd
 from millstream.broker.log.producers.producer_snapshot_format import (
     PRODUCERS_PER_BLOCK,
     EncodedProducers,
+    StoredProducer,
     encode_producers,
     read_snapshot,
     snapshot_file,
@@ -55,13 +55,6 @@ RESTORED_KEPT_MS = 10 * 60_000
 
 # Gets each batch of a producer whose next sequence is unknown. Raises KafkaError to refuse it.
 CheckFirst = Callable[[BatchHeader], None]
-
-
-class CompletedTransaction(NamedTuple):
-    producer_id: int
-    first_offset: int
-    last_offset: int
-    aborted: bool
 
 
 class Verification:
@@ -340,8 +333,8 @@ class ProducerStates:
 
     def end_transaction(
         self, header: BatchHeader, offset: int, coordinator_epoch: int, *, aborted: bool
-    ) -> CompletedTransaction | None:
-        """Record the transaction marker at `offset`. Returns None if the producer had no open transaction here."""
+    ) -> AbortedTransaction | None:
+        """Record the transaction marker at `offset`. Returns the index entry if it aborts an open transaction."""
         producer_id = header.producer_id
         verification = self._verifications.get(producer_id)
         if verification is not None and verification.is_ended_by(header.producer_epoch):
@@ -356,7 +349,10 @@ class ProducerStates:
         entry.transaction_first_offset = NO_OFFSET
         self._ongoing.pop(producer_id, None)
         self._unreplicated.append((first_offset, offset))
-        return CompletedTransaction(producer_id, first_offset, offset, aborted)
+        if not aborted:
+            return None
+        stable_offset = min(next(iter(self._ongoing.values()), offset + 1), offset + 1)
+        return AbortedTransaction(producer_id, first_offset, offset, stable_offset)
 
     def forget_all(self) -> None:
         """Forget every producer, as in an empty log. Transactions should have ended before.
@@ -369,37 +365,10 @@ class ProducerStates:
         self._verifications.clear()
         self.changed = True
 
-    def aborted_entry(self, completed: CompletedTransaction) -> AbortedTransaction:
-        """Returns the transaction index entry of an aborted transaction. Call after `end_transaction`."""
-        others = next(iter(self._ongoing.values()), completed.last_offset + 1)
-        stable = min(others, completed.last_offset + 1)
-        return AbortedTransaction(completed.producer_id, completed.first_offset, completed.last_offset, stable)
-
     def active(self) -> Iterator[ActiveProducer]:
         """Returns all producers as they are now, even if the state changes while the caller iterates."""
-        active = [
-            ActiveProducer(
-                producer_id,
-                entry.producer_epoch,
-                entry.last_sequence,
-                entry.last_timestamp,
-                entry.coordinator_epoch,
-                entry.transaction_first_offset,
-            )
-            for producer_id, entry in self.entries.items()
-        ]
-        idle = (
-            ActiveProducer(
-                stored.producer_id,
-                stored.producer_epoch,
-                stored.last_sequence,
-                stored.last_timestamp,
-                stored.coordinator_epoch,
-                stored.transaction_first_offset,
-            )
-            for block in self.idle.blocks
-            for stored in block.stored()
-        )
+        active = [_described(producer_id, entry) for producer_id, entry in self.entries.items()]
+        idle = (_described(stored.producer_id, stored) for block in self.idle.blocks for stored in block.stored())
         return chain(active, idle)
 
     @property
@@ -465,6 +434,17 @@ class ProducerStates:
         expired = len(old) + (yield from self.idle.expire(expiration))
         self.changed |= expired > 0
         return expired
+
+
+def _described(producer_id: int, state: ProducerEntry | StoredProducer) -> ActiveProducer:
+    return ActiveProducer(
+        producer_id,
+        state.producer_epoch,
+        state.last_sequence,
+        state.last_timestamp,
+        state.coordinator_epoch,
+        state.transaction_first_offset,
+    )
 
 
 def out_of_order(header: BatchHeader, why: str) -> KafkaError:

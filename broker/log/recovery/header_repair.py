@@ -54,9 +54,7 @@ class HeaderRepair:
         self._synced = synced
         self._synced_end = max(recovery_point, synced.end_offset)
         self._later_segments = later_segments
-        self._epochs = LeaderEpochs()
-        for epoch, start_offset in synced.epochs:
-            self._epochs.assign(epoch, start_offset)
+        self._epochs = LeaderEpochs(synced.epochs)
         self._previous_epoch = UNDEFINED_EPOCH
         # Offsets at which a batch is known to end.
         self._ends = {recovery_point, synced.end_offset}

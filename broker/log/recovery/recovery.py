@@ -225,7 +225,10 @@ def _check_segments(
         return True
     _check_joins(identity, segments, log_start_offset, recovery_point, marked)
     if closed_bytes is not None and found_bytes < closed_bytes:
-        raise _shrunk(identity, found_bytes, closed_bytes)
+        raise CorruptionError(
+            f"the segments in {identity.directory} have {found_bytes} bytes, but had {closed_bytes} when this node was "
+            f"stopped: files are missing or were truncated; {GIVE_UP_OR_KEEP}"
+        )
     return False
 
 
@@ -289,13 +292,6 @@ def _missing(identity: LogIdentity, first: int, end: int, what: str) -> Corrupti
     return CorruptionError(
         f"{identity.directory} has no segment with the offsets {first} to {end - 1}, which were synced: {what}; "
         f"{GIVE_UP_OR_KEEP}"
-    )
-
-
-def _shrunk(identity: LogIdentity, found_bytes: int, closed_bytes: int) -> CorruptionError:
-    return CorruptionError(
-        f"the segments in {identity.directory} have {found_bytes} bytes, but had {closed_bytes} when this node was "
-        f"stopped: files are missing or were truncated; {GIVE_UP_OR_KEEP}"
     )
 
 

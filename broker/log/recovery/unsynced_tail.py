@@ -77,9 +77,7 @@ class VerifiedBatches:
         del self._fingerprints[kept:]
 
     def holds(self, header: BatchHeader) -> bool:
-        """Returns whether the log contains this batch. Batches below `start_offset` are assumed to be there."""
-        if header.base_offset < self.start_offset:
-            return True
+        """Returns whether the log contains this batch, which must not be below `start_offset`."""
         index = bisect_left(self._offsets, header.base_offset)
         return (
             index < len(self._offsets)
@@ -263,7 +261,7 @@ class UnsyncedTail:
         is_content = torn is not None and invalid_bytes < torn.size_bytes <= SEARCHED_BYTES_MAX
         if later_segments is LaterSegments.REFUSE and not is_content:
             raise missing_records(self._identity, self.end_offset, offset, path)
-        copy = self._unused_name(segment_stem(self._identity.directory, offset) + LOG_SUFFIX)
+        copy = disk.unused_name(segment_stem(self._identity.directory, offset) + LOG_SUFFIX, SET_ASIDE_SUFFIX)
         try:
             for start in range(position, end, VERIFY_CHUNK_BYTES):
                 disk.append(copy, [disk.pread(path, min(VERIFY_CHUNK_BYTES, end - start), start)])
@@ -284,14 +282,6 @@ class UnsyncedTail:
             SET_ASIDE_SUFFIX,
         )
 
-    def _unused_name(self, path: str) -> str:
-        """Returns `path` with the suffix for files that are set aside, and with a number if that name is taken."""
-        name, number = path + SET_ASIDE_SUFFIX, 1
-        while self._disk.exists(name):
-            number += 1
-            name = f"{path}.{number}{SET_ASIDE_SUFFIX}"
-        return name
-
     def _give_up(self, segments: list[Segment], later_segments: LaterSegments, *, is_damaged: bool) -> None:
         """Remove or set aside segments that follow an invalid batch or a gap, or that a truncation left over.
 
@@ -305,7 +295,7 @@ class UnsyncedTail:
         is_kept = has_records and later_segments is not LaterSegments.REMOVE
         for segment in reversed(segments):
             if is_kept:
-                self._disk.rename(segment.log_path, self._unused_name(segment.log_path))
+                self._disk.rename(segment.log_path, self._disk.unused_name(segment.log_path, SET_ASIDE_SUFFIX))
             for path in segment.paths:
                 self._disk.remove(path)
         # Sync the directory before new records are appended, so that a crash cannot bring these segments back.

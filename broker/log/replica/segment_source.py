@@ -6,13 +6,11 @@ even if retention deletes the segment in the meantime. Compacted logs must not b
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass
 
 from millstream.broker.log.files.background_disk import BackgroundDisk
-from millstream.broker.log.files.disk import Disk
-from millstream.broker.log.producers.producer_state import ProducerStates
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.batch_files import scan_headers
 from millstream.broker.log.segments.indexes import encode_aborted
@@ -46,40 +44,30 @@ class SegmentSource:
 
     def leader_epochs(self, start_offset: int) -> list[tuple[int, int]]:
         """Returns the epochs of the records from `start_offset` on, each with its first offset there."""
-        return epochs_between(self.log.leader_epochs, start_offset, self.end_offset)
+        entries = self.log.leader_epochs.entries
+        ends = [first_offset for _, first_offset in entries[1:]] + [self.end_offset]
+        return [
+            (epoch, max(first_offset, start_offset))
+            for (epoch, first_offset), end in zip(entries, ends, strict=True)
+            if first_offset < self.end_offset and end > start_offset
+        ]
 
     def open(self) -> OpenSegment:
         """Open the files of the segment. Call it on the event loop; read them on any thread. Raises StorageError."""
-        epochs = LeaderEpochs()
-        for epoch, first_offset in epochs_between(self.log.leader_epochs, 0, self.end_offset):
-            epochs.assign(epoch, first_offset)
-        restore_producers = self.log.producer_snapshots.restorer(self.log.segments, self.end_offset)
-        return OpenSegment(self, restore_producers, epochs.encode())
-
-
-def epochs_between(epochs: LeaderEpochs, start_offset: int, end_offset: int) -> list[tuple[int, int]]:
-    entries = epochs.entries
-    ends = [first_offset for _, first_offset in entries[1:]] + [end_offset]
-    return [
-        (epoch, max(first_offset, start_offset))
-        for (epoch, first_offset), end in zip(entries, ends, strict=True)
-        if first_offset < end_offset and end > start_offset
-    ]
+        return OpenSegment(self)
 
 
 class OpenSegment:
     """The files of a segment while it is uploaded. `read` and `read_indexes` may run on any thread, one at a time."""
 
-    def __init__(
-        self, source: SegmentSource, restore_producers: Callable[[Disk], ProducerStates], leader_epochs: bytes
-    ) -> None:
+    def __init__(self, source: SegmentSource) -> None:
         self.size_bytes = source.size_bytes
-        self.leader_epochs = leader_epochs
+        self.leader_epochs = LeaderEpochs(source.leader_epochs(0)).encode()
         self._log = source.log
         self._stem = source.segment.stem
         self._base_offset = source.base_offset
         self._transactions = encode_aborted(source.log.aborted_in(source.segment))
-        self._restore_producers = restore_producers
+        self._restore_producers = source.log.producer_snapshots.restorer(source.log.segments, source.end_offset)
         path = self._stem + LOG_SUFFIX
         try:
             self._file: File = source.log.disk.filesystem.open(path)

@@ -91,7 +91,7 @@ def swap_segment(segments: LogSegments, old: list[Segment]) -> WorkerSteps[str]:
     worker_disk.space = segments.disk.space
     yield from with_space(segments, partial(begin_swap, worker_disk, directory, first.base_offset), blocks=True)
     if first.damage:
-        kept_path = _name_for_damaged(segments.disk, log_path)
+        kept_path = segments.disk.unused_name(log_path, DAMAGED_SUFFIX)
         yield from with_space(segments, partial(segments.move_file, first, kept_path))
         yield partial(worker_disk.sync_directory, directory)
     # Rename the old files instead of removing them, because freeing the space of a large file is slow.
@@ -223,16 +223,8 @@ def keep_damaged(disk: Disk, directory: str, base_offset: int) -> None:
 
     Call it between `begin_swap` and `finish_swap`, which would overwrite the file."""
     path = f"{directory}/{base_offset:020d}{LOG_SUFFIX}"
-    disk.rename(path, _name_for_damaged(disk, path))
+    disk.rename(path, disk.unused_name(path, DAMAGED_SUFFIX))
     disk.sync_directory(directory)
-
-
-def _name_for_damaged(disk: Disk, path: str) -> str:
-    kept_path, number = path + DAMAGED_SUFFIX, 1
-    while disk.exists(kept_path):
-        number += 1
-        kept_path = f"{path}.{number}{DAMAGED_SUFFIX}"
-    return kept_path
 
 
 def finish_swap(disk: Disk, directory: str, base_offset: int) -> None:

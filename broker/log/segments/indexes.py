@@ -34,7 +34,7 @@ from bisect import bisect_right
 from collections.abc import Iterable
 from itertools import takewhile
 from struct import Struct
-from typing import NamedTuple
+from typing import ClassVar, NamedTuple
 
 from millstream.broker.log.files.disk import Disk
 from millstream.checksum import crc32c
@@ -62,13 +62,13 @@ NO_FILE = -1
 class IndexFile:
     """An index file with entries of `entry.size` bytes. If `path` does not exist, the index has no entries."""
 
-    __slots__ = ("_entries", "_flushed", "_path_size", "base_offset", "disk", "entry", "needs_sync", "path")
+    __slots__ = ("_entries", "_flushed", "_path_size", "base_offset", "disk", "needs_sync", "path")
+    entry: ClassVar[Struct]
 
-    def __init__(self, disk: Disk, path: str, base_offset: int, entry: Struct) -> None:
+    def __init__(self, disk: Disk, path: str, base_offset: int) -> None:
         self.disk = disk
         self.path = path
         self.base_offset = base_offset
-        self.entry = entry
         self.needs_sync = False
         self._entries: bytearray | None = None
         self._flushed = NO_FILE  # number of bytes of _entries that are in the file
@@ -166,9 +166,7 @@ class IndexFile:
 
 class OffsetIndex(IndexFile):
     __slots__ = ()
-
-    def __init__(self, disk: Disk, path: str, base_offset: int) -> None:
-        super().__init__(disk, path, base_offset, OFFSET_ENTRY)
+    entry = OFFSET_ENTRY
 
     def append(self, last_offset: int, position: int) -> None:
         entries = self._entries or self.load()
@@ -223,9 +221,7 @@ class OffsetIndex(IndexFile):
 
 class TimeIndex(IndexFile):
     __slots__ = ()
-
-    def __init__(self, disk: Disk, path: str, base_offset: int) -> None:
-        super().__init__(disk, path, base_offset, TIME_ENTRY)
+    entry = TIME_ENTRY
 
     def append_if_later(self, timestamp: int, offset: int) -> None:
         """Add an entry: records up to `offset` have at most this timestamp. Ignored unless both values increase."""
@@ -238,11 +234,8 @@ class TimeIndex(IndexFile):
         """Returns (timestamp, offset) of the last entry, or (-1, base offset)."""
         if self._entries:  # the active segment has them in memory, and calls this for each new entry
             timestamp, relative = TIME_ENTRY.unpack_from(self._entries, -TIME_ENTRY.size)
-        elif count := self.entry_count():
-            timestamp, relative = self.read_entry(count - 1)
-        else:
-            return NO_TIMESTAMP, self.base_offset
-        return timestamp, self.base_offset + relative
+            return timestamp, self.base_offset + relative
+        return self._entry_at(self.entry_count() - 1)
 
     def last_two(self, field: int, target: int) -> tuple[TimeEntry, TimeEntry]:
         """Returns the last two entries whose `field` is at most `target`. A missing one is (-1, base offset)."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_right
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import zip_longest
@@ -38,11 +39,13 @@ class LeaderEpochs:
 
     __slots__ = ("_entries", "dirty", "latest")
 
-    def __init__(self) -> None:
+    def __init__(self, entries: Iterable[tuple[int, int]] = ()) -> None:
         # (epoch, start offset) pairs. New epochs are always appended, so the list stays sorted.
         self._entries: list[tuple[int, int]] = []
         self.latest = UNDEFINED_EPOCH
         self.dirty = False
+        for epoch, start_offset in entries:
+            self.assign(epoch, start_offset)
 
     @property
     def entries(self) -> list[tuple[int, int]]:

@@ -10,6 +10,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import overload
 
 from millstream.broker.log.files.disk import LogDisk
@@ -164,7 +165,7 @@ class LogSegments(Sequence[Segment]):
         segments = self._segments
         if offset >= segments[-1].base_offset:
             return len(segments) - 1
-        return max(0, bisect_right(segments, offset, key=_base_offset) - 1)
+        return max(0, bisect_right(segments, offset, key=attrgetter("base_offset")) - 1)
 
     def has(self, segment: Segment) -> bool:
         """Whether `segment` is still part of the log. False if it was deleted or replaced."""
@@ -179,14 +180,14 @@ class LogSegments(Sequence[Segment]):
         for segment in self._segments[self.index_of(start_offset) :]:
             index = segment.transaction_index
             entries = index.entries() if index.is_checked else aborted_in(segment)
-            for place in range(bisect_left(entries, start_offset, key=_last_offset), len(entries)):
+            for place in range(bisect_left(entries, start_offset, key=attrgetter("last_offset")), len(entries)):
                 entry = entries[place]
                 if entry.first_offset < end_offset:
                     found.append(entry)
                 if entry.last_stable_offset >= end_offset:
                     # Later entries belong to transactions that began after `end_offset`.
-                    return sorted(found, key=_first_offset)
-        return sorted(found, key=_first_offset)
+                    return sorted(found, key=attrgetter("first_offset"))
+        return sorted(found, key=attrgetter("first_offset"))
 
     def forget_reads(self) -> None:
         """Clear the cached read positions and writes. Call it at every change of the segments, except appends."""
@@ -419,18 +420,6 @@ class LogSegments(Sequence[Segment]):
         Can be called from any thread."""
         last_offset = max((int(path.rpartition("/")[2][:20]) for path in paths), default=-1)
         segments = self._segments.copy()
-        candidates = segments[: bisect_right(segments, last_offset, key=_base_offset)]
+        candidates = segments[: bisect_right(segments, last_offset, key=attrgetter("base_offset"))]
         used = {path for segment in candidates for path in segment.paths}
         return [path for path in paths if path not in used]
-
-
-def _base_offset(segment: Segment) -> int:
-    return segment.base_offset
-
-
-def _first_offset(aborted: AbortedTransaction) -> int:
-    return aborted.first_offset
-
-
-def _last_offset(aborted: AbortedTransaction) -> int:
-    return aborted.last_offset

@@ -189,12 +189,8 @@ def _stored_end(segment: Segment, position: int, limit: int, end_offset: int) ->
 
 
 def _segment_after(segments: LogSegments, segment: Segment) -> Segment | None:
-    index = segments.index_of(segment.base_offset) + 1
-    while index < len(segments):
-        if segments[index].size_bytes:
-            return segments[index]
-        index += 1
-    return None
+    later = range(segments.index_of(segment.base_offset) + 1, len(segments))
+    return next((segments[index] for index in later if segments[index].size_bytes), None)
 
 
 def _first_batch(segment: Segment, position: int, data: bytes) -> tuple[bytes, int, int]:

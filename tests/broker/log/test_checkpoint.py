@@ -132,7 +132,7 @@ def test_recovery_point_is_not_above_the_log_end_when_a_truncation_interrupts_it
     for value in (b"a", b"b", b"c"):
         node.append(batch(value))
     checkpoint = LogCheckpoint(node.log)
-    checkpoint.changes.end_offset = TruncatesWhenCompared(checkpoint.changes.end_offset)
+    checkpoint.end_offset = TruncatesWhenCompared(checkpoint.end_offset)
     checkpoint.finish()
     assert (node.log.log_end_offset, node.log.recovery_point) == (1, 1)
 

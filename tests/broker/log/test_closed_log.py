@@ -79,7 +79,7 @@ def test_checkpoint_of_a_deleted_log_keeps_the_segments_of_a_new_log() -> None:
     before = files(on_disk)
 
     [work] = checkpoint.work
-    assert f"{PATH}/00000000000000000000.log" in work.changes.files.deleted
+    assert f"{PATH}/00000000000000000000.log" in work._changed.deleted
     work.discard_files(DelayedDeletions())
     checkpoint.run()
 

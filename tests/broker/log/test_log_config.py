@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from millstream.broker.config import BrokerConfig, load_config
-from millstream.broker.partition import LogConfigs
+from millstream.broker.log import LogConfigs
 
 
 class Cluster:

@@ -400,7 +400,7 @@ def test_large_append_is_synced_while_a_checkpoint_ends_that_began_before_a_trun
     node = Node()
     for value in (b"first", b"dropped", b"dropped"):
         node.append(value, is_large=False)
-    former_end = node.logs.begin_checkpoint(0).work[0].changes.end_offset
+    former_end = node.logs.begin_checkpoint(0).work[0].end_offset
     node.truncate(1)
     node.append(b"second", is_large=False)
     node.log.roll()

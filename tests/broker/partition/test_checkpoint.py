@@ -6,7 +6,8 @@ from support.log import batch
 from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
 
 from millstream.broker.log import write_checkpoint
-from millstream.broker.partition import HIGH_WATERMARKS, HighWatermarkCheckpoint, incomplete_partitions
+from millstream.broker.partition import HIGH_WATERMARKS, HighWatermarkCheckpoint
+from millstream.broker.partition.high_watermark_file import incomplete_partitions
 
 OTHER_ID = b"other-topic-id.."
 

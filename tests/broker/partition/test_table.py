@@ -212,13 +212,13 @@ def test_journal_does_not_wait_for_an_offline_replica_that_was_deleted_or_moved(
         node.propose(registration(other))
         node.propose(TopicRecord(TOPIC, TOPIC_ID), PartitionRecord(TOPIC_ID, 0, [NODE_ID], [NODE_ID], NODE_ID))
         table = table_of(node, logs)
-        assert table.offline_count == 1
+        assert len(table.offline) == 1
         assert logs.checkpoint(9) == 0, "the journal keeps its entries"
 
         moved = PartitionChangeRecord(TOPIC_ID, 0, replicas=[other], isr=[other], leader=other)
         node.propose(RemoveTopicRecord(TOPIC_ID) if is_deleted else moved)
 
-        assert table.offline_count == 0
+        assert len(table.offline) == 0
         assert logs.checkpoint(9) == 9
         assert [name for name in disk.list(logs.data_directory) if name.endswith("-stray")]
 

@@ -17,7 +17,8 @@ from support.processes.partition_host import StandaloneHost
 
 from millstream.broker.durability import PageCache
 from millstream.broker.log import LogConfig, LogManager, Truncation
-from millstream.broker.partition import Partition, TruncationQueue, truncate_now, truncate_to_leader
+from millstream.broker.partition import Partition, TruncationQueue, truncate_to_leader
+from millstream.broker.partition.truncation_queue import truncate_now
 from millstream.wal.filesystem import OsFile, OsFilesystem
 
 TOPIC_ID = bytes(range(16))

@@ -7,8 +7,8 @@ from support.clocks import ManualMachine
 from support.processes.images import cluster_of
 
 from millstream.broker.config import BrokerConfig
+from millstream.broker.log import LogConfigs
 from millstream.broker.metadata import MetadataPublisher
-from millstream.broker.partition import LogConfigs
 from millstream.broker.platform.clock import SystemClock
 from millstream.broker.replication import FOLLOWER, LEADER, ReplicationThrottle, ThrottleSettings
 from millstream.broker.replication.throttle import PAUSE_S_MAX, PAUSE_S_MIN, Rate

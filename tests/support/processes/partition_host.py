@@ -8,8 +8,9 @@ from dataclasses import dataclass, field
 from millstream.broker.durability import Committer, Durability
 from millstream.broker.log import PartitionLog, Truncation
 from millstream.broker.metadata import PartitionImage
-from millstream.broker.partition import Partition, truncate_now
+from millstream.broker.partition import Partition
 from millstream.broker.partition.first_batches import FirstBatches
+from millstream.broker.partition.truncation_queue import truncate_now
 from millstream.broker.platform.clock import Clock, SystemClock
 from millstream.wal import StorageError
 

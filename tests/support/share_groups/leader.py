@@ -111,7 +111,7 @@ class LeaderWorld(StateWorld):
         read = self.led[name, index].read(
             0, max_bytes=1 << 24, isolation=IsolationLevel.READ_UNCOMMITTED, at_least_one_batch=True
         )
-        return records_of(read.records.records)
+        return records_of(read.records)
 
     def restart_leader(self) -> None:
         """The node fails without notice. What it has stored is loaded again, at the same leader epoch."""

@@ -19,11 +19,10 @@ from support.tiering.copied_log import CHUNK_BYTES
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.remote_logs import shortened
 from millstream.broker.extensions.tiering.object_store import INDEXES
-from millstream.broker.extensions.tiering.remote_reader import RemoteRead
 from millstream.broker.log import AppendOrigin, LogConfig
 from millstream.broker.log.cleaning.retention import apply_retention
 from millstream.broker.metadata import EMPTY_REMOTE_LOG
-from millstream.broker.partition import IsolationLevel
+from millstream.broker.partition import IsolationLevel, RemoteBatches
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import ControlType, end_transaction_marker
 
@@ -303,7 +302,7 @@ def test_segment_that_expires_during_a_read_is_out_of_range() -> None:
 
 def test_incomplete_response_of_the_store_is_not_kept() -> None:
     async def scenario(copied: CopiedLog) -> None:
-        def read() -> Awaitable[RemoteRead]:
+        def read() -> Awaitable[RemoteBatches]:
             return copied.reader.read(
                 copied.partition, 0, max_bytes=1000, isolation=EVERYTHING, at_least_one_batch=True
             )
