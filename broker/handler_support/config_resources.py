@@ -31,6 +31,7 @@ from millstream.broker.config.dynamic_broker_config import broker_definition, ch
 from millstream.broker.config.group_configs import check_group_changes, describe_group, group_definition
 from millstream.broker.config.logger_levels import describe_loggers
 from millstream.broker.config.topic_configs import check_topic_changes, topic_definition
+from millstream.broker.controller.configs import decide_config_changes
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
@@ -202,7 +203,10 @@ async def alter_each(
         changes = changes_of(kind, existing, resource)
         if kind.check is not None:
             changes = kind.check(services.config, existing, changes)
-        if not changes or validate_only:
+        if not changes:
+            return None
+        if validate_only:
+            decide_config_changes(services.controller.image, [(resource_type, name, changes)])
             return None
         return services.controller.alter_configs([(resource_type, name, changes)])
 

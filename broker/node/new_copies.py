@@ -127,11 +127,12 @@ class NewCopies:
     def _delete_replaced(self) -> None:
         needs_space = self._logs.space.is_full or not self._has_room(self._uncopied_bytes())
         for key, former in list(self._former.items()):
-            assigned = self._partitions.assignment(key)
+            # A replica that was moved away has no assignment, but its topic may still lack the records.
+            assigned, topic = self._partitions.assignment(key), self._core.publisher.image.topics_by_id.get(key[0])
             if assigned is not None and not self._is_in_sync(key, assigned):
                 if needs_space and former.is_dispensable(assigned):
                     self._logs.delete_set_aside(self._former.pop(key).path)
-            elif assigned is not None and former.may_have_lost_records(assigned):
+            elif topic is not None and former.may_have_lost_records(topic.partitions[key[1]]):
                 del self._former[key]
                 logger.warning("%s stays: it may have records that an unclean election has lost", former.path)
             else:

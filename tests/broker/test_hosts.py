@@ -8,6 +8,7 @@ from contextlib import nullcontext
 import pytest
 from support.network.canned_http import answer, serving
 from support.network.certificates import Identity
+from support.processes.data_node import data_node
 
 from millstream.broker.blocking_http import HttpClient
 from millstream.broker.client.client import parse_addresses
@@ -22,6 +23,7 @@ from millstream.broker.controller.client_quotas import read_entity
 from millstream.broker.controller.configs import decide_config_changes
 from millstream.broker.extensions.acl_mistakes import host_mistake
 from millstream.broker.extensions.console.connect.connect_worker import Worker
+from millstream.broker.handlers import incremental_alter_configs
 from millstream.broker.hosts import (
     comparable_host,
     host_and_port,
@@ -31,7 +33,7 @@ from millstream.broker.hosts import (
     parse_host,
     split_address,
 )
-from millstream.broker.metadata import RESOURCE_BROKER, MetadataImage
+from millstream.broker.metadata import RESOURCE_BROKER, FeatureLevelRecord, MetadataImage
 from millstream.broker.network.http import is_expected_host
 from millstream.broker.network.http_client import exchange
 from millstream.broker.node.connection_overrides import ConnectionOverrides
@@ -42,7 +44,8 @@ from millstream.broker.security.tls import client_context, server_context
 from millstream.broker.tools.cli import health
 from millstream.broker.tools.cli.configs import example
 from millstream.broker.tools.processes.plan import plan_processes
-from millstream.protocol.errors import KafkaError
+from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.messages.configs import AlterableConfig, AlterConfigsResource, IncrementalAlterConfigsRequest
 
 SPELLINGS = {
     "kafka-1.test": ["kafka-1.test", "Kafka-1.TEST", "kafka-1.test."],
@@ -219,6 +222,23 @@ def test_health_and_urls_reach_the_host(text, monkeypatch):
         assert TokenSource(url, {"clientId": "a", "clientSecret": "b"}).token() == "a"
 
     assert all(is_expected_host(each.headers["Host"], bound) for each in server.requests)
+
+
+@pytest.mark.parametrize(("level", "expected"), [(34, ErrorCode.UNSUPPORTED_VERSION), (35, ErrorCode.NONE)])
+def test_validation_of_an_override_checks_the_metadata_version_and_changes_nothing(level, expected):
+    async def set_level():
+        await node.metadata.controller.proposals.submit([FeatureLevelRecord("metadata.version", level)])
+
+    configs = [AlterableConfig(name="max.connections.per.ip.overrides", value="localhost:5")]
+    resource = AlterConfigsResource(resource_type=RESOURCE_BROKER, configs=configs)
+    request = IncrementalAlterConfigsRequest(resources=[resource], validate_only=True)
+    with data_node() as node:
+        node.metadata.run(set_level())
+        before = node.metadata.controller.image.configs
+
+        [response] = node.begin(incremental_alter_configs.handle, request, version=1).responses
+
+        assert (response.error_code, node.metadata.controller.image.configs) == (expected, before)
 
 
 def connect_as_command(port, tls):

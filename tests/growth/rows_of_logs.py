@@ -6,10 +6,12 @@ from functools import partial
 
 from support.log.batches import NOW_MS, batch
 from support.log.logs import TOPIC, TOPIC_ID, LogOnDisk
+from support.tiering.tiered_node import tiered_node
 
 from growth.rows import PROPORTIONAL, SAME, Row
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import LogConfig, LogManager, apply_retention
+from millstream.broker.metadata import RemoteLogRecord
 
 DAY_MS = 24 * 3_600_000
 
@@ -151,7 +153,18 @@ def first_write_at_the_limit(partitions, meter):
     assert logs.producer_limit.forgotten == 1
 
 
+def check_deleted_topics(size, meter):
+    with tiered_node() as tiered:
+        run, tiering = tiered.node.metadata.run, tiered.tiering
+        run(tiered._propose([RemoteLogRecord(b"%016d" % number, 0, 0, 1) for number in range(size)]))
+        run(tiering._examine_store())
+        with meter.counting():
+            run(tiering._deleted_topics.remove())
+        assert len(tiering._deleted_topics._empty_checks) == size
+
+
 ROWS = [
+    Row("check the object store", "deleted topics", PROPORTIONAL, check_deleted_topics, size=20),
     Row("first write", "producers", SAME, partial(first_write, producers), size=50, essential=True),
     Row("first write", "segments", SAME, partial(first_write, segments), size=20),
     Row("first write after a restart", "segments", SAME, partial(first_write_after_restart, segments), size=20),

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from millstream.broker.extensions.tiering.object_store import (
     LOG,
     ObjectMissing,
+    ObjectsRefused,
     ObjectStoreError,
     object_key,
     object_keys,
@@ -58,7 +59,7 @@ class SimulatedObjectStore:
     def list(self, prefix: str) -> list[str]:
         keys = sorted(key for key in self.objects if key.startswith(f"{prefix}/"))
         if any("//" in key for key in keys):
-            raise ObjectStoreError(f"{prefix}: Encountered object with invalid path")  # as obstore does
+            raise ObjectsRefused(f"{prefix}: Encountered object with invalid path")  # as obstore does
         return keys
 
     def delete(self, keys: Sequence[str]) -> None:

@@ -8,7 +8,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.health.findings import Kind
-from simulation.clients.admin import delete_request
+from simulation.clients.admin import delete_request, reassignment_request
 from simulation.command_line import run_command
 from simulation.test_cluster_scenarios import TOPIC
 from simulation.test_disk_remedies import MIB, assert_recovers, restart, send
@@ -167,7 +167,8 @@ def test_copy_does_not_join_the_isr_with_the_offset_of_the_former_log(scene):
 
 
 @pytest.mark.exhaustive
-def test_former_directory_stays_when_an_unclean_election_came_before_the_copy(scene):
+@pytest.mark.parametrize("is_moved", [False, True])
+def test_former_directory_stays_when_an_unclean_election_came_before_the_copy(scene, is_moved):
     sick, behind = scene.follower, scene.third
     scene.create("pair", replicas=2)
     options = ["--bootstrap-server", "{}:{}".format(*scene.cluster.bootstrap[scene.controller.node_id - 1])]
@@ -189,11 +190,33 @@ def test_former_directory_stays_when_an_unclean_election_came_before_the_copy(sc
     scene.world.run_for(2)
 
     assert not run_command(scene.world, ["partitions", "elect-leaders", f"pair:{index}", "--unclean", *options])[0]
-    scene.until(lambda: len(scene.partitions("pair")[index].isr) == 2, 40)
+    if is_moved:
+        move_away_during_the_copy(scene, sick, "pair", index)
+    else:
+        scene.until(lambda: len(scene.partitions("pair")[index].isr) == 2, 40)
     scene.world.run_for(3)
 
     [former] = leftovers(sick)
     assert sick.machine.disk.size(f"data/{former}/{0:020}.log")
+
+
+@pytest.mark.exhaustive
+def test_former_directory_is_deleted_when_its_replica_is_moved_away(scene):
+    sick = scene.follower
+    [index] = scene.led_by(sick)
+    tear_a_write(scene, sick, index)
+
+    move_away_during_the_copy(scene, sick, TOPIC, index)
+
+    scene.until(lambda: not leftovers(sick), 5)
+
+
+def move_away_during_the_copy(scene, sick, topic, index):
+    sick.machine.disk.fail("make_directory", errno.EACCES, path_part=f"{topic}-{index}", times=-1)
+    scene.until(lambda: leftovers(sick), 40)
+    others = [each.node_id for each in scene.brokers if each is not sick]
+    scene.call(scene.controller, reassignment_request((topic, index), others), 0)
+    scene.until(lambda: sick.node_id not in scene.partitions(topic)[index].replicas, 10)
 
 
 @pytest.mark.exhaustive

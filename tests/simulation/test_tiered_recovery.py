@@ -237,6 +237,46 @@ def test_cloned_machine_counts_as_a_copy_when_the_store_is_newer(caplog):
     cluster.world.close()
 
 
+@pytest.mark.parametrize("is_clone", [True, False])
+def test_node_changes_no_object_until_the_store_can_be_listed(is_clone):
+    cluster = start(nodes=1, replicas=1)
+    store = cluster.world.object_store
+    write_and_upload(cluster, 0, 3)
+    disks = snapshot(cluster)
+    write_and_upload(cluster, 3, 5)
+    first, store.refused = min(logs_in_store(cluster)), {"list"}
+
+    restore(cluster, disks if is_clone else snapshot(cluster), "original")
+    before = set(store.objects)
+    run(cluster, delete_records(cluster, 1))
+    write(cluster, 5, 9)
+    cluster.world.run_for(5)
+    assert set(store.objects) == before
+    wait_for_finding(cluster, Kind.REMOTE_UPLOADS_FAIL)
+
+    store.refused = set()
+    write_and_upload(cluster, 9, 10)
+    if is_clone:
+        assert first in store.objects and Kind.REMOTE_OBJECTS_INHERITED in findings(cluster)
+    else:
+        until(cluster, "the object is deleted", lambda: first not in store.objects)
+    cluster.world.close()
+
+
+def test_node_uploads_and_deletes_although_the_store_refuses_a_listing_for_good():
+    cluster = start(nodes=1, replicas=1)
+    write_and_upload(cluster, 0, 3)
+    store, first = cluster.world.object_store, min(logs_in_store(cluster))
+    store.objects[f"{first.rpartition('/')[0]}//notes"] = b""
+
+    restore(cluster, snapshot(cluster), "original")
+    run(cluster, delete_records(cluster, 1))
+
+    write_and_upload(cluster, 3, 5)
+    until(cluster, "the object is deleted", lambda: first not in store.objects)
+    cluster.world.close()
+
+
 def test_cluster_stays_the_owner_when_its_nodes_move_one_at_a_time():
     cluster = start()
     write_and_upload(cluster, 0, 2)

@@ -18,7 +18,12 @@ from millstream.broker.extensions.tiering.cloud_options import (
     open_stores,
 )
 from millstream.broker.extensions.tiering.folder_store import open_folder
-from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectStore, ObjectStoreError
+from millstream.broker.extensions.tiering.object_store import (
+    ObjectMissing,
+    ObjectsRefused,
+    ObjectStore,
+    ObjectStoreError,
+)
 from millstream.broker.installation import how_to_install_extra
 
 logger = logging.getLogger(__name__)
@@ -32,6 +37,8 @@ UPLOADS_MAX = 64
 _REASON = re.compile(r"<(?:Code|Message)>([^<\n]{1,300})")
 # S3 and Google have the first code, and Azure the second one. Both come with the status 404, as for a missing object.
 _NO_BUCKET = re.compile("NoSuchBucket|ContainerNotFound")
+# The library has no types for these errors of a listing.
+_REFUSED = re.compile("403 Forbidden|object with invalid path")
 
 
 class CloudStore:
@@ -113,6 +120,8 @@ class CloudStore:
                 raise ObjectStoreError(f"the bucket of rsm.config.url does not exist: {reason}") from error
             if may_be_missing and isinstance(error, (self._obstore.exceptions.NotFoundError, FileNotFoundError)):
                 raise ObjectMissing(f"{key} does not exist") from error
+            if _REFUSED.search(reason):
+                raise ObjectsRefused(f"{key}: {reason}") from error
             raise ObjectStoreError(f"{key}: {reason}") from error
 
 

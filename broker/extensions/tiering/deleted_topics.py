@@ -17,7 +17,7 @@ from millstream.broker.extensions.tiering.object_store import (
 )
 from millstream.broker.extensions.tiering.ownership import Ownership
 from millstream.broker.extensions.tiering.remote_log_requests import RemoteLogRequests
-from millstream.broker.metadata import MetadataPublisher
+from millstream.broker.metadata import EMPTY_REMOTE_LOG, MetadataPublisher
 from millstream.protocol.errors import KafkaError
 
 logger = logging.getLogger(__name__)
@@ -51,7 +51,10 @@ class DeletedTopics:
     async def remove(self) -> None:
         """Delete the objects of deleted topics, and tell the controller which topics have no objects any more."""
         image = self._publisher.image
-        deleted = {topic_id for topic_id, _ in image.remote_logs if topic_id not in image.topics_by_id}
+        deleted: dict[bytes, list[int]] = {}
+        for topic_id, partition in image.remote_logs:
+            if topic_id not in image.topics_by_id:
+                deleted.setdefault(topic_id, []).append(partition)
         self._empty_checks = {topic_id: count for topic_id, count in self._empty_checks.items() if topic_id in deleted}
         if not deleted or not self._ownership.is_known:
             return
@@ -60,7 +63,7 @@ class DeletedTopics:
             return
         for topic_id in sorted(deleted, key=lambda each: (each <= self._failed_id, each)):
             try:
-                await self._remove(topic_id)
+                await self._remove(topic_id, deleted[topic_id])
             except (KafkaError, ObjectStoreError) as error:
                 if not self._failed_id:
                     logger.error("the objects of a deleted topic cannot be deleted; trying again: %s", error)
@@ -68,8 +71,8 @@ class DeletedTopics:
                 return
         self._failed_id = b""
 
-    async def _remove(self, topic_id: bytes) -> None:
-        logs = [log for key, log in self._publisher.image.remote_logs.items() if key[0] == topic_id]
+    async def _remove(self, topic_id: bytes, partitions: list[int]) -> None:
+        logs = [self._publisher.image.remote_logs.get((topic_id, each), EMPTY_REMOTE_LOG) for each in partitions]
         may_delete = {each.segment_id: self._ownership.may_delete(each) for log in logs for each in log.attempts}
         checks = self._empty_checks.get(topic_id, 0)
         if checks > EMPTY_CHECKS and checks % EMPTY_CHECKS and not all(may_delete.values()):

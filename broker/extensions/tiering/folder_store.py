@@ -16,7 +16,7 @@ from urllib.parse import unquote, urlsplit
 
 from millstream.broker.config import ConfigError
 from millstream.broker.event_loop.background import in_worker
-from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectStoreError
+from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectsRefused, ObjectStoreError
 from millstream.wal import File, Filesystem, OsFilesystem
 
 TEMPORARY_SUFFIX = ".tmp"
@@ -150,4 +150,5 @@ def _translated(key: str) -> Iterator[None]:
     except FileNotFoundError as error:
         raise ObjectMissing(f"{key} does not exist") from error
     except OSError as error:
-        raise ObjectStoreError(f"{key}: {error.strerror or error}") from error
+        kind = ObjectsRefused if isinstance(error, PermissionError) else ObjectStoreError
+        raise kind(f"{key}: {error.strerror or error}") from error

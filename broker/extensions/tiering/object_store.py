@@ -23,6 +23,10 @@ class ObjectMissing(ObjectStoreError):
     """The requested object does not exist, for example because it was deleted after the caller learned its key."""
 
 
+class ObjectsRefused(ObjectStoreError):
+    """The store has responded, and will do the same until an operator acts: no permission, or an invalid name."""
+
+
 class ObjectStore(Protocol):
     """The interface of an object store.
 

@@ -9,7 +9,13 @@ from contextlib import suppress
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.extensions.tiering.inventory import Inventory, list_partition
-from millstream.broker.extensions.tiering.object_store import ObjectStore, ObjectStoreError
+from millstream.broker.extensions.tiering.object_store import (
+    LOG,
+    ObjectsRefused,
+    ObjectStore,
+    ObjectStoreError,
+    object_key,
+)
 from millstream.broker.extensions.tiering.remote_log_requests import RemoteLogRequests
 from millstream.broker.metadata import MetadataPublisher, RemoteLog, RemoteSegment, is_own, owner_of
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -18,7 +24,7 @@ logger = logging.getLogger(__name__)
 
 # A starting broker lists the objects of this many partitions, those with the latest uploads.
 COMPARED_PARTITIONS_MAX = 10
-# A key may lack the permission to list, and tiering must work all the same.
+# All of these listings must succeed in one check, also on a store that loses requests.
 LIST_ATTEMPTS = 3
 
 
@@ -50,9 +56,10 @@ class Ownership:
         return not all(map(self.may_delete, (*remote_log.segments[:1], *remote_log.deleting[:1])))
 
     async def compare_with_store(self) -> None:
-        """Give up the objects if another cluster has continued a partition under this one's number. Raises KafkaError.
+        """Give up the objects if another cluster has continued a partition under this one's number.
 
-        This finds copies whose place tells nothing: cloned machines, and files that an earlier release wrote."""
+        This finds copies whose place tells nothing: cloned machines, and files that an earlier release wrote.
+        Raises KafkaError or ObjectStoreError, and must then be repeated."""
         logs = [each for each in self._publisher.image.remote_logs.items() if each[1].segments]
         for key, log in heapq.nlargest(COMPARED_PARTITIONS_MAX, logs, key=lambda each: each[1].segments[-1].copied_ms):
             for found in await self.later_uploads(*key, log):
@@ -63,14 +70,20 @@ class Ownership:
     async def later_uploads(self, topic_id: bytes, partition: int, log: RemoteLog) -> list[RemoteSegment]:
         """The unknown segments that continue `log`, with this cluster's number or that of its last segment."""
         owners = (self.owner, log.segments[-1].owner)
-        unknown = Inventory.of(await self._list(topic_id, partition), log).unknown_segments
+        unknown = Inventory.of(await self._list(topic_id, partition, log.segments[-1]), log).unknown_segments
         return [each for each in unknown if each.owner in owners and log.is_continued_by(each)]
 
-    async def _list(self, topic_id: bytes, partition: int) -> list[str]:
-        for _ in range(LIST_ATTEMPTS):
+    async def _list(self, topic_id: bytes, partition: int, known: RemoteSegment) -> list[str]:
+        """Raises ObjectStoreError. But a key may lack the permission to list, and tiering must work all the same."""
+        for _ in range(LIST_ATTEMPTS - 1):
             with suppress(ObjectStoreError):
                 return await list_partition(self._store, topic_id, partition)
-        return []
+        try:
+            return await list_partition(self._store, topic_id, partition)
+        except ObjectsRefused:
+            # This raises if the store refuses everything, as it does while a key has expired.
+            await self._store.head(object_key(topic_id, partition, known, LOG))
+            return []
 
     async def _report(self, topic_id: bytes, partition: int, found: RemoteSegment) -> None:
         try:

@@ -156,7 +156,7 @@ class Tiering:
         return True
 
     def failed_uploads(self) -> list[Partition]:
-        if not self._has_remote_segments and self._problem:
+        if not self._ownership.is_known and self._problem:
             return list(filter(_uploads, self._partitions))
         return list(filter(_uploads, self._uploader.failures.lasting()))
 
@@ -216,11 +216,8 @@ class Tiering:
         for partition in list(self._held_until_ms):
             self._hold_start(partition, self.remote_log_of(partition))
             partition.readers.changed()
-        if not self._has_remote_segments:
-            self._has_remote_segments = await self._find_remote_segments()
-        if self._has_remote_segments and not self._ownership.is_known:
-            with suppress(KafkaError):  # the next check asks the controller again
-                await self._ownership.compare_with_store()
+        if not self._ownership.is_known:
+            await self._examine_store()
         self._read_failures.keep_only(lambda partition, _: _uploads(partition))
         self._uploader.failures.keep_only(lambda partition, _: _uploads(partition))
         for count, partition in enumerate(list(self._partitions)):
@@ -239,6 +236,20 @@ class Tiering:
         with suppress(ObjectStoreError):  # the next run tries again
             await self._uploader.delete_late_writes(self._publisher.image.remote_logs)
 
+    async def _examine_store(self) -> None:
+        """Find out whether the store is the right one, and who owns its objects. The next check repeats a failure."""
+        try:
+            self._has_remote_segments = self._has_remote_segments or await self._find_remote_segments()
+            if self._has_remote_segments:
+                with suppress(KafkaError):
+                    await self._ownership.compare_with_store()
+        except ObjectStoreError as error:
+            if not self._problem:
+                self._problem = type(error).__name__
+                logger.error(
+                    "no segment is copied, or deleted from this disk, until the object store responds: %s", error
+                )
+
     async def _find_remote_segments(self) -> bool:
         image = self._publisher.image
         logs = [each for each in image.remote_logs.items() if each[1].segments and each[0][0] in image.topics_by_id]
@@ -246,17 +257,9 @@ class Tiering:
         # The latest uploads, because the original of a copy may have deleted older ones.
         newest = nlargest(REMOTE_SEGMENTS_SOUGHT, logs, key=lambda each: each[1].segments[-1].copied_ms)
         sought = [object_key(*key, remote_log.segments[-1], LOG) for key, remote_log in newest]
-        try:
-            for key in sought:
-                if await self._store.head(key) is not None:
-                    return True
-        except ObjectStoreError as error:
-            if not self._problem:
-                self._problem = type(error).__name__
-                logger.error(
-                    "no segment is copied, or deleted from this disk, until the object store responds: %s", error
-                )
-            return False
+        for key in sought:
+            if await self._store.head(key) is not None:
+                return True
         for (topic_id, index), remote_log in newest:
             if await self._ownership.later_uploads(topic_id, index, remote_log):
                 return True

@@ -15,6 +15,7 @@ from millstream.broker.extensions.tiering.cloud_options import CLIENT_OPTIONS, U
 from millstream.broker.extensions.tiering.cloud_store import CloudStore, open_object_store
 from millstream.broker.extensions.tiering.object_store import (
     ObjectMissing,
+    ObjectsRefused,
     ObjectStore,
     ObjectStoreError,
     get_object,
@@ -118,6 +119,7 @@ def test_upload_that_got_no_answer_in_time_is_repeated() -> None:
 
 
 CONTENT = b"records"
+MODIFIED = "<LastModified>2020-01-01T00:00:00Z</LastModified>"
 
 
 CALLS = {
@@ -132,6 +134,10 @@ CALLS = {
 def call_s3(call, status, code):
     """Make a call to a server that answers with this error, in the form that S3 documents."""
     document = f'<?xml version="1.0"?>\n<Error><Code>{code}</Code><Token-0>session</Token-0></Error>'
+    return call_server(call, status, document)
+
+
+def call_server(call, status, document):
     with serving(*[answer(document.encode(), status, "Connection: close")] * 2) as server:
         options = S3 | {"endpoint": server.url, "access_key_id": "a", "secret_access_key": "b"}
         return asyncio.run(CALLS[call](CloudStore("s3://records", options)))
@@ -152,6 +158,20 @@ def test_missing_object_is_no_failure_of_the_store():
 def test_error_has_the_reason_of_the_provider_and_no_other_details(status, code):
     with pytest.raises(ObjectStoreError, match=f"{status}: {code}$"):
         call_s3("put", status, code)
+
+
+@pytest.mark.parametrize(
+    ("status", "document", "expected"),
+    [
+        ("403 Forbidden", "<Error><Code>AccessDenied</Code></Error>", ObjectsRefused),
+        ("200 OK", f"<R><Contents><Key>a//b</Key><Size>0</Size>{MODIFIED}</Contents></R>", ObjectsRefused),
+        ("400 Bad Request", "<Error><Code>RequestTimeout</Code></Error>", ObjectStoreError),
+    ],
+)
+def test_refused_listing_differs_from_a_failed_one(status, document, expected):
+    with pytest.raises(ObjectStoreError) as raised:
+        call_server("list", status, document)
+    assert raised.type is expected
 
 
 def test_only_objects_of_brokers_count_as_segments(tmp_path):

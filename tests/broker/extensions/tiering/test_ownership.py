@@ -4,13 +4,23 @@ from __future__ import annotations
 
 import re
 import shutil
+from contextlib import suppress
 
 import msgspec
 import pytest
+from support.tiering.memory_store import MemoryStore
+from support.tiering.tiered_node import tiered_node
 
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.extensions.tiering.lost_segments import chain_of, is_ambiguous
-from millstream.broker.extensions.tiering.object_store import LOG, object_key, segment_of_key
+from millstream.broker.extensions.tiering.object_store import (
+    LOG,
+    ObjectsRefused,
+    ObjectStoreError,
+    object_key,
+    segment_of_key,
+)
+from millstream.broker.extensions.tiering.ownership import Ownership
 from millstream.broker.metadata import (
     EMPTY_IMAGE,
     MetadataDelta,
@@ -108,3 +118,20 @@ def test_gap_stays_open_only_if_another_cluster_could_fill_it_too(start, end, is
 def test_segment_with_other_boundaries_competes_unless_it_only_continues(other, expected):
     found = [segment(0, 3), segment(3, 9), segment(*other, writer_of(2, 0))]
     assert is_ambiguous(found, RemoteLog()) is expected
+
+
+@pytest.mark.parametrize("error", ["", "the key has expired"])
+def test_refused_listing_ends_the_comparison_only_if_the_store_accepts_other_requests(error):
+    class Unlisted(MemoryStore):
+        async def list(self, prefix):
+            raise ObjectsRefused
+
+    store = Unlisted()
+    store.error = error
+    with tiered_node() as tiered:
+        metadata = tiered.node.metadata
+        ownership = Ownership(store, None, publisher=metadata.publisher, config=lambda: metadata.config)
+        with suppress(ObjectStoreError):
+            metadata.run(ownership.compare_with_store())
+
+    assert ownership.is_known == (not error)
