@@ -284,8 +284,7 @@ class PartitionRuntime(Generic[S, R]):
                 may_be_split=decision.may_be_split,
             )
             for batch, records in encoded:
-                first_offset = self._append(batch, decision.now_ms)
-                for offset, record in enumerate(records, first_offset):
+                for offset, record in enumerate(records, self._append(batch, decision.now_ms)):
                     self.shard.replay(record, offset, producer)
         except KafkaError as error:
             message = error.message

@@ -146,13 +146,13 @@ def batches(
         block += encode_keyed_record(len(group), key, value)
         group.append(record)
         if may_be_split and len(block) >= SPLIT_BATCH_BYTES:
-            yield _batch(bytes(block), len(group), now_ms, producer), group
+            yield _batch(block, len(group), now_ms, producer), group
             group, block = [], bytearray()
     if group:
-        yield _batch(bytes(block), len(group), now_ms, producer), group
+        yield _batch(block, len(group), now_ms, producer), group
 
 
-def _batch(block: bytes, count: int, now_ms: int, producer: TransactionalProducer | None) -> bytes:
+def _batch(block: bytes | bytearray, count: int, now_ms: int, producer: TransactionalProducer | None) -> bytes:
     # A transactional batch needs a sequence number. Like Kafka's coordinators, always use 0.
     attributes, sequence = (0, -1) if producer is None else (TRANSACTIONAL_BIT, 0)
     if len(block) >= COMPRESSED_FROM_BYTES:

@@ -43,8 +43,9 @@ _KEY_VERSION = 0
 NO_EXPIRY = -1
 _CACHED_KEY_PREFIXES_MAX = 256
 
-_int16, _int32, _int64 = Struct(">h").pack, Struct(">i").pack, Struct(">q").pack
-_version_offset_and_epoch = Struct(">hqi").pack
+_int32, _int64 = Struct(">i").pack, Struct(">q").pack
+# The fields before the metadata's text: version, offset, leader epoch (not in v1), and a size (a varint in v4).
+_head_v1, _head_v3, _head_v4 = Struct(">hqh").pack, Struct(">hqih").pack, Struct(">hqi").pack
 # One tagged field, with the tag 0 and 16 bytes.
 _TOPIC_ID_TAG = b"\x01\x00\x10"
 
@@ -110,12 +111,11 @@ def _encode_offset(record: CommittedOffset) -> bytes:
     """The bytes of an `OffsetCommitValue`."""
     metadata, timestamp = record.metadata.encode(), _int64(record.commit_timestamp_ms)
     if record.expire_timestamp_ms != NO_EXPIRY:
-        head = _int16(_OFFSET_VERSION_WITH_EXPIRY) + _int64(record.offset)
-        return head + _int16(len(metadata)) + metadata + timestamp + _int64(record.expire_timestamp_ms)
+        head = _head_v1(_OFFSET_VERSION_WITH_EXPIRY, record.offset, len(metadata))
+        return head + metadata + timestamp + _int64(record.expire_timestamp_ms)
     if record.topic_id == ZERO_UUID:
-        head = _version_offset_and_epoch(_OFFSET_VERSION, record.offset, record.leader_epoch)
-        return head + _int16(len(metadata)) + metadata + timestamp
-    out = bytearray(_version_offset_and_epoch(_OFFSET_VERSION_WITH_TOPIC_ID, record.offset, record.leader_epoch))
+        return _head_v3(_OFFSET_VERSION, record.offset, record.leader_epoch, len(metadata)) + metadata + timestamp
+    out = bytearray(_head_v4(_OFFSET_VERSION_WITH_TOPIC_ID, record.offset, record.leader_epoch))
     put_uvarint(out, len(metadata) + 1)
     return b"".join((out, metadata, timestamp, _TOPIC_ID_TAG, record.topic_id))
 
