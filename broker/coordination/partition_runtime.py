@@ -127,14 +127,14 @@ class PartitionRuntime(Generic[S, R]):
         self._slices = slices
         self._commit_timeout_ms = commit_timeout_ms
         self._on_failure = on_failure
-        self._timers = Timers(clock, loop, self._expired)
+        self._timers = Timers(clock, loop, lambda key: self._run(partial(shard.expire, key)))
         self._loading: asyncio.Future[int] | None = None
         # All requests without a response yet. They wait for a commit, or for a later event such as a rebalance.
         # The former have their monotonic deadline, and are in its order.
         self._unanswered: dict[Reply, int | None] = {}
         # Stays set after a commit, so that one timer serves thousands of requests.
         self._commit_timer: asyncio.TimerHandle | None = None
-        self._appended_end = 0
+        self._appended_end = self._watched_end = 0
         # The error of the last append. It is kept so that an error is logged once, not for every request.
         self._append_error = NO_ERROR
         # The functions that were passed to `run_when_loaded` while the partition was loading.
@@ -157,13 +157,12 @@ class PartitionRuntime(Generic[S, R]):
             return
         if code is ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND:
             self._when_committed(self._appended_end, self._begin_loading)
-            return
-        if code is not ErrorCode.NONE:
+        elif code:
             self._fail(code)
-            return
-        # Load in short slices, so that the node keeps serving its clients while it loads many partitions.
-        self._loading = self._slices.start(self._load())
-        self._loading.add_done_callback(self._loaded)
+        else:
+            # Load in short slices, so that the node keeps serving its clients while it loads many partitions.
+            self._loading = self._slices.start(self._load())
+            self._loading.add_done_callback(self._loaded)
 
     def _load(self) -> Steps[int]:
         """Replay the records that the state depends on. Returns the number of all records."""
@@ -245,9 +244,6 @@ class PartitionRuntime(Generic[S, R]):
         else:
             self._run(partial(rule, self.shard))
 
-    def _expired(self, key: TimerKey) -> None:
-        self._run(partial(self.shard.expire, key))
-
     def _run(self, rule: Callable[[Decision[R]], None]) -> None:
         """Run `rule`, and then the rules that follow from its decision."""
         following: Callable[[Decision[R]], None] | None = rule
@@ -271,9 +267,7 @@ class PartitionRuntime(Generic[S, R]):
         return following
 
     def _write(self, decision: Decision[R]) -> Callable[[Decision[R]], None] | None:
-        """Append the records of a decision to the log, and apply them to the state.
-
-        Returns the decision's follow-up callback (`then`, or `refused` if the append failed), or None."""
+        """Append the records of a decision to the log, and apply them to the state. Returns as `_execute`."""
         try:
             producer = decision.producer or NO_TRANSACTION
             encoded = batches(
@@ -286,6 +280,8 @@ class PartitionRuntime(Generic[S, R]):
             for batch, records in encoded:
                 for offset, record in enumerate(records, self._append(batch, decision.now_ms)):
                     self.shard.replay(record, offset, producer)
+                if decision.may_be_split or not decision.replies:
+                    self._watch()  # at once, because a failure of the next batch can lose this one
         except KafkaError as error:
             message = error.message
             if error.code is ErrorCode.MESSAGE_TOO_LARGE:
@@ -322,7 +318,6 @@ class PartitionRuntime(Generic[S, R]):
         assert not result.is_duplicate, "the log must not check the sequences of a coordinator"
         self._append_error = NO_ERROR
         self._appended_end = result.last_offset + 1
-        self.partition.when_committed(self._appended_end, partial(self._committed, self._appended_end))
         return result.base_offset
 
     # --- replying ----------------------------------------------------------------------------------------------
@@ -336,6 +331,8 @@ class PartitionRuntime(Generic[S, R]):
             if self._commit_timer is None:
                 self._commit_timer = self._loop.call_later(self._commit_timeout_ms / 1000, self._time_out)
             self._when_committed(self._appended_end, partial(self._deliver, to, response), self._commit_timeout_ms)
+        else:
+            self._watch()
 
     def _time_out(self) -> None:
         """Answer requests at their deadline. The partition drops their waiters only at its next periodic check."""
@@ -351,15 +348,23 @@ class PartitionRuntime(Generic[S, R]):
 
     def _deliver(self, to: Reply, response: object, code: ErrorCode = NO_ERROR) -> None:
         """Answer a request, unless it has been answered. `code` says how its wait for the commit has ended."""
-        if to not in self._unanswered:
-            return
-        del self._unanswered[to]
         if code:
             response = KafkaError(_coordinator_error(code), _WHY_UNCOMMITTED.get(code, _STOPPED))
-        to(response)
+            if code in _WHY_UNCOMMITTED:
+                self._watch()
+            else:
+                self._fail(code)  # the records are lost
+        if to in self._unanswered:
+            del self._unanswered[to]
+            to(response)
+
+    def _watch(self) -> None:
+        """Find out whether the appended records get lost. While a reply waits for them, its waiter does that."""
+        if self._watched_end < self._appended_end and self.state is State.ACTIVE:
+            self._watched_end = self._appended_end
+            self._when_committed(self._appended_end, partial(self._committed, self._appended_end))
 
     def _committed(self, end_offset: int, code: ErrorCode) -> None:
-        """The runtime's own waiter, which finds out whether appended records are lost."""
         if code is NO_ERROR or self.state is State.CLOSED:
             return
         if code is not ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND:
@@ -384,6 +389,8 @@ class PartitionRuntime(Generic[S, R]):
             self._deliver(reply, KafkaError(code, _STOPPED))
 
     def _fail(self, code: ErrorCode) -> None:
+        if self.state is State.CLOSED:
+            return
         if code is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
             logger.warning("the coordinator of %s failed and drops its state: %s", self._name, code.name)
         self.close(_coordinator_error(code))

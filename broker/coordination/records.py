@@ -9,6 +9,7 @@ from typing import Protocol, TypeVar
 
 from millstream.broker.coordination.decision import NO_TRANSACTION, TransactionalProducer
 from millstream.broker.event_loop.slices import Steps, single_step
+from millstream.broker.log import ReadResult
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import (
     CONTROL_BIT,
@@ -45,27 +46,22 @@ class ReplayTarget(Protocol):
     def replay_marker(self, producer: TransactionalProducer, control_type: ControlType) -> None: ...
 
 
-class Records(Protocol):
-    @property
-    def records(self) -> bytes | memoryview: ...
-
-
 class LoadableLog(Protocol):
     @property
     def log_start_offset(self) -> int: ...
     @property
     def log_end_offset(self) -> int: ...
 
-    def read(self, offset: int, *, max_bytes: int, max_offset: int, at_least_one_batch: bool) -> Records: ...
+    def read(self, offset: int, *, max_bytes: int, max_offset: int, at_least_one_batch: bool) -> ReadResult: ...
     def suspect(self, offset: int) -> None: ...
-    def without_blocking(self, read: Callable[[], Records]) -> Steps[Records]: ...
+    def without_blocking(self, read: Callable[[], ReadResult]) -> Steps[ReadResult]: ...
 
 
 def load(
     log: LoadableLog,
     end_offset: int,
     target: ReplayTarget,
-    run_read: Callable[[Callable[[], Records]], Steps[Records]] = single_step,
+    run_read: Callable[[Callable[[], ReadResult]], Steps[ReadResult]] = single_step,
 ) -> Steps[int]:
     """Pass all records below `end_offset` to `target`. Returns their number.
 

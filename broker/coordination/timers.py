@@ -33,9 +33,6 @@ class Timers:
         self._heap: list[tuple[int, TimerKey]] = []
         self._closed = False
 
-    def __len__(self) -> int:
-        return len(self._deadlines)
-
     def schedule(self, key: TimerKey, delay_ms: int) -> None:
         if self._closed:
             return

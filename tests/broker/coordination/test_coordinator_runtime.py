@@ -367,6 +367,43 @@ def test_coordinator_keeps_its_state_when_too_few_replicas_are_in_sync(world: Wo
     assert len(world.shards) == 1
 
 
+@pytest.mark.parametrize("has_reply", [True, False])
+def test_lost_records_leave_the_state_when_no_reply_waits_for_them(world: World, has_reply: bool) -> None:
+    world.add("a")
+    world.partition.hold()
+    if has_reply:
+        world.add("b")
+    else:
+        world.runtime.run_on(0, lambda shard, decision: decision.records.append("b"))
+    for _ in range(3):
+        world.partition.lose_replicas()
+
+    world.partition.fail_commits(ErrorCode.KAFKA_STORAGE_ERROR)
+
+    world.loop.advance(1000)
+    assert world.names == ["a"]
+
+
+def test_split_decision_leaves_the_state_when_its_second_batch_loses_the_first(world: World) -> None:
+    partition, append = world.partition, world.partition.append
+
+    def append_once(records, **options):
+        if partition.log.batches:
+            partition.fail_commits(ErrorCode.KAFKA_STORAGE_ERROR)
+            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, "the disk is full")
+        return append(records, **options)
+
+    def rule(shard: Names, decision: Decision[str]) -> None:
+        decision.records += ["a" * 300_000, "b"]
+        decision.may_be_split = True
+
+    partition.append = append_once
+    world.runtime.run_on(0, rule)
+
+    world.loop.advance(1000)
+    assert world.names == []
+
+
 def test_first_reload_after_a_failed_commit_is_immediate(world: World) -> None:
     world.add("a")
     world.loop.advance(10_000)

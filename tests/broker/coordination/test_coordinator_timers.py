@@ -61,7 +61,7 @@ def test_cancelled_timer_does_not_expire(world: Expiries) -> None:
     world.timers.cancel(("never scheduled",))
     world.loop.advance(100)
     assert world.expired == []
-    assert len(world.timers) == 0
+    assert len(world.timers._deadlines) == 0
 
 
 def test_expired_timer_can_cancel_another_with_the_same_deadline(world: Expiries) -> None:
