@@ -179,7 +179,10 @@ class PendingResponse:
         """Fill in the header at the start of `out`, and send the response."""
         _RESPONSE_PREFIX.pack_into(out, 0, len(out) - 4, self.correlation_id)
         self.frame = _in_pieces(out, detached) if detached else out
-        self.connection.response_ready()
+        if self.deferred is None or detached or len(out) >= DETACHED_BYTES_MIN:
+            self.connection.response_ready()
+        else:
+            self.connection.send_short(self, out)
 
 
 def _in_pieces(out: bytearray, detached: list[Detached]) -> list[bytes | memoryview]:
