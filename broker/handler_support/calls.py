@@ -29,7 +29,9 @@ async def call(handle: Handle, services: Services, context: RequestContext, requ
     result = handle(services, context, request)
     if isinstance(result, GeneratorType):
         return await services.slices.run(result)
-    return await result if isinstance(result, Coroutine) else result
+    while isinstance(result, Coroutine):
+        result = await result
+    return result
 
 
 async def answer(api: Api, services: Services, context: RequestContext, request: Any) -> Any:

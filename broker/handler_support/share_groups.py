@@ -12,7 +12,7 @@ from millstream.broker.handler_support.access import permissions_of, require
 from millstream.broker.handler_support.locating import find_by_id
 from millstream.broker.metadata import SHARE_VERSION, finalized
 from millstream.broker.partition import Partition
-from millstream.broker.request import RequestContext, Session
+from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_TOPIC
 from millstream.broker.share_partitions import SharePartitionManager
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -50,14 +50,7 @@ class ShareSender:
     def __init__(self, services: Services, context: RequestContext) -> None:
         self._services = services
         self._context = context
-
-    @property
-    def version(self) -> int:
-        return self._context.api_version
-
-    @property
-    def session(self) -> Session:
-        return self._context.session
+        self.version, self.session = context.api_version, context.session
 
     def permissions(self) -> object:
         return permissions_of(self._services, self._context)
