@@ -15,7 +15,7 @@ Here, an acknowledgement counts as a fetch from that offset.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -97,20 +97,3 @@ def may_join(follower: FollowerProgress, *, high_watermark: int, epoch_start_off
     `is_eligible`: its broker is registered and active, and the replica keeps up.
     """
     return is_eligible and follower.end_offset >= high_watermark and follower.end_offset >= epoch_start_offset
-
-
-def lagging(
-    isr: Collection[int],
-    followers: Mapping[int, FollowerProgress],
-    *,
-    leader_id: int,
-    leader_end_offset: int,
-    now_ms: int,
-    lag_time_max_ms: int,
-) -> frozenset[int]:
-    """Return the replicas in `isr` that were behind for longer than `replica.lag.time.max.ms`."""
-    return frozenset(
-        node_id
-        for node_id in isr
-        if node_id != leader_id and not followers[node_id].is_caught_up(leader_end_offset, now_ms, lag_time_max_ms)
-    )

@@ -297,8 +297,10 @@ class LeaderRole:
         # A follower that cannot write asks for the same offset again, and producers must not wait for it.
         has_progressed = fetch_offset > follower.end_offset
         follower.fetched(fetch_offset, self._log.appender.journalled_end_offset, now_ms)
-        if has_progressed and node_id not in self.isr and node_id not in self._joining:
-            self._wait_for_joining(node_id, now_ms)
+        is_outside = node_id not in self.isr and node_id not in self._joining
+        if is_outside and has_progressed and self._is_about_to_join(node_id, now_ms):
+            self._joining |= {node_id}
+            self.isr_or_config_changed()
         return self.advance_high_watermark()
 
     def stopped_fetching(self, node_id: int, session: FollowerSession) -> None:
@@ -306,11 +308,6 @@ class LeaderRole:
         follower = self.followers.get(node_id)
         if follower is not None and follower.session is session:
             follower.session = None
-
-    def _wait_for_joining(self, node_id: int, now_ms: int) -> None:
-        if self._is_about_to_join(node_id, now_ms):
-            self._joining |= {node_id}
-            self.isr_or_config_changed()
 
     @property
     def all_in_sync_have_fetched(self) -> bool:
@@ -348,14 +345,12 @@ class LeaderRole:
         return self.proposal
 
     def lagging(self, now_ms: int) -> frozenset[int]:
-        return rules.lagging(
-            [node_id for node_id in self.isr if node_id in self.followers],
-            self.followers,
-            leader_id=self._host.node_id,
-            leader_end_offset=self._log.journalled_end_offset,
-            now_ms=now_ms,
-            lag_time_max_ms=self._host.lag_time_max_ms,
-        )
+        """The in-sync followers that were behind for longer than `replica.lag.time.max.ms`."""
+        end_offset, lag_ms = self._log.journalled_end_offset, self._host.lag_time_max_ms
+        behind = [
+            node_id for node_id, each in self.followers.items() if not each.is_caught_up(end_offset, now_ms, lag_ms)
+        ]
+        return frozenset(self.isr).intersection(behind)
 
     def resume(self, proposal: Proposal | None) -> bool:
         """Adopt an unanswered in-sync set proposal from before this node resigned and resumed in the same epoch.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Protocol
 
 from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.durability import Committer, Durability, Reference
@@ -20,34 +19,24 @@ logger = logging.getLogger(__name__)
 CHECKED_BYTES = 4096
 
 
-class WriterHost(Protocol):
-    """The interface through which a `RecordWriter` reaches the node's journal."""
-
-    @property
-    def durability(self) -> Durability: ...
-
-    def references(self) -> Committer | None:
-        """Returns the committer for SYNCED entries, which only refer to records in the segments.
-
-        None if the journal must have the records themselves."""
-
-
 class RecordWriter:
     """The `RecordSource` of one log."""
 
     __slots__ = (
         "_check_at_bytes",
-        "_host",
+        "_durability",
         "_log",
+        "_references",
         "_refusal",
         "_unflushed_records",
         "_unwritten_bytes",
         "_unwritten_since",
     )
 
-    def __init__(self, log: PartitionLog, host: WriterHost) -> None:
+    def __init__(self, log: PartitionLog, durability: Durability, references: Callable[[], Committer | None]) -> None:
         self._log = log
-        self._host = host
+        self._durability = durability
+        self._references = references
         # Why the disk refused the last write. Logged when it changes, not for each request.
         self._refusal = ""
         # Records since the last sync that `flush.messages` required.
@@ -65,7 +54,7 @@ class RecordWriter:
             size_bytes += len(buffer)
         count = log.appender.journalled_end_offset - start_offset or 1
         header = encode_append_header(log.topic_id, log.partition, log.leader_epochs.latest, start_offset)
-        self._host.durability.append(APPEND, [header, *buffers], on_durable, count, self)
+        self._durability.append(APPEND, [header, *buffers], on_durable, count, self)
         if log.config.has_flush_limit:
             self._apply_flush_limits(count)
         self._unwritten_bytes += size_bytes
@@ -82,7 +71,7 @@ class RecordWriter:
         bytes_min = volume.write_back_bytes_min(committed_bytes - self._unwritten_since)
         if self._unwritten_bytes >= bytes_min:
             self._unwritten_bytes, self._unwritten_since = 0, committed_bytes
-            self._host.durability.write_back(log, partial(log.prepare_write_back, bytes_min))
+            self._durability.write_back(log, partial(log.prepare_write_back, bytes_min))
         self._check_at_bytes = max(self._unwritten_bytes + CHECKED_BYTES, REQUEST_BYTES_MIN)
 
     def _apply_flush_limits(self, record_count: int) -> None:
@@ -91,13 +80,13 @@ class RecordWriter:
         self._unflushed_records += record_count
         if self._unflushed_records >= log.config.flush_messages:
             self._unflushed_records = 0
-            self._host.durability.sync_within(0, log.prepare_sync)
+            self._durability.sync_within(0, log.prepare_sync)
         elif log.config.flush_ms < LONG_MAX:
-            self._host.durability.sync_within(log.config.flush_ms, log.prepare_sync)
+            self._durability.sync_within(log.config.flush_ms, log.prepare_sync)
 
     def reference(self) -> Reference | None:
         """See `RecordSource`, and `log/segments/synced_entries.py`."""
-        synced = None if self._host.references() is None else self._log.synced_entry()
+        synced = None if self._references() is None else self._log.synced_entry()
         return None if synced is None else Reference(SYNCED, *synced)
 
     def unwritten_bytes(self) -> int:

@@ -6,7 +6,6 @@ import itertools
 import os
 import threading
 from contextlib import closing
-from types import SimpleNamespace
 
 import pytest
 from support.log import batch
@@ -89,7 +88,7 @@ def test_log_that_grows_slowly_is_written_back_after_others_have_committed_much(
     log = node.logs.get_or_create("slow", bytes(16), 0)
     with closing(asyncio.new_event_loop()) as loop, closing(Journal.open(OsFilesystem(), f"{tmp_path}/j")) as journal:
         committer = Committer(journal, loop=loop, end_of_iteration=EndOfIteration(loop), on_failure=pytest.fail)
-        writer = RecordWriter(log, SimpleNamespace(durability=committer, references=lambda: None))
+        writer = RecordWriter(log, committer, references=lambda: None)
         committer.start()
         for committed_bytes in (0, SLOW_LOG_STEPS * REQUEST_BYTES - 1, 1):
             node.volume.commit_ended(committed_bytes, 0.001)

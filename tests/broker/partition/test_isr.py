@@ -88,15 +88,7 @@ def test_idle_follower_is_caught_up_until_the_log_grows() -> None:
 def test_follower_is_lagging_when_it_was_behind_for_too_long(
     end_offset: int, caught_up_ms: int, is_lagging: bool
 ) -> None:
-    lagging = isr.lagging(
-        (1, 2),
-        {2: at(end_offset, caught_up_ms=caught_up_ms)},
-        leader_id=1,
-        leader_end_offset=100,
-        now_ms=5000,
-        lag_time_max_ms=LAG_MS,
-    )
-    assert lagging == ({2} if is_lagging else set())
+    assert at(end_offset, caught_up_ms=caught_up_ms).is_caught_up(100, 5000, LAG_MS) is not is_lagging
 
 
 @pytest.mark.parametrize(("behind_s", "expected"), [(10, True), (40, False)])
