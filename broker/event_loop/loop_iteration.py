@@ -56,7 +56,7 @@ class EndOfIteration:
     def run(self, work: Callable[[A], None], argument: A) -> None:
         """Run `work`, and then immediately the callbacks that it has passed to `add`.
 
-        Use it for work that another thread hands to the event loop. The loop usually has nothing else to do in that
+        Use it for work that another thread or a leader hands over. The loop usually has nothing else to do in that
         iteration, so there is no reason to wait for its end."""
         self._has_begun = True
         try:

@@ -27,6 +27,10 @@ _Waiters = list[Callable[[], None]]
 
 class Writable(Protocol):
     @property
+    def following(self) -> object:
+        """None unless the records come from a leader, which has gathered them already."""
+
+    @property
     def write_part(self) -> Callable[[], bool]:
         """Writes a part of the appended records, if they are too many for one write. Returns whether it did."""
 
@@ -75,7 +79,8 @@ class GroupCommit:
         """Call `partition.write_out` at the end of this iteration. Hot path."""
         if not self._to_write and not self._waiters:
             self._end_of_iteration.add(self.write_some)
-            self._end_of_iteration.mark_busy()
+            if partition.following is None:
+                self._end_of_iteration.mark_busy()
         self._to_write.append(partition)
 
     def when_durable(self, waiter: Callable[[], None]) -> None:

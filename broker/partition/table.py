@@ -92,6 +92,7 @@ class PartitionTable:
         self.node_id = node_id
         self.durability = durability
         self.clock = clock
+        self.end_of_iteration = end_of_iteration
         self.log_config_of = log_config_of
         self._lag_time_max_ms = lag_time_max_ms
         self._high_watermarks = high_watermarks

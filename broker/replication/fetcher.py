@@ -235,7 +235,8 @@ class Fetcher:
             self.awaits_leader = True
         exchange = self._peer.begin(request, FetchResponse, version=FETCH_VERSION, timeout_ms=limits.timeout_ms)
         self._requests_in_flight[exchange] = None
-        exchange.add_done_callback(partial(self._exchange_ended, number, session))
+        ended = partial(self._exchange_ended, number, session)
+        exchange.add_done_callback(partial(self._services.end_of_iteration.run, ended))
 
     def _hold_back(self) -> None:
         """Leave throttled partitions out of the request while the replication rate is exceeded. In-sync replicas are

@@ -21,6 +21,7 @@ from enum import Enum, auto
 
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.callbacks import ignore
+from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.log import EarlierRecords
 from millstream.broker.partition import (
     FollowerRole,
@@ -59,6 +60,7 @@ class FollowerServices:
     """What the partitions of a fetcher need from their node."""
 
     loop: asyncio.AbstractEventLoop
+    end_of_iteration: EndOfIteration
     # Begins to write the appended records at once.
     write_out: Callable[[], None]
     append: Append = Partition.append_as_follower

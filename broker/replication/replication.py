@@ -154,6 +154,7 @@ class Replication:
         if fetcher is None:
             services = FollowerServices(
                 self._loop,
+                self._partitions.end_of_iteration,
                 write_out=self._partitions.write_some,
                 append=kind.append,
                 throttle=self._throttle,

@@ -8,6 +8,7 @@ import pytest
 from support.groups.loop import VirtualTimeLoop
 
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
+from millstream.broker.partition import FollowerRole
 from millstream.broker.partition.group_commit import WRITE_MS_MAX, GroupCommit
 from millstream.wal import Buffer
 
@@ -36,6 +37,8 @@ class Disk:
 
 class Appended:
     """A partition with appends. `on_write` is called when it writes them."""
+
+    following = None
 
     def __init__(self, on_write: Callable[[], None] = lambda: None) -> None:
         self._on_write = on_write
@@ -136,6 +139,16 @@ def test_other_requests_resume_when_one_raises(world: World) -> None:
     world.loop.settle()
     world.disk.pending[0]()
     assert world.resumed == ["second"]
+
+
+@pytest.mark.parametrize(("following", "gathers"), [(None, True), (FollowerRole(2, 0), False)])
+def test_commit_gathers_records_of_clients_but_not_those_of_a_leader(world, following, gathers):
+    partition = Appended()
+    partition.following = following
+
+    world.commit.schedule_write(partition)
+
+    assert world.end_of_iteration.gather(lambda: None) is gathers
 
 
 class Large(Appended):

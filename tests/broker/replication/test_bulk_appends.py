@@ -72,7 +72,10 @@ def fetcher_of(node: DataNode, leader: Leader) -> Fetcher:
         LEADER,
         leader,
         FollowerServices(
-            loop, node.partitions.write_out, partial(BulkAppends(node.partitions, loop).append, Work.MIRROR)
+            loop,
+            node.partitions.end_of_iteration,
+            node.partitions.write_out,
+            partial(BulkAppends(node.partitions, loop).append, Work.MIRROR),
         ),
         new_session=lambda: FetchSessionHandler(1, 1),
         limits=lambda: LIMITS,

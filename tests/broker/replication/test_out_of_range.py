@@ -119,7 +119,7 @@ async def follow(leader: Node, follower: Node) -> None:
     fetcher = Fetcher(
         NODE_ID,
         peer,
-        FollowerServices(loop, follower.write_out),
+        FollowerServices(loop, EndOfIteration(loop), follower.write_out),
         new_session=lambda: FetchSessionHandler(FOLLOWER, 1),
         limits=lambda: LIMITS,
     )
