@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from struct import Struct
 from typing import Any, cast
 
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices
@@ -18,8 +19,9 @@ from millstream.broker.platform.keepalive import keep_alive, limit_retransmissio
 from millstream.broker.security import ClientExchange, next_login_request
 from millstream.protocol import Request, Response, decoder, encoder, sliced_decoder
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey
+from millstream.protocol.encoding import Encoder
 from millstream.protocol.errors import ProtocolError
-from millstream.protocol.framing import FrameSplitter, frame
+from millstream.protocol.framing import SIZE_BYTES, FrameSplitter
 from millstream.protocol.headers import RequestHeader, decode_response_header, encode_request_header
 from millstream.protocol.messages.api_versions import ApiVersionsRequest
 from millstream.protocol.messages.fetch import FetchRequest
@@ -41,6 +43,8 @@ UNACKNOWLEDGED_S_MAX = 6
 # A step of a login may take this long, for example to ask an identity provider.
 LOGIN_STEP_S = 10.0
 
+# The size of a request, its API key and version, and its correlation id.
+_START = Struct(">ihhi")
 _WORKING_S: Mapping[int, float] = {
     PrivateApiKey.RAFT_MESSAGES: 0.0,
     ApiKey.API_VERSIONS: 0.0,
@@ -54,13 +58,22 @@ class PeerUnreachable(Exception):
 
 
 @dataclass(slots=True)
+class _Call:
+    """What the requests of one type have in common on a connection. `header_end` follows `_START`."""
+
+    key: int
+    version: int
+    header_end: bytes
+    encode: Encoder[Any]
+    response_type: type[Response] | None
+
+
+@dataclass(slots=True)
 class _Expected:
     """A response that has not arrived yet. `future` is None for a one-way message."""
 
     correlation_id: int
-    key: int
-    version: int
-    response_type: type[Response] | None
+    call: _Call
     future: asyncio.Future[Response] | None
     slices: Slices | None
     sent_s: float
@@ -80,6 +93,7 @@ class PeerLink(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._frames = FrameSplitter(FRAME_BYTES_MAX)
         self._correlation_id = 0
+        self._calls: dict[tuple[type, type | None, int], _Call] = {}
         self._in_flight: deque[_Expected] = deque()
         self.end_reason = "the connection was closed by the other side"
         self.ended: asyncio.Future[None] = loop.create_future()
@@ -154,19 +168,25 @@ class PeerLink(asyncio.Protocol):
         slices: Slices | None = None,
         timeout_s: float = math.inf,
     ) -> None:
-        key = request.__schema__.api
-        assert key is not None and self._transport is not None
+        assert self._transport is not None
+        kind = type(request), response_type, version
+        call = self._calls.get(kind) or self._new_call(*kind)
+        number = self._correlation_id = self._correlation_id + 1 & 0x7FFF_FFFF
+        body = bytearray(call.header_end)
+        call.encode(request, body)
+        due_s = _working_s(request, call.key, timeout_s) + len(body) // BYTES_PER_S_MIN
+        self._in_flight.append(_Expected(number, call, future, slices, self._now_s, due_s, timeout_s))
+        self._transport.write(_START.pack(_START.size - SIZE_BYTES + len(body), call.key, call.version, number) + body)
+
+    def _new_call(self, request: type[Request], response: type[Response] | None, newest: int) -> _Call:
+        key, oldest = request.__schema__.api, request.__schema__.versions[0]
+        assert key is not None
+        version = newest if self.versions is None else self.versions.common(key, oldest, newest)
+        header_end = encode_request_header(RequestHeader(key, version, 0, self._client_id))[_START.size - SIZE_BYTES :]
+        call = _Call(int(key), version, header_end, encoder(request, version), response)
         if self.versions is not None:
-            version = self.versions.common(key, request.__schema__.versions[0], version)
-        self._correlation_id = self._correlation_id + 1 & 0x7FFF_FFFF
-        body = bytearray()
-        encoder(type(request), version)(request, body)
-        header = encode_request_header(RequestHeader(key, version, self._correlation_id, self._client_id))
-        due_s = _working_s(request, key, timeout_s) + len(body) // BYTES_PER_S_MIN
-        self._in_flight.append(
-            _Expected(self._correlation_id, key, version, response_type, future, slices, self._now_s, due_s, timeout_s)
-        )
-        self._transport.write(frame(header, body))
+            self._calls[request, response, newest] = call
+        return call
 
     # --- progress, for peer_watch.py -----------------------------------------------------------------------------
 
@@ -230,18 +250,18 @@ class PeerLink(asyncio.Protocol):
         if not self._in_flight:
             raise ProtocolError("there is no unanswered request")
         expected = self._in_flight.popleft()
-        future = expected.future
+        future, call = expected.future, expected.call
         try:
-            correlation_id, position = decode_response_header(body, expected.key, expected.version)
+            correlation_id, position = decode_response_header(body, call.key, call.version)
             if correlation_id != expected.correlation_id:
                 raise ProtocolError(f"correlation id {correlation_id} instead of {expected.correlation_id}")
-            if expected.response_type is None or future is None or future.done():
+            if call.response_type is None or future is None or future.done():
                 return
             if expected.slices is not None and len(body) > DECODED_AT_ONCE_BYTES_MAX:
-                steps = sliced_decoder(expected.response_type, expected.version)(body, position)
+                steps = sliced_decoder(call.response_type, call.version)(body, position)
                 expected.slices.start(steps).add_done_callback(partial(self._decoded, future))
                 return
-            response, _ = decoder(expected.response_type, expected.version)(body, position)
+            response, _ = decoder(call.response_type, call.version)(body, position)
         except ProtocolError as error:
             if future is not None and not future.done():
                 future.set_exception(PeerUnreachable(str(error)))
