@@ -363,7 +363,9 @@ class _EncoderWriter:
             return f"{value} is None or {value}" if field.nullable_in(self.version) else f"{value}"
         default = field.default_source(self.src)
         if isinstance(field.wire, StructOf):
-            return f"{value} is not {default} and {value} != {default}"
+            names = [each.name for each in field.wire.schema.fields] + ["unknown_tagged_fields"]
+            differences = " or ".join(f"{value}.{name} != {default}.{name}" for name in names)
+            return f"{value} is not {default} and ({value} is None or {differences})"
         return f"{value} != {default}"
 
 

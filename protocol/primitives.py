@@ -12,6 +12,7 @@ or returns a position beyond the end; the callers convert both into `ProtocolErr
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from operator import itemgetter
 from typing import NoReturn
 
@@ -34,18 +35,17 @@ _tag = itemgetter(0)
 
 def read_uvarint(buf: memoryview, pos: int) -> tuple[int, int]:
     """Read an unsigned varint. Returns the value and the next position."""
-    result = shift = 0
-    while True:
-        byte = buf[pos]
-        pos += 1
-        result |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            if result > 0x7FFF_FFFF:
-                raise ProtocolError(f"unsigned varint of {result} is out of range")
-            return result, pos
-        shift += 7
+    result = byte = buf[pos]
+    shift = 0
+    while byte > 0x7F:
+        pos, shift = pos + 1, shift + 7
         if shift > 28:
             raise ProtocolError("unsigned varint of more than five bytes")
+        byte = buf[pos]
+        result += (byte - 1) << shift  # the 1 is bit 7 of the previous byte
+        if result > 0x7FFF_FFFF and byte <= 0x7F:
+            raise ProtocolError(f"unsigned varint of {result} is out of range")
+    return result, pos + 1
 
 
 def put_uvarint(out: bytearray, value: int) -> None:
@@ -135,7 +135,7 @@ def read_tagged_value(buf: memoryview, pos: int) -> tuple[bytes, int]:
     stop = pos + size
     if stop > len(buf):
         raise ProtocolError(f"tagged field of {size} bytes exceeds the {len(buf) - pos} remaining bytes")
-    return bytes(buf[pos:stop]), stop
+    return buf[pos:stop].tobytes(), stop
 
 
 def put_tagged_fields(
@@ -144,12 +144,21 @@ def put_tagged_fields(
     unknown: Iterable[tuple[int, bytes]] | None,
 ) -> None:
     """Write the known tagged fields, which are in the order of their tags, and the preserved unknown ones."""
-    fields = sorted([*known, *unknown], key=_tag) if unknown else known
+    fields = [*known, *unknown] if unknown else [*known]
+    if len(fields) > 1:
+        fields.sort(key=_tag)
     put_uvarint(out, len(fields))
     for tag, value in fields:
-        put_uvarint(out, tag)
-        put_uvarint(out, len(value))
+        out += _tag_and_size(tag, len(value))
         out += value
+
+
+@lru_cache(256)
+def _tag_and_size(tag: int, size_bytes: int) -> bytes:
+    out = bytearray()
+    put_uvarint(out, tag)
+    put_uvarint(out, size_bytes)
+    return bytes(out)
 
 
 def check_tagged_count(count: int) -> None:
