@@ -39,28 +39,21 @@ class FetchSessionHandler:
     def __init__(self, node_id: int, broker_epoch: int) -> None:
         self._replica = ReplicaState(replica_id=node_id, replica_epoch=broker_epoch)
         self.session_id = NO_SESSION
+        # Whether the leader has answered the first request.
+        self.is_open = False
         self._epoch = INITIAL_EPOCH
         # Whether the leader has agreed to a window, see protocol/replica_window.py.
         self.has_window = False
         self._leader_s = -math.inf
         self._answered_count = 0
         self._fetched: set[TopicIdPartition] = set()
-        self._forgotten: dict[TopicIdPartition, None] = {}
-
-    @property
-    def is_open(self) -> bool:
-        """Whether the leader has answered the first request."""
-        return self.session_id != NO_SESSION
-
-    @property
-    def has_forgotten(self) -> bool:
-        """Whether the leader still takes a partition for followed that was removed from this session."""
-        return bool(self._forgotten)
+        # Removed partitions that the leader still takes for followed.
+        self.forgotten: dict[TopicIdPartition, None] = {}
 
     def forget(self, key: TopicIdPartition) -> None:
         if key in self._fetched:
             self._fetched.discard(key)
-            self._forgotten[key] = None
+            self.forgotten[key] = None
 
     def received(self, response: FetchResponse) -> tuple[int, Iterable[replica_window.HighWatermark]]:
         """Returns how many requests after the answered one the leader had applied, and the packed high watermarks.
@@ -68,7 +61,7 @@ class FetchSessionHandler:
         Raises KafkaError if the session has failed."""
         if response.error_code:
             raise KafkaError(ErrorCode(response.error_code))
-        self.session_id = response.session_id
+        self.session_id, self.is_open = response.session_id, response.session_id != NO_SESSION
         self._answered_count += 1
         window = replica_window.read_response(response)
         if window is None:
@@ -84,17 +77,13 @@ class FetchSessionHandler:
         bounds: FetchBounds,
     ) -> FetchRequest:
         """Build the next request, with the new fetch offsets of `partitions`. The leader remembers the others."""
-        request = FetchRequest(
-            replica_state=self._replica,
-            # The first request must return at once. Its response has the session id, without which no second request
-            # can be sent.
-            max_wait_ms=bounds.max_wait_ms if self.is_open else 0,
-            min_bytes=1,
-            max_bytes=bounds.max_bytes,
-            session_id=self.session_id,
-            session_epoch=self._epoch,
-        )
-        for topic_id, index in self._forgotten:
+        request = FetchRequest()  # keyword arguments would cost as much again
+        request.replica_state, request.session_id, request.session_epoch = self._replica, self.session_id, self._epoch
+        # The first request must return at once. Its response has the session id, without which no second request can be
+        # sent.
+        request.max_wait_ms = bounds.max_wait_ms if self.is_open else 0
+        request.min_bytes, request.max_bytes = 1, bounds.max_bytes
+        for topic_id, index in self.forgotten:
             request.forgotten_topics_data.append(ForgottenTopic(topic_id=topic_id, partitions=[index]))
         if self.has_window:
             replica_window.add_to_request(request, self._leader_s, acknowledgements)
@@ -108,7 +97,7 @@ class FetchSessionHandler:
                 request.topics.append(topic)
             topic.partitions.append(position_of(partition, bounds.partition_max_bytes))
             self._fetched.add(partition.key)
-        self._forgotten.clear()
+        self.forgotten.clear()
         self._epoch = 1 if self._epoch == EPOCH_MAX else self._epoch + 1
         return request
 

@@ -216,7 +216,7 @@ class Fetcher:
             return
         if queues.to_fetch:
             self._hold_back()
-        has_changes = queues.to_fetch or queues.to_acknowledge or session.has_forgotten
+        has_changes = queues.to_fetch or queues.to_acknowledge or session.forgotten
         if not (has_changes or self._followed or self._moved or self.awaits_leader):
             return
         requests_max = WINDOW_REQUESTS_MAX if session.has_window else REQUESTS_MAX
@@ -229,7 +229,8 @@ class Fetcher:
         to_fetch, to_acknowledge = queues.to_fetch, queues.to_acknowledge
         queues.to_fetch, queues.to_acknowledge = {}, {}
         acknowledgements = [followed.acknowledge_in(number) for followed in to_acknowledge]
-        request = session.request([followed.fetch_in(number) for followed in to_fetch], acknowledgements, limits.bounds)
+        partitions = [followed.fetch_in(number) for followed in to_fetch] if to_fetch else ()
+        request = session.request(partitions, acknowledgements, limits.bounds)
         self._requests += 1
         if self._followed:
             self.awaits_leader = True

@@ -215,7 +215,7 @@ class Followed:
         self.last_request = number
         partition = self.partition
         is_receiving = self.state is FETCHING and partition.following is self.role
-        end_offset = partition.durable_end_offset if is_receiving else PAUSE
+        end_offset = partition.log.appender.durable_end_offset if is_receiving else PAUSE
         has_consumers = partition.readers.waiting_count > 0
         return partition.topic_id, partition.index, end_offset, partition.durable_start_offset(), has_consumers
 
