@@ -38,7 +38,7 @@ _REASON = re.compile(r"<(?:Code|Message)>([^<\n]{1,300})")
 # S3 and Google have the first code, and Azure the second one. Both come with the status 404, as for a missing object.
 _NO_BUCKET = re.compile("NoSuchBucket|ContainerNotFound")
 # The library has no types for these errors of a listing.
-_REFUSED = re.compile("403 Forbidden|object with invalid path")
+_REFUSED = re.compile("403 Forbidden|405 Method Not Allowed|501 Not Implemented|object with invalid path")
 
 
 class CloudStore:

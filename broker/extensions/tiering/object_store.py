@@ -24,7 +24,7 @@ class ObjectMissing(ObjectStoreError):
 
 
 class ObjectsRefused(ObjectStoreError):
-    """The store has responded, and will do the same until an operator acts: no permission, or an invalid name."""
+    """The store has responded, and will do the same until an operator acts, such as for a missing permission."""
 
 
 class ObjectStore(Protocol):

@@ -82,8 +82,17 @@ class Ownership:
             return await list_partition(self._store, topic_id, partition)
         except ObjectsRefused:
             # This raises if the store refuses everything, as it does while a key has expired.
-            await self._store.head(object_key(topic_id, partition, known, LOG))
+            await self._store.head(self._newest_live_key() or object_key(topic_id, partition, known, LOG))
             return []
+
+    def _newest_live_key(self) -> str | None:
+        """Objects of deleted topics may be gone, and S3 refuses to say so to a key that may not list."""
+        image = self._publisher.image
+        logs = [each for each in image.remote_logs.items() if each[1].segments and each[0][0] in image.topics_by_id]
+        if not logs:
+            return None
+        key, log = max(logs, key=lambda each: each[1].segments[-1].copied_ms)
+        return object_key(*key, log.segments[-1], LOG)
 
     async def _report(self, topic_id: bytes, partition: int, found: RemoteSegment) -> None:
         try:

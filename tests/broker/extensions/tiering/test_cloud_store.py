@@ -11,7 +11,7 @@ import pytest
 from support.network.canned_http import answer, serving
 
 from millstream.broker.config import ConfigError
-from millstream.broker.extensions.tiering.cloud_options import CLIENT_OPTIONS, UPLOAD_PART_BYTES
+from millstream.broker.extensions.tiering.cloud_options import CLIENT_OPTIONS, READ_RETRIES, UPLOAD_PART_BYTES
 from millstream.broker.extensions.tiering.cloud_store import CloudStore, open_object_store
 from millstream.broker.extensions.tiering.object_store import (
     ObjectMissing,
@@ -164,11 +164,14 @@ def test_error_has_the_reason_of_the_provider_and_no_other_details(status, code)
     ("status", "document", "expected"),
     [
         ("403 Forbidden", "<Error><Code>AccessDenied</Code></Error>", ObjectsRefused),
+        ("405 Method Not Allowed", "<Error><Code>MethodNotAllowed</Code></Error>", ObjectsRefused),
+        ("501 Not Implemented", "<Error><Code>NotImplemented</Code></Error>", ObjectsRefused),
         ("200 OK", f"<R><Contents><Key>a//b</Key><Size>0</Size>{MODIFIED}</Contents></R>", ObjectsRefused),
         ("400 Bad Request", "<Error><Code>RequestTimeout</Code></Error>", ObjectStoreError),
     ],
 )
-def test_refused_listing_differs_from_a_failed_one(status, document, expected):
+def test_refused_listing_differs_from_a_failed_one(status, document, expected, monkeypatch):
+    monkeypatch.setitem(READ_RETRIES, "max_retries", 0)
     with pytest.raises(ObjectStoreError) as raised:
         call_server("list", status, document)
     assert raised.type is expected

@@ -27,6 +27,8 @@ from millstream.broker.metadata import (
     Place,
     RemoteLog,
     RemoteSegment,
+    RemoteSegmentRecord,
+    RemoteState,
     is_own,
     new_owner_records,
     writer_of,
@@ -135,3 +137,23 @@ def test_refused_listing_ends_the_comparison_only_if_the_store_accepts_other_req
             metadata.run(ownership.compare_with_store())
 
     assert ownership.is_known == (not error)
+
+
+def test_key_that_cannot_list_works_after_the_objects_of_a_deleted_topic_were_removed_by_hand():
+    class Unlisted(MemoryStore):
+        async def list(self, prefix):
+            raise ObjectsRefused
+
+        async def head(self, key):
+            if key not in tiered.store.objects:
+                raise ObjectsRefused  # S3 does not tell such a key that an object is missing
+            return await tiered.store.head(key)
+
+    newest = msgspec.structs.replace(segment(0, 5), copied_ms=2**62)
+    with tiered_node() as tiered:
+        metadata = tiered.node.metadata
+        metadata.run(tiered._propose([RemoteSegmentRecord(b"a deleted topic.", 0, newest, RemoteState.COPIED)]))
+        ownership = Ownership(Unlisted(), None, publisher=metadata.publisher, config=lambda: metadata.config)
+        metadata.run(ownership.compare_with_store())
+
+    assert ownership.is_known
