@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 
@@ -37,9 +37,9 @@ class Usage(Enum):
 
 
 class KeyChoice:
-    """The keys of one store. There must be at least one. `server_types` are those that the cipher suites can use."""
+    """The keys of one store. There must be at least one. `server_types` are those of the cipher suites, in order."""
 
-    def __init__(self, keys: Sequence[KeyStore], server_types: Collection[str] = (RSA, CURVE)) -> None:
+    def __init__(self, keys: Sequence[KeyStore], server_types: Sequence[str] = (CURVE, RSA)) -> None:
         self._candidates = [_candidate(each) for each in keys]
         self._types = {Usage.SERVER: server_types, Usage.CLIENT: (RSA, CURVE)}
 
@@ -50,10 +50,11 @@ class KeyChoice:
     def offered(self, *hosts: str) -> tuple[KeyStore, ...]:
         """A server's best key, and an equally good one of another type. OpenSSL takes one that the client supports.
 
-        OpenSSL prefers a curve, so that needs the best key's issuer: clients may trust no other."""
+        A key that OpenSSL may prefer needs the best key's issuer and hosts: clients may accept no other."""
         equals = self._equally_good(Usage.SERVER, hosts)
         best = _preferred(equals)
-        others = [each for each in equals if each.type != best.type and (each.type == RSA or each.has_issuer_of(best))]
+        last = RSA if CURVE in self._types[Usage.SERVER][:1] else None  # TLS 1.3 always prefers a curve
+        others = [each for each in equals if each.type != best.type and (each.type == last or each.passes_for(best))]
         return (best.key, _preferred(others).key) if others else (best.key,)
 
     def in_use(self) -> list[KeyStore]:
@@ -94,13 +95,13 @@ class _Candidate:
         host = comparable_host(host)
         return host in self.hosts or f"*.{host.partition('.')[2]}" in self.hosts
 
-    def has_issuer_of(self, other: _Candidate) -> bool:
+    def passes_for(self, other: _Candidate) -> bool:
         # Peers trust a self-signed certificate itself, so they may not know its successor.
-        return self.subject != self.issuer == other.issuer
+        return self.subject != self.issuer == other.issuer and self.hosts >= other.hosts
 
     def can_replace(self, other: _Candidate) -> bool:
         is_alike = (self.subject, self.type) == (other.subject, other.type)
-        return is_alike and self.has_issuer_of(other) and self.hosts >= other.hosts
+        return is_alike and self.passes_for(other)
 
 
 def _preferred(equals: Sequence[_Candidate]) -> _Candidate:

@@ -70,9 +70,11 @@ def _server_choice(settings: SecuritySettings, keys: list[KeyStore]) -> KeyChoic
         return KeyChoice(keys)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _set_versions(context, settings)
-    types = {suite["auth"] for suite in context.get_ciphers()}
     # The suites of TLS 1.3 name no type, and that version has no DSA.
-    return KeyChoice(keys, types if context.maximum_version is ssl.TLSVersion.TLSv1_2 else (RSA, CURVE))
+    types = [suite["auth"] for suite in context.get_ciphers() if suite["auth"] != "auth-any"]
+    if context.maximum_version is not ssl.TLSVersion.TLSv1_2:
+        types = [each for each in (*types, CURVE, RSA) if each in (CURVE, RSA)]
+    return KeyChoice(keys, types)
 
 
 def _server_context(settings: SecuritySettings, *keys: KeyStore) -> ssl.SSLContext:

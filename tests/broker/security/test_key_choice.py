@@ -147,3 +147,25 @@ def test_key_that_the_cipher_suites_cannot_use_is_not_chosen(store_of, of_rsa):
 @pytest.mark.parametrize("other", [Identity("stranger"), OTHERS["expired"]], ids=["stranger", "expired"])
 def test_curve_that_clients_may_refuse_does_not_displace_an_rsa_key(store_of, of_rsa, other):
     assert presented(server_context(store_of(other, of_rsa)), store_of(NODE))[0] == of_rsa.der
+
+
+def test_curve_that_lacks_an_address_does_not_displace_an_rsa_key(store_of, of_rsa):
+    server = server_context(store_of(Identity("node", ROOT, ip="127.0.0.2"), of_rsa), "localhost")
+
+    assert presented(server, store_of(NODE), "127.0.0.1")[0] == of_rsa.der
+
+
+@pytest.mark.parametrize("types", [("RSA", "ECDSA"), ("ECDSA", "RSA")])
+def test_rsa_key_of_a_stranger_does_not_displace_a_curve_in_any_order_of_suites(store_of, of_rsa, types):
+    suites = tuple(f"TLS_ECDHE_{each}_WITH_AES_128_GCM_SHA256" for each in types)
+    settings = store_of(Identity("stranger", key=of_rsa.key), NODE)
+    settings = replace(settings, ssl_enabled_protocols=("TLSv1.2",), ssl_cipher_suites=suites)
+
+    assert presented(server_context(settings), store_of(NODE))[0] == NODE.der
+
+
+def test_rsa_key_of_a_stranger_serves_clients_without_curves(store_of, of_rsa):
+    stranger = Identity("stranger", key=of_rsa.key)
+    client = replace(only_for("RSA", store_of(NODE)), ssl_truststore_certificates=stranger.pem)
+
+    assert presented(server_context(store_of(stranger, NODE)), client)[0] == stranger.der
