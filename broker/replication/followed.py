@@ -215,7 +215,7 @@ class Followed:
         self.last_request = number
         partition = self.partition
         is_receiving = self.state is FETCHING and partition.following is self.role
-        end_offset = partition.log.appender.durable_end_offset if is_receiving else PAUSE
+        end_offset = partition.durable_end_offset if is_receiving else PAUSE
         has_consumers = partition.readers.waiting_count > 0
         return partition.topic_id, partition.index, end_offset, partition.durable_start_offset(), has_consumers
 
@@ -287,6 +287,8 @@ class Followed:
 
     def high_watermark_received(self, high_watermark: int) -> None:
         if self.partition.pending.end_offset == self._next_offset:
+            if self._failures and self not in self._queues.storing:
+                self._failures, self._problem = 0, ""
             self.apply_leader_offsets(high_watermark, -1)
         elif self.partition.following is self.role:
             self._fetch_when_stored()

@@ -421,3 +421,13 @@ def test_packed_high_watermark_of_an_earlier_leader_epoch_commits_nothing(orders
     arrive()
 
     assert orders.consume() == [b"a"]
+
+
+def test_back_off_does_not_grow_when_high_watermarks_arrive_between_errors(orders):
+    for _ in range(10):
+        orders.leader.fetched = None
+
+        orders.leader.respond(error_code=ErrorCode.KAFKA_STORAGE_ERROR)
+
+        assert orders.leader.fetched is not None
+        orders.leader.prepare_high_watermark(2)()
