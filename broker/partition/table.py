@@ -86,6 +86,7 @@ class PartitionTable:
         `report_replicas` is called when a follower is ahead of its leader, which the controller must learn."""
         self.directory_sync = directory_sync
         self.run_truncation = truncations.add
+        self.references = self._references  # bound once, because each partition keeps it
         self._changing_files = changing_files
         self._report_replicas = report_replicas
         self.may_lose_records = may_lose_records
@@ -555,7 +556,7 @@ class PartitionTable:
         for callback in self._on_isr_change:
             callback(partition)
 
-    def references(self) -> Committer | None:
+    def _references(self) -> Committer | None:
         committer = self.durability.references
         if committer is None or finalized(self._image)[METADATA_VERSION] < SEGMENT_ONLY_MIN_LEVEL:
             return None
