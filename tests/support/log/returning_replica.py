@@ -114,7 +114,6 @@ class ReturningReplica:
             durability=self.committer,
             end_of_iteration=self.committer,
             checkpoint_writes=self.committer,
-            on_opened=lambda log: None,
             on_named=lambda key: self.open(),
         )
         self.log = None
