@@ -241,17 +241,9 @@ class Checker:
     def _producers(
         self, topic_partition: TopicPartition, replicas: Iterable[int]
     ) -> dict[int, dict[int, ActiveProducer]]:
-        """Without those whose last batch is a marker that compaction has emptied.
-
-        As in Kafka, a replica that copies such a batch learns nothing from it."""
-        logs, emptied = {node_id: self._replica(topic_partition, node_id).log for node_id in replicas}, set()
-        for log in logs.values():
-            segments = [each for each in log.segments if each.size_bytes and log.config.compact]
-            last = {header.producer_id: header for segment in segments for _, header in segment.scan()}
-            emptied |= {each.producer_id for each in last.values() if each.is_control and not each.record_count}
         return {
-            node_id: {each.producer_id: each for each in log.producers() if each.producer_id not in emptied}
-            for node_id, log in logs.items()
+            node_id: {each.producer_id: each for each in self._replica(topic_partition, node_id).log.producers()}
+            for node_id in replicas
         }
 
     def _replica(self, topic_partition: TopicPartition, node_id: int) -> Partition:

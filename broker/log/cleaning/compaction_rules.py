@@ -8,6 +8,7 @@
 | tombstone (null value) | until its batch's delete horizon: `delete.retention.ms` after its first compaction |
 | of an aborted transaction | no |
 | transaction marker | until the transaction has no data left, and then until its delete horizon |
+| marker of a producer without data in its epoch | until the producer expires: a new replica learns the epoch from it |
 
 A batch without records is kept in two cases. If it is the last batch of its producer, it preserves the producer's
 sequence number. If it is the last batch of its new segment, it preserves the segment's end offset: recovery detects a
@@ -130,9 +131,9 @@ def _clean_marker(
 ) -> bytes | memoryview | None:
     if not transactions.is_marker_obsolete(header, read_control_type(batch, 0, header)):
         return batch
-    if header.has_delete_horizon:
-        return _without_records(header, rules) if rules.is_past_horizon(header) else batch
-    if rules.new_horizon_ms is None:
+    if rules.is_past_horizon(header) and not _has_producer_state(header, rules):
+        return _without_records(header, rules)
+    if header.has_delete_horizon or rules.new_horizon_ms is None:
         return batch
     block = read_record_block(batch, 0, header, DECOMPRESSED_BYTES_MAX)
     return filter_batch(header, block, read_outlines(block, header), rules.new_horizon_ms)
@@ -143,8 +144,10 @@ def _without_records(header: BatchHeader, rules: CleaningRules) -> bytes | None:
 
 
 def _is_needed(header: BatchHeader, rules: CleaningRules) -> bool:
-    if header.next_offset >= rules.end_offset:
-        return True
+    return header.next_offset >= rules.end_offset or _has_producer_state(header, rules)
+
+
+def _has_producer_state(header: BatchHeader, rules: CleaningRules) -> bool:
     if header.producer_id < 0:
         return False
     epoch, last_offset = rules.last_offsets.get(header.producer_id, (-1, -1))

@@ -271,6 +271,32 @@ def test_new_replica_of_a_compacted_log_has_no_open_transaction_when_its_marker_
     assert [(producer.producer_id, producer.last_sequence) for producer in replica.producers()] == [(5, 0)]
 
 
+@pytest.mark.parametrize("control_type", [ControlType.COMMIT, ControlType.ABORT])
+@pytest.mark.parametrize("has_later_data", [False, True])
+def test_marker_stays_only_while_a_new_replica_needs_it_to_know_the_epoch(control_type, has_later_data):
+    on_disk = compactible()
+    on_disk.append(
+        keyed_batch([(b"key-0", b"old")], producer_id=5, producer_epoch=0, base_sequence=0, transactional=True)
+    )
+    marker = end_transaction_marker(
+        control_type, producer_id=5, producer_epoch=1, coordinator_epoch=1, timestamp_ms=NOW_MS
+    )
+    on_disk.append(marker, origin=AppendOrigin.COORDINATOR)
+    if has_later_data:
+        on_disk.append(keyed_batch([(b"key-0", b"later")], producer_id=5, producer_epoch=1, base_sequence=0))
+    fill(on_disk, keys=2, rounds=20)
+    on_disk.compact(NOW_MS)
+    for number in range(1, 4):
+        on_disk.recompact(NOW_MS + number * DELETE_RETENTION_MS)
+    copied = on_disk.log.read(0, max_bytes=100_000, max_offset=on_disk.log.log_end_offset).records
+
+    replica = compactible().log
+    replica.appender.append_as_follower(copied)
+
+    assert [(producer.producer_id, producer.producer_epoch) for producer in replica.producers()] == [(5, 1)]
+    assert sum(header.is_control for _, header in iterate_batches(copied)) == (0 if has_later_data else 1)
+
+
 def test_compaction_stops_at_an_open_transaction() -> None:
     on_disk = compactible()
     on_disk.append(keyed_batch([(b"a", b"open")], producer_id=5, producer_epoch=0, base_sequence=0, transactional=True))
