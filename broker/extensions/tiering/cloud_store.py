@@ -37,8 +37,8 @@ UPLOADS_MAX = 64
 _REASON = re.compile(r"<(?:Code|Message)>([^<\n]{1,300})")
 # S3 and Google have the first code, and Azure the second one. Both come with the status 404, as for a missing object.
 _NO_BUCKET = re.compile("NoSuchBucket|ContainerNotFound")
-# The library has no types for these errors of a listing.
-_REFUSED = re.compile("403 Forbidden|405 Method Not Allowed|501 Not Implemented|object with invalid path")
+# The library has no types for the errors of a listing. A status 4xx lasts, except for timeouts and throttling.
+_REFUSED = re.compile(r"status code: (?:4(?!08|29)\d\d|501) (?!.*RequestTimeout)|object with invalid path")
 
 
 class CloudStore:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 from typing import Protocol
 
 import msgspec
@@ -71,6 +72,19 @@ async def get_object(store: ObjectStore, key: str) -> bytes:
     if size is None:
         raise ObjectMissing(f"{key} does not exist")
     return await get_complete_range(store, key, 0, size) if size else b""
+
+
+async def write_probe(store: ObjectStore, key: str) -> bool:
+    """Write a tiny object, or raise ObjectStoreError. Returns whether it could be deleted again."""
+    await store.put(key, one_part(b"probe"))
+    with suppress(ObjectStoreError):
+        await store.delete([key])
+        return True
+    return False
+
+
+async def one_part(data: bytes) -> AsyncIterator[bytes]:
+    yield data
 
 
 # How a remote segment is laid out in the object store.

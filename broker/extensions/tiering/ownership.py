@@ -15,9 +15,12 @@ from millstream.broker.extensions.tiering.object_store import (
     ObjectStore,
     ObjectStoreError,
     object_key,
+    probe_key,
+    write_probe,
 )
 from millstream.broker.extensions.tiering.remote_log_requests import RemoteLogRequests
 from millstream.broker.metadata import MetadataPublisher, RemoteLog, RemoteSegment, is_own, owner_of
+from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 logger = logging.getLogger(__name__)
@@ -26,6 +29,8 @@ logger = logging.getLogger(__name__)
 COMPARED_PARTITIONS_MAX = 10
 # All of these listings must succeed in one check, also on a store that loses requests.
 LIST_ATTEMPTS = 3
+# How long uploads wait while only listings fail, unless the store says that it refuses them.
+LIST_WAIT_MS_MAX = 3_600_000
 
 
 class Ownership:
@@ -36,11 +41,16 @@ class Ownership:
         *,
         publisher: MetadataPublisher,
         config: Callable[[], BrokerConfig],
+        clock: Clock,
     ) -> None:
         self._store = store
         self._requests = requests
         self._publisher = publisher
         self._config = config
+        self._clock = clock
+        # The time of the checks in which only a listing failed.
+        self._waited_ms = 0
+        self._has_warned = False
         # Whether `compare_with_store` has ended. Nothing may be uploaded or deleted before.
         self.is_known = False
 
@@ -74,25 +84,32 @@ class Ownership:
         return [each for each in unknown if each.owner in owners and log.is_continued_by(each)]
 
     async def _list(self, topic_id: bytes, partition: int, known: RemoteSegment) -> list[str]:
-        """Raises ObjectStoreError. But a key may lack the permission to list, and tiering must work all the same."""
+        """Raises ObjectStoreError. But a store that can never be listed counts as empty: tiering must work there."""
+        began_ms = self._clock.monotonic_ms()
         for _ in range(LIST_ATTEMPTS - 1):
             with suppress(ObjectStoreError):
                 return await list_partition(self._store, topic_id, partition)
+        # Before the last attempt, so that an outage that has just ended is not taken for a fault of listings.
+        await self._check_access(topic_id, partition, known)
         try:
             return await list_partition(self._store, topic_id, partition)
-        except ObjectsRefused:
-            # This raises if the store refuses everything, as it does while a key has expired.
-            await self._store.head(self._newest_live_key() or object_key(topic_id, partition, known, LOG))
+        except ObjectStoreError as error:
+            if not isinstance(error, ObjectsRefused) and self._waited_ms < LIST_WAIT_MS_MAX:
+                pause_ms = self._config().remote_log_manager_task_interval_ms
+                self._waited_ms += self._clock.monotonic_ms() - began_ms + pause_ms
+                raise
+            if not self._has_warned:
+                self._has_warned = True
+                logger.warning("the object store cannot be listed, so a clone would count as its original: %s", error)
             return []
 
-    def _newest_live_key(self) -> str | None:
-        """Objects of deleted topics may be gone, and S3 refuses to say so to a key that may not list."""
-        image = self._publisher.image
-        logs = [each for each in image.remote_logs.items() if each[1].segments and each[0][0] in image.topics_by_id]
-        if not logs:
-            return None
-        key, log = max(logs, key=lambda each: each[1].segments[-1].copied_ms)
-        return object_key(*key, log.segments[-1], LOG)
+    async def _check_access(self, topic_id: bytes, partition: int, known: RemoteSegment) -> None:
+        """Raises ObjectStoreError if other requests fail too, as in an outage or while a key has expired."""
+        try:
+            await self._store.head(object_key(topic_id, partition, known, LOG))
+        except ObjectsRefused:
+            # The object may be gone, and S3 refuses to say so to a key that may not list.
+            await write_probe(self._store, probe_key(topic_id, partition, self.owner, known.segment_id))
 
     async def _report(self, topic_id: bytes, partition: int, found: RemoteSegment) -> None:
         try:

@@ -77,7 +77,7 @@ class Tiering:
         self._clock = clock
         self._publisher = publisher
         self._partitions = partitions
-        self._ownership = ownership = Ownership(store, requests, publisher=publisher, config=config)
+        self._ownership = ownership = Ownership(store, requests, publisher=publisher, config=config, clock=clock)
         pause_s_max = PAUSE_CHECKS_MAX * config().remote_log_manager_task_interval_ms / 1000
         self._read_failures = Failures[Partition](pause_s_max)
         self._uploader = Uploader(

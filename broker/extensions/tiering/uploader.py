@@ -19,7 +19,6 @@ import logging
 import sys
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
@@ -39,7 +38,9 @@ from millstream.broker.extensions.tiering.object_store import (
     SegmentIndexes,
     object_key,
     object_keys,
+    one_part,
     probe_key,
+    write_probe,
 )
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.log import LogConfig, OpenSegment, SegmentSource, awaited, check_segment, closed_segments
@@ -121,20 +122,16 @@ class Uploader:
         return self.failures.pausing(partition, self._now_s()) is not None
 
     async def probe(self, leadership: Leadership) -> bool:
-        """Write a tiny object, or raise ObjectStoreError. Returns whether it could be deleted again."""
+        """Like `write_probe`. A failure counts as one of an upload."""
         partition = leadership.partition
         key = probe_key(partition.topic_id, partition.index, self._owner(), self._rng.randbytes(16))
         self.failures.began(partition, self._now_s())
         try:
-            await self._store.put(key, _once(b"probe"))
+            return await write_probe(self._store, key)
         except ObjectStoreError as error:
             self.counts.attempts[partition.topic] += 1
             self._failed(partition, error)
             raise
-        with suppress(ObjectStoreError):
-            await self._store.delete([key])
-            return True
-        return False
 
     def next_segment(self, leadership: Leadership, remote_log: RemoteLog) -> SegmentSource | None:
         """The segment to copy now. None if there is none."""
@@ -212,7 +209,7 @@ class Uploader:
         try:
             async with self._memory.taking(min(UPLOAD_BYTES, segment.size_bytes + PART_BYTES)):
                 for key in lost:
-                    parts = self._read(partition.topic, opened) if key == log_key else _once(await _indexes(opened))
+                    parts = self._read(partition.topic, opened) if key == log_key else one_part(await _indexes(opened))
                     await self._store.put(key, parts)
                     logger.warning("%s: uploaded the lost object %s again", partition, key)
         finally:
@@ -241,7 +238,7 @@ class Uploader:
     async def _put_objects(self, leadership: Leadership, segment: RemoteSegment, opened: OpenSegment) -> None:
         topic, topic_id = leadership.partition.topic, leadership.partition.topic_id
         partition = leadership.partition.index
-        await self._store.put(object_key(topic_id, partition, segment, INDEXES), _once(await _indexes(opened)))
+        await self._store.put(object_key(topic_id, partition, segment, INDEXES), one_part(await _indexes(opened)))
         await self._store.put(object_key(topic_id, partition, segment, LOG), self._read(topic, opened))
 
     async def _read(self, topic: str, opened: OpenSegment) -> AsyncIterator[bytes]:
@@ -271,10 +268,6 @@ def _same_file(leadership: Leadership, segment: RemoteSegment) -> SegmentSource 
 async def _indexes(opened: OpenSegment) -> bytes:
     indexes = await in_interruptible_worker(opened.read_indexes)
     return msgspec.msgpack.encode(SegmentIndexes(*indexes, opened.leader_epochs))
-
-
-async def _once(data: bytes) -> AsyncIterator[bytes]:
-    yield data
 
 
 def is_due(source: SegmentSource, config: LogConfig, now_ms: int) -> bool:

@@ -110,7 +110,9 @@ def test_upload_is_chosen_with_the_timestamp_of_its_segment(node, lag_ms) -> Non
         uploader=Uploader(
             node.store, None, config=lambda: node.metadata.config, clock=clock, rng=Random(1), owner=lambda: 1
         ),
-        ownership=Ownership(node.store, None, publisher=node.metadata.publisher, config=lambda: node.metadata.config),
+        ownership=Ownership(
+            node.store, None, publisher=node.metadata.publisher, config=lambda: node.metadata.config, clock=clock
+        ),
         read_failures=Failures(1),
         is_recovered=lambda: False,
         remote_log=lambda: EMPTY_REMOTE_LOG,

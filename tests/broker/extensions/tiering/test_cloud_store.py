@@ -168,6 +168,11 @@ def test_error_has_the_reason_of_the_provider_and_no_other_details(status, code)
         ("501 Not Implemented", "<Error><Code>NotImplemented</Code></Error>", ObjectsRefused),
         ("200 OK", f"<R><Contents><Key>a//b</Key><Size>0</Size>{MODIFIED}</Contents></R>", ObjectsRefused),
         ("400 Bad Request", "<Error><Code>RequestTimeout</Code></Error>", ObjectStoreError),
+        ("400 Bad Request", "<Error><Code>InvalidArgument</Code></Error>", ObjectsRefused),
+        ("404 Not Found", "<Error><Code>NoSuchKey</Code></Error>", ObjectsRefused),
+        ("404 Not Found", "<Error><Code>NoSuchBucket</Code></Error>", ObjectStoreError),
+        ("429 Too Many Requests", "", ObjectStoreError),
+        ("503 Service Unavailable", "<Error><Code>SlowDown</Code></Error>", ObjectStoreError),
     ],
 )
 def test_refused_listing_differs_from_a_failed_one(status, document, expected, monkeypatch):
@@ -175,6 +180,11 @@ def test_refused_listing_differs_from_a_failed_one(status, document, expected, m
     with pytest.raises(ObjectStoreError) as raised:
         call_server("list", status, document)
     assert raised.type is expected
+
+
+def test_forbidden_head_request_counts_as_refused():
+    with pytest.raises(ObjectsRefused):
+        call_server("head", "403 Forbidden", "")
 
 
 def test_only_objects_of_brokers_count_as_segments(tmp_path):
