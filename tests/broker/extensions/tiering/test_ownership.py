@@ -30,6 +30,8 @@ from millstream.broker.metadata import (
     Place,
     RemoteLog,
     RemoteSegment,
+    RemoteSegmentRecord,
+    RemoteState,
     is_own,
     new_owner_records,
     writer_of,
@@ -179,6 +181,28 @@ def test_comparison_ends_without_a_listing_only_if_the_store_accepts_other_reque
     assert failed_checks(store, [errors] * 2 * CHECKS_MAX) == expected
     assert ("cannot be listed" in caplog.text) == (expected is not None)
     assert not store.objects
+
+
+def test_key_that_cannot_list_works_after_the_objects_of_a_deleted_topic_were_removed_by_hand():
+    class Unlisted(MemoryStore):
+        async def list(self, prefix):
+            raise ObjectsRefused
+
+        async def head(self, key):
+            if key not in tiered.store.objects:
+                raise ObjectsRefused  # S3 does not tell such a key that an object is missing
+            return await tiered.store.head(key)
+
+    newest = msgspec.structs.replace(segment(0, 5), copied_ms=2**62)
+    with tiered_node() as tiered:
+        metadata, clock = tiered.node.metadata, tiered.node.services.clock
+        metadata.run(tiered._propose([RemoteSegmentRecord(b"a deleted topic.", 0, newest, RemoteState.COPIED)]))
+        ownership = Ownership(
+            Unlisted(), None, publisher=metadata.publisher, config=lambda: metadata.config, clock=clock
+        )
+        metadata.run(ownership.compare_with_store())
+
+    assert ownership.is_known
 
 
 def test_outage_does_not_shorten_the_wait_for_a_listing():
