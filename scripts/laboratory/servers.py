@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import compileall
 import os
-import random
 import select
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -20,6 +18,7 @@ from pathlib import Path
 from typing import IO, Protocol
 
 from millstream.broker.client.errors import ClientError
+from millstream.broker.platform.ports import Reservation, claim_any_port
 from millstream.broker.tools.bench.cluster import BenchError, new_client
 from millstream.compiled import folder_of_subpackages
 from millstream.protocol import KafkaError
@@ -28,14 +27,13 @@ from millstream.protocol import KafkaError
 CODE = Path(folder_of_subpackages())
 READY_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 120.0
-# Outside the range for outgoing connections, so that a port is still free when its node is restarted.
-FIRST_PORT, LAST_PORT = 10_240, 32_000
+CLAIMED_PORTS_MAX = 256
 _POLL_INTERVAL_S = 0.005
 _CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
 # Fields of /proc/PID/stat, counted from the one behind the name of the process.
 _USER_TICKS, _SYSTEM_TICKS, _RESIDENT_PAGES = 11, 12, 21
 # Ports that look free, because their nodes may not have started yet.
-_recent_ports: deque[int] = deque(maxlen=256)
+_claimed_ports: deque[Reservation] = deque()
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,7 +224,9 @@ def _has_ended(pid: int, timeout_s: float) -> bool:
     """Wait for the process to exit. More precise than `Popen.wait` with a timeout, which polls every 50 ms."""
     descriptor = os.pidfd_open(pid)
     try:
-        return bool(select.select([descriptor], [], [], timeout_s)[0])
+        poller = select.poll()  # select() takes only descriptors below 1024
+        poller.register(descriptor, select.POLLIN)
+        return bool(poller.poll(timeout_s * 1000))
     finally:
         os.close(descriptor)
 
@@ -282,16 +282,13 @@ def voters(nodes: Sequence[Place]) -> str:
 
 
 def free_ports(count: int) -> list[int]:
-    """Distinct ports that are not in use."""
-    found: set[int] = set()
-    while len(found) < count:
-        port = random.randint(FIRST_PORT, LAST_PORT)
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        if port not in _recent_ports:
-            _recent_ports.append(port)
-            found.add(port)
-    return list(found)
+    """Distinct ports that are not in use, and are still free when their nodes are restarted."""
+    found = []
+    for _ in range(count):
+        if (claimed := claim_any_port()) is None:
+            raise BenchError("found no free port")
+        found.append(claimed.port)
+        _claimed_ports.append(claimed)
+        if len(_claimed_ports) > CLAIMED_PORTS_MAX:
+            _claimed_ports.popleft().close()
+    return found

@@ -10,7 +10,7 @@ import pytest
 from laboratory import servers
 from laboratory.cluster_servers import NODES, ClusterServers
 from laboratory.peer import Kafka
-from laboratory.servers import FIRST_PORT, LAST_PORT, Millstream, free_ports
+from laboratory.servers import Millstream, free_ports
 from laboratory.time_limit import TimeIsUp, time_limit
 from millstream.broker.tools.bench.cluster import BenchError
 
@@ -19,7 +19,7 @@ def test_free_ports_are_outside_the_range_for_outgoing_connections() -> None:
     ports = free_ports(20)
 
     assert len(set(ports)) == 20
-    assert all(FIRST_PORT <= port <= LAST_PORT < 32768 for port in ports)
+    assert all(10_240 <= port <= 32_000 for port in ports)
 
 
 def test_only_nodes_of_a_cluster_have_quorum_voters(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ The nodes are forked from this process, so the program is loaded only once. On m
 system's libraries may crash in a forked process. Each node shuts down when its parent exits, for whatever reason: it
 then reads the end of file from a pipe that the parent held open.
 
-This process keeps every port of the cluster bound (local_ports.py).
+This process keeps every port of the cluster reserved (local_ports.py).
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.config.node_settings import SETUP_FILE
 from millstream.broker.config.properties import escape_value, read_properties_file
 from millstream.broker.platform.data_directory import write_private
-from millstream.broker.tools.cli.local_ports import HttpPorts, ReservedPorts
+from millstream.broker.tools.cli.local_ports import HttpPorts, ReservedPorts, chosen_http_ports
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import counted, os_error_text
 from millstream.broker.tools.python_command import python_command
@@ -94,7 +94,7 @@ class LocalCluster:
         self._settings = _with_absolute_paths(settings)
         self._running: dict[int, _Process] = {}
         self._paused: set[int] = set()
-        self._reserved = ReservedPorts()
+        self._reserved = ReservedPorts(chosen_http_ports(settings, node_count))
         try:
             self.plan = _plan(directory, node_count, first_port, self._reserved)
             self.security = self._security(is_secure=is_secure)
@@ -112,7 +112,6 @@ class LocalCluster:
         except BaseException:
             self._reserved.close()
             raise
-        self._reserved.hand_over()
         self._write_files()
 
     @property
@@ -202,7 +201,6 @@ class LocalCluster:
         except (ClientError, ConfigError):
             self._settings = former
             raise
-        self._reserved.hand_over()
         self.stop(self.node_ids)
         self._write_files()
         self.start(self.node_ids)

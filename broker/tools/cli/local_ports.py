@@ -7,20 +7,18 @@ All nodes get the same settings, but each needs its own port for every HTTP serv
 | N | N | N + 1 | N + 2 |
 | 0 | any free port | any free port | any free port |
 | not set | the usual port | the ports after it, but not that of Kafka Connect | |
-
-A reserved port is bound, but nobody listens on it. So no other program can take the port of a node that is stopped, and
-clients of such a node are refused immediately.
 """
 
 from __future__ import annotations
 
-import socket
-import sys
-from collections.abc import Collection
+import errno
+from collections.abc import Collection, Mapping
+from contextlib import ExitStack, suppress
 
 from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.config import BrokerConfig, ConfigError, local_host
 from millstream.broker.hosts import PORT_MAX, host_and_port
+from millstream.broker.platform.ports import Reservation, reserve_if_free, reserve_port
 
 REGISTRY_PORT, CONSOLE_PORT, CONTROL_PORT = "schema.registry.port", "admin.port", "test.control.port"
 CONSOLE_FIRST_PORT = 9644
@@ -28,52 +26,44 @@ CONNECT_PORT = 8083
 
 
 class ReservedPorts:
-    """Keeps ports bound for as long as it exists."""
+    """Keeps ports reserved for as long as it exists, also those of nodes that are stopped.
 
-    def __init__(self) -> None:
-        self._sockets: dict[int, socket.socket] = {}
+    A request for any free port gets none of `chosen`, which will be reserved later."""
+
+    def __init__(self, chosen: Collection[int]) -> None:
+        self._chosen = chosen
+        self._reservations: dict[int, Reservation] = {}
 
     def reserve(self, port: int, advice: str) -> int:
-        """Bind `port`, or any free port for 0, and return it.
+        """Reserve `port`, or any free port for 0, and return it.
 
-        Raises ClientError, which ends with `advice`, if the port is in use. A node can still listen on a reserved port,
-        because both sockets have SO_REUSEADDR. Linux allows that as long as only one of them listens."""
-        if port in self._sockets:
+        Raises ClientError, which ends with `advice`, if the port is in use."""
+        if port in self._reservations:
             raise InvalidArgument(f"this cluster would use port {port} twice; {advice}")
-        reserved = socket.socket()
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
-            reserved.bind(("127.0.0.1", port))
-        except OSError:
-            reserved.close()
+            return self._keep(reserve_port(port) if port else self._reserve_any())
+        except OSError as error:
+            if error.errno in (errno.EMFILE, errno.ENFILE):
+                raise
             raise ClientError(f"port {port} is in use; stop the program that uses it, or {advice}") from None
-        return self._keep(reserved)
 
     def reserve_if_free(self, port: int) -> int:
-        """Reserve and return `port`, or any free port if another program or cluster has that one."""
-        reserved = socket.socket()
-        try:
-            reserved.bind(("127.0.0.1", port))
-        except OSError:
-            reserved.bind(("127.0.0.1", 0))
-        # SO_REUSEADDR lets a node listen on the port. Set it after `bind`, or two clusters could reserve the same port.
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        return self._keep(reserved)
+        """Reserve and return `port`, or any free port for 0 or if another program or cluster has that one."""
+        wanted = reserve_if_free(port) if port else None
+        return self._keep(wanted or self._reserve_any())
 
-    def _keep(self, reserved: socket.socket) -> int:
-        port: int = reserved.getsockname()[1]
-        self._sockets[port] = reserved
-        return port
+    def _reserve_any(self) -> Reservation:
+        with ExitStack() as skipped:  # they stay reserved meanwhile, so that none is offered twice
+            while (reservation := reserve_port(0)).port in self._chosen:
+                skipped.callback(reservation.close)
+        return reservation
 
-    def hand_over(self) -> None:
-        """Release the ports, except on Linux.
-
-        Call it before nodes start: only Linux lets them listen on a port that is bound here."""
-        if sys.platform != "linux":
-            self.close()
+    def _keep(self, reservation: Reservation) -> int:
+        self._reservations[reservation.port] = reservation
+        return reservation.port
 
     def close(self) -> None:
-        for each in self._sockets.values():
+        for each in self._reservations.values():
             each.close()
 
 
@@ -130,6 +120,16 @@ class HttpPorts:
     def _urls(self, key: str, host: str, *, uses_tls: bool) -> list[str]:
         scheme = "https" if uses_tls else "http"
         return [f"{scheme}://{host_and_port(local_host(host), port)}" for port in self._ports.get(key, [])]
+
+
+def chosen_http_ports(settings: Mapping[str, str], node_count: int) -> set[int]:
+    """The ports that `settings` choose for the HTTP servers of all nodes."""
+    ports: set[int] = set()
+    for key in settings.keys() & {REGISTRY_PORT, CONSOLE_PORT, CONTROL_PORT}:
+        with suppress(ValueError):  # BrokerConfig reports it
+            first = int(settings[key])
+            ports.update(range(first, first + node_count))
+    return ports
 
 
 def usual_registry_ports(first: int, node_count: int) -> list[int]:

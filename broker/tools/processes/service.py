@@ -5,17 +5,17 @@ from __future__ import annotations
 import fcntl
 import os
 import signal
-import socket
-import sys
 import time
 from collections.abc import Callable, Sequence
+from contextlib import closing
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
 from millstream.broker.platform.data_directory import LOCK_FILE
+from millstream.broker.platform.ports import reserve_port
 from millstream.broker.tools.processes import Started
 from millstream.broker.tools.processes.moves import Moves, remove_remains
-from millstream.broker.tools.processes.plan import LOOPBACK, former_processes, plan_processes, process_count
+from millstream.broker.tools.processes.plan import former_processes, plan_processes, process_count
 from millstream.broker.tools.processes.supervisor import Supervisor
 
 # How long a start waits for the processes of a killed supervisor to end and unlock their data directories.
@@ -39,12 +39,9 @@ def run_service(
         # Remove leftover files, in case the service crashed just after its last additional process had left.
         remove_remains(os.path.join(config.data_directory, PROCESSES_DIRECTORY))
         return None
-    with _reserved_port() as reserved:
-        controller_port = reserved.getsockname()[1]
-        if sys.platform != "linux":
-            # Other systems do not let process 0 listen on a port that is bound here.
-            reserved.close()
-        plans = plan_processes(config, count, former=former, controller_port=controller_port)
+    # The controller's port stays reserved, so that process 0 can use it again after a failure.
+    with closing(reserve_port(0)) as reserved:
+        plans = plan_processes(config, count, former=former, controller_port=reserved.port)
         _wait_for_former_processes([plan.directory for plan in plans])
         return Supervisor(
             plans,
@@ -53,16 +50,6 @@ def run_service(
             on_ready=on_ready,
             on_stopping=on_stopping,
         ).run()
-
-
-def _reserved_port() -> socket.socket:
-    """A free port for the controller. It stays bound, so that process 0 can use it again after a failure.
-
-    Linux lets process 0 listen on it all the same, because both sockets have SO_REUSEADDR."""
-    reserved = socket.socket()
-    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    reserved.bind((LOOPBACK, 0))
-    return reserved
 
 
 def _wait_for_former_processes(directories: Sequence[str]) -> None:

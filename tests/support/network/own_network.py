@@ -22,7 +22,7 @@ def is_in_own_network() -> bool:
 def run_in_own_network(test: pytest.Item) -> None:
     """Run the test with another pytest process. Skips it where the system has no such namespaces."""
     if not shutil.which("unshare") or subprocess.run([*IN_NAMESPACE, "true"], capture_output=True).returncode:
-        pytest.skip("listens on all interfaces, so it needs `unshare --map-root-user --net` and `ip`")
+        pytest.skip("needs its own network, and for that `unshare --map-root-user --net` and `ip`")
     with tempfile.TemporaryDirectory() as directory:
         outcome = subprocess.run(
             [*IN_NAMESPACE, sys.executable, "-m", "pytest", "--quiet", f"--basetemp={directory}", test.nodeid],

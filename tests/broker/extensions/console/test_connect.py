@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import socket
 from collections.abc import Coroutine, Iterator
 from contextlib import closing
 from typing import Any
@@ -12,6 +11,7 @@ from typing import Any
 import pytest
 from support.processes.connect_worker import ConnectWorker
 from support.processes.console_client import ConsoleClient
+from support.processes.ports import free_ports
 
 from millstream.broker.config import ConfigError, load_config
 from millstream.broker.extensions.console.connect.connect_clusters import ConnectClusters
@@ -216,8 +216,7 @@ def test_login_with_special_characters_is_not_taken_for_the_host(worker: Connect
 
 
 def test_clusters_behind_one_proxy_have_names_of_their_own() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as closed:
-        address = f"127.0.0.1:{closed.getsockname()[1]}"
+    address = f"127.0.0.1:{free_ports(1)[0]}"
 
     view = asyncio.run(ConnectClusters(f"http://{address}/eu/,http://a:b@{address}/us").read())
 
@@ -246,8 +245,7 @@ def test_passwords_in_addresses_are_hidden(worker: ConnectWorker, value: str) ->
 
 
 def test_silent_and_missing_workers_cost_a_page_only_a_limited_time(worker: ConnectWorker) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as closed:
-        port = closed.getsockname()[1]
+    [port] = free_ports(1)
     with closing(ConnectWorker()) as good:
         good.add("archive", "RUNNING")
         worker.is_silent = True

@@ -3,6 +3,7 @@
 import socket
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from support.processes.ports import free_run_of_ports
@@ -30,6 +31,17 @@ def test_nodes_use_the_chosen_port_and_those_after_it(key, tmp_path):
     first = free_run_of_ports(3)
     three_nodes(tmp_path, {key: str(first)}).close()
     assert setting_of_nodes(tmp_path, key) == [str(first + index) for index in range(3)]
+
+
+@pytest.mark.own_network
+def test_chosen_ports_are_not_used_where_any_free_port_would_do(tmp_path):
+    Path("/proc/sys/net/ipv4/ip_local_port_range").write_text("50000 50015")  # only for this network namespace
+    chosen = dict(zip(KEYS, ["50000", "50003", "50006"], strict=True))
+
+    cluster = three_nodes(tmp_path, chosen)
+    cluster.close()
+
+    assert all(min(node.client_port, node.controller_port) > 50008 for node in cluster.plan)
 
 
 def test_addresses_are_known_when_any_free_port_is_chosen(tmp_path):
@@ -62,6 +74,8 @@ def test_ports_that_overlap_or_do_not_exist_are_refused(tmp_path):
         three_nodes(tmp_path, {"admin.port": str(first), "schema.registry.port": str(first + 1)})
     with pytest.raises(ConfigError, match="too high"):
         three_nodes(tmp_path, {"admin.port": "65535"})
+    with pytest.raises(ConfigError, match=r"admin\.port"):
+        three_nodes(tmp_path, {"admin.port": "any"})
 
 
 def test_backslash_in_a_setting_reaches_the_nodes(tmp_path):
