@@ -3,10 +3,10 @@
 import socket
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 from support.macos import macos_environment
+from support.network.own_network import limit_ephemeral_ports
 from support.processes.ports import free_ports
 
 pytestmark = pytest.mark.exhaustive
@@ -25,7 +25,7 @@ def run_code(request, tmp_path):
     return run
 
 
-# Servers take every port that the system assigns. Those that got none of the node's end, so that clients can connect.
+# Other servers take all ephemeral ports. They keep only those that the node needs, because clients need some too.
 OTHER_SERVERS = """
 import contextlib, socket, millstream
 with millstream.Cluster() as cluster:
@@ -46,7 +46,7 @@ with millstream.Cluster() as cluster:
 
 @pytest.mark.own_network
 def test_node_starts_again_when_other_programs_asked_for_free_ports(run_code):
-    Path("/proc/sys/net/ipv4/ip_local_port_range").write_text("50000 50199")  # only for this network namespace
+    limit_ephemeral_ports(50_000, 50_199)
 
     assert run_code(OTHER_SERVERS) == ["one"]
 

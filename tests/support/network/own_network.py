@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from pathlib import Path
 
 import pytest
 
@@ -17,6 +18,12 @@ IN_NAMESPACE = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set 
 
 def is_in_own_network() -> bool:
     return IS_INSIDE in os.environ
+
+
+def limit_ephemeral_ports(first: int, last: int) -> None:
+    """Set the range of ports that the system assigns in the test's network namespace."""
+    assert is_in_own_network(), "without the mark own_network, this would change the range of the whole host"
+    Path("/proc/sys/net/ipv4/ip_local_port_range").write_text(f"{first} {last}")
 
 
 def run_in_own_network(test: pytest.Item) -> None:

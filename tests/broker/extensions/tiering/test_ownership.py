@@ -132,7 +132,7 @@ EXPIRED_KEY = dict.fromkeys(["list", "head", "put"], ObjectsRefused)
 
 
 class FailingStore(MemoryStore):
-    """`errors` has the error of each method that fails. After `failures_max` of them, the store works."""
+    """An object store whose methods raise their entry in `errors`. It recovers after `failures_max` failures."""
 
     def __init__(self, failures_max=float("inf")):
         super().__init__()

@@ -3,9 +3,9 @@
 import socket
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
+from support.network.own_network import limit_ephemeral_ports
 from support.processes.ports import free_run_of_ports
 
 from millstream.broker.client.errors import ClientError
@@ -35,7 +35,7 @@ def test_nodes_use_the_chosen_port_and_those_after_it(key, tmp_path):
 
 @pytest.mark.own_network
 def test_chosen_ports_are_not_used_where_any_free_port_would_do(tmp_path):
-    Path("/proc/sys/net/ipv4/ip_local_port_range").write_text("50000 50015")  # only for this network namespace
+    limit_ephemeral_ports(50_000, 50_015)
     chosen = dict(zip(KEYS, ["50000", "50003", "50006"], strict=True))
 
     cluster = three_nodes(tmp_path, chosen)
