@@ -5,6 +5,8 @@ decoding, encoding compile one function per message class and version
 error_versions     the error codes that older versions of an API do not have
 headers, framing   request and response headers, and the size in front of each message
 records            record batches and the older message sets
+
+Read `schema.py` first, with `messages/produce.py` as an example.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
 """The Raft consensus algorithm as a state machine without I/O, clock or random source.
 
+Read `node.py` and `ready.py` first, then `election.py` and `replication.py`.
+
 The driver (`broker.metadata_log`) supplies time, disk and network. It runs this loop:
 
     node.tick()            at a fixed interval

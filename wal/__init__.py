@@ -7,6 +7,8 @@ Public interface:
 - `dump`: lists the content of a journal for diagnosis.
 - `read_committed`: reads a journal for a backup while it is written. `committed_kinds` checks it before a start.
 
+Read `journal.py` first, then `segment_file.py` and `recovery.py`.
+
 This package knows nothing about Kafka. It has no clock, starts no threads and blocks only on disk I/O.
 
 File format. A journal is a directory of segment files named `<sequence of the first entry, 20 digits>.wal`:

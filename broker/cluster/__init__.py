@@ -1,4 +1,13 @@
-"""This broker in its cluster: the connection to the active controller, registration, heartbeats and shutdown."""
+"""This broker in its cluster: the connection to the active controller, registration, heartbeats and shutdown.
+
+Read `lifecycle.py` first, then `node_status.py`. The controller's side is in `controller/brokers.py`.
+
+| module | contents |
+|---|---|
+| `lifecycle.py`, `controller_channel.py` | registration, heartbeats and shutdown, and how they reach the controller |
+| `node_status.py`, `disk_watch.py`, `storage_failures.py` | what a node concludes about itself and its disk. No I/O |
+| `identity.py`, `joining.py`, `formatting.py`, `quorum_config.py` | how a node finds and joins its cluster |
+"""
 
 from millstream.broker.cluster.clocks import READ_CLOCKS_S, ClockComparison, last_write_ms
 from millstream.broker.cluster.controller_channel import ControllerChannel, Forwarder

@@ -1,4 +1,15 @@
-"""Broker and topic settings: definitions, sources, validation and DescribeConfigs."""
+"""Broker and topic settings: definitions, sources, validation and DescribeConfigs.
+
+Read `definition.py` first, then `broker_config.py` and `topic_configs.py`. CONTRIBUTING.md shows how to add a setting.
+
+| module | contents |
+|---|---|
+| `node_settings.py`, `log_settings.py` and the like | the broker's settings, by subject |
+| `startup_sources.py` | reads the file, the environment and the command line |
+| `dynamic_broker_config.py`, `alterations.py`, `describe.py` | change and describe settings at run time |
+| `listeners.py`, `listener_security.py` | the addresses and the security of each listener |
+| `kafka_compat_settings.py` | what happens to Kafka's settings that this broker does not have |
+"""
 
 from millstream.broker.config.broker_config import BROKER_DEFINITIONS, MIN_ISR, BrokerConfig
 from millstream.broker.config.cluster_settings import parse_voters

@@ -2,6 +2,9 @@
 
 The rules, such as those in create_topics.py and broker_registry.py, are pure functions. They get an image and a
 request, and return records and results. `Controller` proposes the records and returns when they have been applied.
+
+Read `controller.py` and `proposals.py` first, with `create_topics.py` as an example of a rule. For failovers, read
+`broker_health.py` and `leadership.py`. To "commit" a change means a Raft commit in the metadata log.
 """
 
 from millstream.broker.controller.acls import find_acls

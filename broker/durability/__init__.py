@@ -1,5 +1,7 @@
 """From an append to its acknowledgement: when entries of the journal become durable.
 
+Read `committer.py` first. In this package, a "commit" is one write and sync of the journal.
+
 | module | contents |
 |---|---|
 | `modes.py` | what each value of the setting `flush` waits for |

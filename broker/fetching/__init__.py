@@ -1,5 +1,7 @@
 """Fetching: fetch sessions, collecting records, and waiting for them.
 
+Read `collector.py` and `delayed_fetch.py` first for consumers, and `replica_sessions.py` for followers.
+
 | module | contents |
 |---|---|
 | `news.py` | which partitions a reader has to read again |

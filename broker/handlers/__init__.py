@@ -5,6 +5,8 @@ implemented. `handle` checks the permissions that a request needs, and handles i
 `SHARED_MODULES`. To serve another API, write its module and add it to `VERSIONS`, or to `CONTROLLER_VERSIONS` if only
 other nodes use it.
 
+Read `describe_cluster.py` first as a small example, then `produce/`.
+
 Most clients use few APIs. Only the modules in `USUAL` are loaded with the node, and the others at their first request.
 This saves memory, and time at the start.
 

@@ -3,7 +3,7 @@
 Public interface: `PartitionLog` is the log of one replica, `LogManager` has all logs of a node, and `journal_entries`
 defines what the logs write to the node's journal.
 
-Imports point down this table.
+Read `replica/partition_log.py` first, then `replica/appending.py`. Imports point down this table.
 
 | package or module | contents |
 |---|---|

@@ -3,6 +3,8 @@
 The log of records is the source of truth. `broker.metadata_log` commits it, and an image is the state after some
 record. Only `MetadataDelta.replay` interprets records, and only `MetadataPublisher` replaces the image. So two brokers
 that have applied the same records have equal images.
+
+Read `records.py`, `delta.py`, `image.py` and `publisher.py` first, in this order.
 """
 
 from millstream.broker.metadata.delta import MetadataDelta

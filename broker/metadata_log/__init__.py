@@ -2,6 +2,16 @@
 
 `Quorum` is its interface. `RaftQuorum` commits an entry when it is durable on a majority of the voters, also if there
 is only one voter.
+
+Read `quorum.py` first, then `raft_quorum.py` and `ready_loop.py`, which drive the library `raft`.
+
+| module | contents |
+|---|---|
+| `applied_log.py` | applies committed entries, and resumes the requests that wait for them |
+| `log_storage.py`, `snapshot_file.py` | Raft's state on disk |
+| `transport.py`, `peers.py`, `member_addresses.py` | connections to the other members of the quorum |
+| `witnesses.py`, `watch.py` | notice that another node has ended, or that the controller has changed |
+| `offline.py` | reads and changes the log of a node that does not run |
 """
 
 from millstream.broker.metadata_log.dialed_peer import needs_legacy_port

@@ -2,6 +2,8 @@
 
 This package knows nothing of partitions, groups or files. It passes requests to the handlers that it is given.
 
+Read `connection.py` first, then `dispatch.py`.
+
 | module | contents |
 |---|---|
 | `tls.py`, `login.py` | what comes before the first request |

@@ -1,5 +1,7 @@
 """A node: builds, starts and stops all services, and runs them in a process.
 
+Read `node.py` first. `process.py` runs a node on uvloop.
+
 | module | contents |
 |---|---|
 | `node.py`, `start_checks.py` | the steps of the start and the stop, and what can prevent a start |

@@ -1,5 +1,16 @@
 """Replication: fetchers for the partitions that this broker follows, changes of in-sync sets where it leads, and
-repairs of damaged segments."""
+repairs of damaged segments.
+
+Read `replication.py` first, then `fetcher.py` and `followed.py`. The leader's side of a fetch is in
+`fetching/replica_sessions.py`.
+
+| module | contents |
+|---|---|
+| `fetcher.py`, `followed.py` | one connection to a leader, and the state of each partition that it fetches |
+| `isr_proposals.py` | asks the controller to change in-sync sets |
+| `leases.py` | which partitions this broker leads while no controller answers |
+| `log_checks.py`, `repair.py` | find damaged segments, and repair them from other replicas |
+"""
 
 from millstream.broker.replication.backlogs import Backlogs
 from millstream.broker.replication.fetch_session_handler import FetchBounds, FetchSessionHandler

@@ -1,4 +1,15 @@
-"""Security: logins, the permissions that requests need, access control lists, the authorizer, and quotas."""
+"""Security: logins, the permissions that requests need, access control lists, the authorizer, and quotas.
+
+Read `login.py` first for authentication, and `authorizer.py` for authorization.
+
+| module | contents |
+|---|---|
+| `login.py`, `scram.py`, `oauthbearer.py`, `kerberos.py` | the SASL mechanisms |
+| `tls.py`, `key_stores.py` | TLS contexts from Kafka's settings and files |
+| `permissions.py`, `acls.py`, `authorizer.py`, `audit.py` | what a request needs, who may do it, and the log of that |
+| `quotas.py` | measures clients, and calculates how long they are throttled |
+| `client.py`, `client_config.py` | the client's side, for nodes and commands |
+"""
 
 from millstream.broker.security.acls import (
     Acl,

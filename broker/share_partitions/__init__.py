@@ -10,6 +10,8 @@
     sessions.py         sessions and acknowledgements of members
     log_reader.py       reads the log, and finds what a group must not get
 
+Read `record_locks.py` first, then `share_partition.py` and `manager.py`.
+
 The groups themselves are in `groups/share`. A node imports this package when it is first needed.
 """
 

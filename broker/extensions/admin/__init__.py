@@ -3,4 +3,6 @@
 It is off unless `admin.port` is set, and nothing of this package is imported then. If it is set, appended records and
 commits are counted from the node's start. The modules of the metrics and of the console are imported at their first
 request.
+
+Read `admin_port.py` first, then `metrics.py`.
 """

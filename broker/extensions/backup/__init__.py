@@ -2,6 +2,8 @@
 
 Public interface: `create_backup`, `check_backup` and `restore_backup`. `recover_partitions` is for a node that has
 neither its metadata log nor a backup of it. `clone_backup` is for the clusters of tests.
+
+Read `copying.py` first, then `manifest.py` and `restoring.py`.
 """
 
 from millstream.broker.extensions.backup.cloning import clone_backup

@@ -5,6 +5,8 @@
 The leader of a copied partition fetches from the source as a consumer, and appends the batches unchanged. Its followers
 replicate them as always. One node looks for new topics and for everything else that is copied.
 
+Read `mirrors.py` first, then `link.py` and `mirrored_partition.py`.
+
 | module | contents |
 |---|---|
 | `settings.py` | the settings of a mirror |

@@ -3,6 +3,8 @@
 The load comes from separate processes (`worker`). They send requests that were encoded before the start, and check only
 the length, correlation id and error codes of the responses. After a produce run, all acknowledged records are read back
 and counted.
+
+Read `run.py` first, then `load.py` and `produce_loop.py`.
 """
 
 from __future__ import annotations
