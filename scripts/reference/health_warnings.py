@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from millstream.broker.health.findings import Kind
+from millstream.broker.health.findings import ADVISORY, Kind
 from reference.markdown import GENERATED, table
 
 DISKS = "../operations/disk-failure.md"
@@ -43,7 +43,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.PARTITIONS_UNDER_MIN_ISR: (
         "Writes with `acks=all` fail.",
-        "Bring the missing nodes back, or lower the named value.",
+        "Bring the missing nodes back, or lower `min.insync.replicas`. The message says where it is set.",
     ),
     Kind.PARTITIONS_UNDER_REPLICATED: (
         "Replicas are outside the ISR. Clients are not affected yet.",
@@ -112,7 +112,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     Kind.CERTIFICATE_EXPIRES: ("A certificate expires within 30 days.", "Replace the key store or trust store."),
     Kind.CERTIFICATE_REFUSED: (
         "A changed store or TLS setting is unusable, so the node keeps the former one.",
-        "Correct it before a restart, which loads a file untried.",
+        "Correct it before the next restart, because a starting node loads the file without this check.",
     ),
     Kind.CLOCK_JUMPED: (
         "The clock jumped forward by more than a day. Retention and expiry ignore the jump for a day.",
@@ -123,12 +123,12 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "[Correct its clock](../operations/clocks.md). The node needs no restart.",
     ),
     Kind.SETTINGS_DIFFER: (
-        "Nodes differ in a setting that [they should share](configuration.md#scopes). The exit code stays 0.",
-        "Give them one value.",
+        "Nodes differ in a setting that [they should share](configuration.md#scopes).",
+        "Give all nodes the same value.",
     ),
     Kind.SETTING_WITHOUT_EFFECT: (
-        "A node sets what the other role decides. The exit code stays 0.",
-        "Move the setting.",
+        "A broker has a setting that only controllers use, or the other way round.",
+        "Move the setting to the nodes that use it.",
     ),
     Kind.TRANSACTION_HANGS: (
         "A node has seen a transaction open for longer than `transaction.max.timeout.ms`. Consumers with "
@@ -160,12 +160,15 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
 
 def page() -> str:
     """The text of docs/reference/health-warnings.md."""
-    rows = [[f"`{kind}`", *EXPLANATIONS[kind]] for kind in sorted(Kind)]
+    rows = [[f"`{kind}`" + (" (advisory)" if kind in ADVISORY else ""), *EXPLANATIONS[kind]] for kind in sorted(Kind)]
     return f"""{GENERATED}
 # Health warnings
 
 `millstream cluster health`, the console and the metric `millstream_problems` report the same warnings. Scripts and
 alerts can rely on their `kind`, in `--json` and as a label. The severity is `critical` if client requests fail, and
 `warning` if they may fail soon or after one more failure.
+
+A warning makes `millstream cluster health` exit with 1, unless it is marked as advisory. A cluster with only advisory
+warnings counts as healthy.
 
 {table(["Kind", "Meaning", "What to do"], rows)}"""
