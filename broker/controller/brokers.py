@@ -201,7 +201,7 @@ class BrokerManager:
         if is_first and self.health.is_alive(node_id):
             self._failures.first_heartbeat_received(node_id)
         self._handovers.health_changed()
-        self._remedies.heartbeat_received(node_id)
+        self._remedies.heartbeat_received(node_id, heartbeat.replica_reports)
         if committed is not None:
             await shared(committed)
         if not decision.is_fenced:

@@ -13,8 +13,9 @@ A broker reports them before it is unfenced, so such a replica is never elected 
 An eligible replica (`eligible_replicas.py`) never leads before its broker has reported what it lost. If it has lost its
 files, too, the partition must still wait for the files of the in-sync replica.
 
-A follower also reports a leader that lacks committed records, for example because a power failure took them. If the
-leader has committed nothing since its election, the follower replaces it, and nothing is lost.
+A follower also reports a leader that lacks records below the follower's high watermark, for example after a power
+failure. It replaces that leader only as a member of the in-sync set, because the leader then commits nothing without
+it. To become a member, it acknowledges the records that both logs share, and the leader admits it by the usual rules.
 """
 
 from __future__ import annotations
@@ -141,8 +142,6 @@ def _may_lead_now(
     partition: PartitionImage, node_id: int, report: ReplicaReport, reports: ReportsByNode, topic_id: bytes
 ) -> bool:
     """Whether a replica may lead according to the reports of brokers, although the metadata alone does not allow it."""
-    if report.state is ReplicaState.AHEAD_OF_LEADER:
-        return report.leader_epoch == partition.leader_epoch and partition.leader not in (NO_LEADER, node_id)
     if partition.leader != NO_LEADER or partition.last_directory != FILES_LOST:
         return False
     if report.state is ReplicaState.WHOLE:
@@ -150,6 +149,16 @@ def _may_lead_now(
     key = (topic_id, partition.partition)
     of_all = [reports.get(replica, {}).get(key) for replica in partition.replicas]
     return all(each is not None and each.state is ReplicaState.NEVER_WRITTEN for each in of_all)
+
+
+def decide_ahead_of_leader(image: MetadataImage, node_id: int, reports: ReplicaReports) -> list[PartitionChangeRecord]:
+    """Elect broker `node_id` where it is in sync, and has committed records that the leader lacks."""
+    return [
+        PartitionChangeRecord(topic.topic_id, partition.partition, isr=[node_id], leader=node_id, eligible_replicas=[])
+        for topic, partition, report in _known(image, reports)
+        if report.state is ReplicaState.AHEAD_OF_LEADER and report.leader_epoch == partition.leader_epoch
+        if partition.leader not in (NO_LEADER, node_id) and may_lead(image, partition, node_id)
+    ]
 
 
 def missing_reports(

@@ -4,6 +4,7 @@
 |---|---|
 | no follower reaches a leader | another replica leads |
 | one follower does not reach it | that follower leaves the ISR, if `min.insync.replicas` others remain |
+| an in-sync follower has committed records that its leader lacks | that follower leads |
 | a disk falls behind | its broker is demoted. If it is only slow, and a partition needs it, only leadership moves |
 | replicas cannot be written | they leave their ISRs together, where `min.insync.replicas` others can write |
 | a broker asks to stop for a restart | it is demoted if the cluster can do without it, and may then stop |
@@ -41,10 +42,14 @@ from millstream.broker.controller.leadership import (
     is_needed,
     unclean_elections_allowed,
 )
-from millstream.broker.metadata import BrokerChangeRecord, MetadataRecord
+from millstream.broker.controller.lost_replicas import decide_ahead_of_leader
+from millstream.broker.metadata import BrokerChangeRecord, MetadataRecord, ReplicaReports
 from millstream.protocol.errors import KafkaError
 
 logger = logging.getLogger(__name__)
+
+# A leader that lacks committed records never confirms its handover if it has appended others, which nobody copies.
+INCOMPLETE_LEADER_WAIT_MS_MAX = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,8 +84,10 @@ class Remedies:
             task.cancel()
         self._fruitless.clear()
 
-    def heartbeat_received(self, node_id: int) -> None:
+    def heartbeat_received(self, node_id: int, reports: ReplicaReports) -> None:
         health, image = self._health, self._changes.image
+        if reports:
+            self._consider(f"records on broker {node_id}", partial(self._for_records, node_id, reports), reports)
         links, disk = health.broken_links(), health.disk_of(node_id)
         for leader in sorted(links.get(node_id, ())):
             lasting = health.broken_links(REPORTS_APART_MS)
@@ -136,6 +143,11 @@ class Remedies:
                 await self._changes.commit(remedy.records)
             except KafkaError as error:
                 logger.info("the change for the %s was not committed: %s", subject, error.message)
+
+    def _for_records(self, node_id: int, reports: ReplicaReports) -> _Remedy:
+        moves = decide_ahead_of_leader(self._changes.image, node_id, reports)
+        message = f"broker {node_id} takes over {len(moves)} partitions, whose leaders lack committed records"
+        return _Remedy(moves, message, wait_ms_max=INCOMPLETE_LEADER_WAIT_MS_MAX)
 
     def _for_links(self, leader: int) -> _Remedy:
         health, image = self._health, self._changes.image

@@ -83,7 +83,6 @@ class PartitionServices:
             checkpoint_writes=self._checkpoint_writes,
             truncations=self._truncation_queue,
             changing_files=changing_files,
-            report_replicas=metadata.lifecycle.report_now,
         )
         self.large_batches = LargeBatches(self._directory_sync, clock=core.clock, slices=core.slices, loop=loop)
         self.log_checks = LogChecks(

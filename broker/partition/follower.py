@@ -26,6 +26,7 @@ class FollowerRole:
         "on_deletion_stored",
         "on_stored",
         "refused_truncations",
+        "shared_end_offset",
         "unclean_leader_epoch",
     )
 
@@ -35,7 +36,9 @@ class FollowerRole:
         self.unclean_leader_epoch = unclean_leader_epoch
         # Whether this replica had every committed record, according to the leader's last response.
         self.has_all = False
-        # How often this replica has refused to truncate records that the leader lacks, because they may be committed.
+        # How often this replica has refused to truncate committed records that the leader lacks.
         self.refused_truncations = 0
+        # After such a refusal: the end of the records that both logs have. The next fetch acknowledges only those.
+        self.shared_end_offset: int | None = None
         self.on_stored: Callable[[], None] = ignore
         self.on_deletion_stored: Callable[[], None] = ignore

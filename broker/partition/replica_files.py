@@ -88,11 +88,9 @@ class ReplicaFiles:
             if is_gone(key):
                 self.forget(key)
 
-    def follower_is_ahead(self, key: TopicIdPartition, leader_epoch: int) -> bool:
-        """Record that this replica has committed records that its leader lacks. Returns False if that was known."""
-        is_new = self._ahead.get(key) != leader_epoch
+    def follower_is_ahead(self, key: TopicIdPartition, leader_epoch: int) -> None:
+        """Record that this replica has committed records that its leader lacks."""
         self._ahead[key] = leader_epoch
-        return is_new
 
     # --- queries ---------------------------------------------------------------------------------------------------
 
@@ -142,7 +140,8 @@ class ReplicaFiles:
                 continue
             assigned = topic.partitions[key[1]]
             state = self._state(topic, assigned)
-            if self._ahead.get(key) == assigned.leader_epoch:
+            # A controller of 0.8.0 would also elect a replica outside the ISR.
+            if self._ahead.get(key) == assigned.leader_epoch and self._node_id in assigned.isr:
                 state = ReplicaState.AHEAD_OF_LEADER
             elif key not in self._leaderless:
                 continue

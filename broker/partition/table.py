@@ -75,20 +75,17 @@ class PartitionTable:
         checkpoint_writes: WorkerQueue,
         truncations: TruncationQueue,
         changing_files: Callable[[], AbstractContextManager[bool]],
-        report_replicas: Callable[[], None],
     ) -> None:
         """`high_watermarks` are the values from the checkpoint file.
 
         `may_lose_records`: acknowledged records may be lost in a power failure, see the setting `flush`.
         `checkpoint_writes` writes the checkpoint files for logs that come and go.
         `changing_files` yields False while a backup reads the files. A backup reads the journal after the segments, so
-        the journal must get copies of all records meanwhile.
-        `report_replicas` is called when a follower is ahead of its leader, which the controller must learn."""
+        the journal must get copies of all records meanwhile."""
         self.directory_sync = directory_sync
         self.run_truncation = truncations.add
         self.references = self._references  # bound once, because each partition keeps it
         self._changing_files = changing_files
-        self._report_replicas = report_replicas
         self.may_lose_records = may_lose_records
         self.node_id = node_id
         self.durability = durability
@@ -548,9 +545,7 @@ class PartitionTable:
         return (OF_TOPIC if MIN_ISR in self._image.topic_configs(topic) else min_isr_source(self._image)).text
 
     def follower_is_ahead(self, partition: Partition) -> None:
-        key = (partition.topic_id, partition.index)
-        if self.files.follower_is_ahead(key, partition.leader_epoch):
-            self._report_replicas()
+        self.files.follower_is_ahead(partition.key, partition.leader_epoch)
 
     def isr_change_proposed(self, partition: Partition) -> None:
         for callback in self._on_isr_change:

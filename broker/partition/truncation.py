@@ -17,8 +17,6 @@ from millstream.protocol.messages.fetch import EpochEndOffset, PartitionData
 logger = logging.getLogger(__name__)
 
 UNDEFINED = -1
-# How often a follower tries to replace a leader that may lack committed records, before it truncates its log.
-POSSIBLE_LOSS_RETRIES = 6
 # How often a follower refuses to truncate records that are certainly committed, before it logs an error for the
 # operator. It never truncates them.
 KNOWN_LOSS_RETRIES = 6
@@ -61,28 +59,18 @@ def require_accepted(partition: Partition, offset: int, leader_high_watermark: i
     """Raise LeaderLacksRecords if the truncation to `offset` would delete committed records, and no unclean election
     accepted that.
 
-    The follower then keeps its records. If the leader has committed nothing after `offset`, this replica reports that
-    it can replace the leader, so that nothing is lost. With `flush=os` or `flush=interval`, it also offers to replace
-    the leader for records above its own high watermark. They may be committed, because the stored high watermark may be
-    older than the records that the leader lost in a power failure."""
+    The follower then keeps its records. If the leader has committed nothing after `offset`, this replica offers to
+    lead, see `controller/lost_replicas.py`. Above its high watermark, the leader epochs alone decide."""
     role, log, high_watermark = partition.following, partition.log, partition.high_watermark
-    if role is None or offset >= log.log_end_offset:
+    if role is None or offset >= min(high_watermark, log.log_end_offset):
         return
-    is_known_loss = (
-        offset < high_watermark and log.leader_epochs.epoch_of(high_watermark - 1) >= role.unclean_leader_epoch
-    )
-    is_possible_loss = (
-        partition.may_lose_records
-        and log.leader_epochs.latest >= role.unclean_leader_epoch
-        and role.refused_truncations < POSSIBLE_LOSS_RETRIES
-    )
-    can_replace_leader = leader_high_watermark <= offset
-    if not is_known_loss and not (is_possible_loss and can_replace_leader):
+    if log.leader_epochs.epoch_of(high_watermark - 1) < role.unclean_leader_epoch:
         return
-    if can_replace_leader:
+    if leader_high_watermark <= offset:
+        role.shared_end_offset = offset
         partition.leader_lacks_records()
     role.refused_truncations += 1
-    if is_known_loss and role.refused_truncations == KNOWN_LOSS_RETRIES:
+    if role.refused_truncations == KNOWN_LOSS_RETRIES:
         logger.error(
             "%s keeps its committed records %d to %d, which leader %d lacks, and copies nothing from it. To give them "
             "up, stop this node and delete the partition's directory. To keep them, stop the leader and run "

@@ -72,11 +72,11 @@ class FetchSessionHandler:
 
     def request(
         self,
-        partitions: Iterable[Partition],
+        fetch_offsets: Iterable[tuple[Partition, int]],
         acknowledgements: Iterable[replica_window.Acknowledgement],
         bounds: FetchBounds,
     ) -> FetchRequest:
-        """Build the next request, with the new fetch offsets of `partitions`. The leader remembers the others."""
+        """Build the next request, with the new `fetch_offsets`. The leader remembers the others."""
         request = FetchRequest()  # keyword arguments would cost as much again
         request.replica_state, request.session_id, request.session_epoch = self._replica, self.session_id, self._epoch
         # The first request must return at once. Its response has the session id, without which no second request can be
@@ -90,26 +90,26 @@ class FetchSessionHandler:
         elif bounds.wants_window and not self.is_open:
             replica_window.offer(request)
         topics: dict[bytes, FetchTopic] = {}
-        for partition in partitions:
+        for partition, offset in fetch_offsets:
             topic = topics.get(partition.topic_id)
             if topic is None:
                 topic = topics[partition.topic_id] = FetchTopic(topic_id=partition.topic_id)
                 request.topics.append(topic)
-            topic.partitions.append(position_of(partition, bounds.partition_max_bytes))
+            topic.partitions.append(position_of(partition, offset, bounds.partition_max_bytes))
             self._fetched.add(partition.key)
         self.forgotten.clear()
         self._epoch = 1 if self._epoch == EPOCH_MAX else self._epoch + 1
         return request
 
 
-def position_of(partition: Partition, partition_max_bytes: int) -> FetchPartition:
+def position_of(partition: Partition, offset: int, partition_max_bytes: int) -> FetchPartition:
     """The entry for `partition` in a fetch request. Its fetch offset also acknowledges all records before it."""
     log = partition.log
     return FetchPartition(
         partition=log.partition,
         current_leader_epoch=partition.leader_epoch,
-        fetch_offset=log.log_end_offset,
-        last_fetched_epoch=log.leader_epochs.epoch_of(log.log_end_offset - 1),
+        fetch_offset=offset,
+        last_fetched_epoch=log.leader_epochs.epoch_of(offset - 1),
         log_start_offset=partition.durable_start_offset(),
         partition_max_bytes=partition_max_bytes,
         high_watermark=partition.high_watermark,

@@ -229,8 +229,8 @@ class Fetcher:
         to_fetch, to_acknowledge = queues.to_fetch, queues.to_acknowledge
         queues.to_fetch, queues.to_acknowledge = {}, {}
         acknowledgements = [followed.acknowledge_in(number) for followed in to_acknowledge]
-        partitions = [followed.fetch_in(number) for followed in to_fetch] if to_fetch else ()
-        request = session.request(partitions, acknowledgements, limits.bounds)
+        fetch_offsets = [followed.fetch_in(number) for followed in to_fetch] if to_fetch else ()
+        request = session.request(fetch_offsets, acknowledgements, limits.bounds)
         self._requests += 1
         if self._followed:
             self.awaits_leader = True

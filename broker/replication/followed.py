@@ -203,12 +203,15 @@ class Followed:
 
     # --- requests ------------------------------------------------------------------------------------------------
 
-    def fetch_in(self, number: int) -> Partition:
-        """The request with this number has the end of the log as its fetch offset."""
+    def fetch_in(self, number: int) -> tuple[Partition, int]:
+        """Returns the partition and its fetch offset for the request with this number."""
         self.enter(FETCHING)
-        self._fetch_offset = self._next_offset = self.partition.log.log_end_offset
+        offset = self._fetch_offset = self._next_offset = self.partition.log.log_end_offset
         self.valid_from = self.last_request = number
-        return self.partition
+        if self.role.shared_end_offset is not None:
+            offset, self.role.shared_end_offset = self.role.shared_end_offset, None
+            self._back_off(self._last_problem)  # the response does not continue this log
+        return self.partition, offset
 
     def acknowledge_in(self, number: int) -> Acknowledgement:
         """Returns the acknowledgement for the request with this number."""

@@ -152,6 +152,10 @@ class SimulatedFilesystem:
     def kill(self) -> SimulatedFilesystem:
         """Kill the process but not the system. Returns the disk with all written data, still unsynced."""
         self._stopped = True
+        return self.snapshot()
+
+    def snapshot(self) -> SimulatedFilesystem:
+        """Returns a copy of the disk with all written data."""
         return SimulatedFilesystem(self.rng.getrandbits(64), names=self.names.copy_after_kill(), now_ms=self.now_ms)
 
     def fail(self, operation: str, error: int, *, path_part: str = "", skip: int = 0, times: int = 1) -> Fault:

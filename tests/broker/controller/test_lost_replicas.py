@@ -7,7 +7,7 @@ from support.processes.images import TOPIC_ID, after, change_of, cluster_of, epo
 from millstream.broker.controller.broker_registry import Heartbeat, decide_heartbeat
 from millstream.broker.controller.elect_leaders import decide_elections
 from millstream.broker.controller.leadership import Successors
-from millstream.broker.controller.lost_replicas import decide_found_replicas
+from millstream.broker.controller.lost_replicas import decide_ahead_of_leader, decide_found_replicas
 from millstream.broker.metadata import (
     NO_LEADER,
     MetadataImage,
@@ -157,13 +157,18 @@ def test_unclean_election_fails_when_all_active_replicas_are_offline() -> None:
     assert "on nodes 1 and 2. Start node 3, or stop one" in error.message
 
 
-def test_follower_replaces_its_leader_when_that_lacks_committed_records() -> None:
-    image = cluster_of(3, partitions=[((1, 2, 3), (1,), 1)], leader_epoch=7)
-    ahead = {3: {KEY: ReplicaReport(ReplicaState.AHEAD_OF_LEADER, 7)}}
-    now = change_of(image, decide_found_replicas(image, 3, ahead))
+def test_follower_replaces_a_leader_that_lacks_committed_records_when_it_is_in_sync() -> None:
+    image = cluster_of(3, partitions=[((1, 2, 3), (1, 2, 3), 1)], leader_epoch=7)
+    now = change_of(image, decide_ahead_of_leader(image, 3, {KEY: ReplicaReport(ReplicaState.AHEAD_OF_LEADER, 7)}))
     assert (now.leader, now.isr) == (3, (3,))
-    outdated = {3: {KEY: ReplicaReport(ReplicaState.AHEAD_OF_LEADER, 6)}}
-    assert decide_found_replicas(image, 3, outdated) == []
+    assert decide_ahead_of_leader(image, 3, {KEY: ReplicaReport(ReplicaState.AHEAD_OF_LEADER, 6)}) == []
+
+
+def test_follower_outside_the_isr_does_not_replace_its_leader() -> None:
+    """The leader may have committed records since the report."""
+    image = cluster_of(3, partitions=[((1, 2, 3), (1, 2), 1)], leader_epoch=7)
+    ahead = {KEY: ReplicaReport(ReplicaState.AHEAD_OF_LEADER, 7)}
+    assert decide_ahead_of_leader(image, 3, ahead) == decide_found_replicas(image, 3, {3: ahead}) == []
 
 
 def test_running_replica_leads_when_the_controller_learns_that_it_is_alive() -> None:

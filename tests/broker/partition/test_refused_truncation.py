@@ -12,7 +12,7 @@ from support.processes.partition_host import StandaloneHost
 from millstream.broker.durability import PageCache
 from millstream.broker.log import LogManager
 from millstream.broker.partition import Partition, require_accepted, restart_at
-from millstream.broker.partition.truncation import POSSIBLE_LOSS_RETRIES, LeaderLacksRecords
+from millstream.broker.partition.truncation import LeaderLacksRecords
 
 LEADER, EPOCH = 2, 7
 
@@ -73,13 +73,10 @@ def test_follower_truncates_committed_records_after_an_unclean_election(
             require_accepted(partition, 6, leader_high_watermark=6)
 
 
-def test_follower_tries_to_replace_its_leader_when_either_may_have_lost_records_in_a_power_failure() -> None:
-    """The last high watermark on its disk may be older than the records that the leader lost."""
+def test_follower_truncates_uncommitted_records_also_without_flush_commit() -> None:
     partition = follower(high_watermark=3, may_lose_records=True)
-    for _ in range(POSSIBLE_LOSS_RETRIES):
-        with pytest.raises(LeaderLacksRecords):
-            require_accepted(partition, 6, leader_high_watermark=6)
     require_accepted(partition, 6, leader_high_watermark=6)
+    assert reports_of(partition) == 0
 
 
 @pytest.mark.parametrize(("leader_start", "level"), [(20, "INFO"), (10, "INFO"), (4, "WARNING")])

@@ -338,17 +338,15 @@ def test_follower_whose_truncation_has_failed_acknowledges_nothing_and_leaves_th
     assert (leader.acknowledged, orders.assigned.isr) == (None, (2, 3))
 
 
-@pytest.mark.parametrize(("is_unclean", "high_watermark", "kept"), [(False, 0, [b"a"]), (False, 1, []), (True, 0, [])])
-def test_without_fsyncs_a_follower_keeps_records_that_its_leader_may_have_lost(
-    scripted_node, is_unclean, high_watermark, kept
-):
+@pytest.mark.parametrize(("is_unclean", "high_watermark"), [(False, 0), (False, 1), (True, 0)])
+def test_follower_truncates_uncommitted_records_also_without_fsyncs(scripted_node, is_unclean, high_watermark):
     orders = scripted_node({"flush": "os"}).create("orders", leader=2)
     orders.leader.respond(copied(0, b"a"))
     orders.change(leader=3, is_unclean=is_unclean)
 
     orders.leader.respond(diverges_at=(0, 0), high_watermark=high_watermark)
 
-    assert orders.stored() == kept
+    assert orders.stored() == []
 
 
 def test_replica_that_began_again_does_not_mix_the_compacted_logs_of_two_leaders(scripted_node):

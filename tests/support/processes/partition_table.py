@@ -32,6 +32,5 @@ def partition_table(node: MetadataNode, logs: LogManager, **arguments) -> Partit
         "high_watermarks": {},
         "may_lose_records": False,
         "changing_files": lambda: nullcontext(True),
-        "report_replicas": lambda: None,
     }
     return PartitionTable(logs, **workers, **usual | arguments)
