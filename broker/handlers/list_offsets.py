@@ -212,7 +212,18 @@ async def _search_remote_log(
     remote: RemoteRecords, partition: Partition, timestamp: int, isolation: IsolationLevel | None
 ) -> Found:
     """Search all records of a partition. The oldest are only in object storage."""
-    search_here = until_cached(partial(_search, partition, timestamp, isolation))
+    leader_epoch, remote_end_offset = partition.leader_epoch, remote.end_offset(partition)
+    local_start_offset = max(remote_end_offset, partition.log.log_start_offset)
+
+    def search_if_unchanged(cold: ColdRead) -> Found:
+        """The local search comes after the wait for the object store."""
+        if (partition.check_replica if isolation is None else partition.check_leader)(leader_epoch):
+            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if partition.log.log_start_offset > local_start_offset:
+            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, "records have moved to object storage during the search")
+        return _search(partition, timestamp, isolation, cold)
+
+    search_here = until_cached(search_if_unchanged)
     if timestamp == MAX_TIMESTAMP:
         newest = await remote.offset_of_max_timestamp(partition)
         local = await awaited(search_here)

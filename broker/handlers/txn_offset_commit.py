@@ -32,8 +32,7 @@ def _commit(services: Services, context: RequestContext, request: TxnOffsetCommi
     """Returns a `Deferred`, or a coroutine if the transaction's coordinator must be asked first."""
     version = context.api_version
     commit = services.groups.offsets.begin_transactional_commit(request, version)
-    refusal = check(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
-    refusal = refusal or check(services, context, READ_GROUP, request.group_id)
+    refusal = _refusal(services, context, request)
     yield from commit.read(partial(check_topic, services, context, refusal, version >= TOPIC_ID_MIN_VERSION))
     try:
         partition = find_by_name(services, CONSUMER_OFFSETS, services.groups.partition_of(request.group_id))
@@ -48,13 +47,19 @@ def _commit(services: Services, context: RequestContext, request: TxnOffsetCommi
         return commit
 
     async def verify_and_append() -> Deferred:
-        if code := await verifier.verify_offsets(*sender, unverified):
+        # The sender may have lost a permission during the wait.
+        if code := await verifier.verify_offsets(*sender, unverified) or _refusal(services, context, request):
             commit.refuse(coordinator_error(code))
         elif appending := services.slices.finish_or_run(commit.append(), len(commit.accepted)):
             await appending
         return commit
 
     return verify_and_append()
+
+
+def _refusal(services: Services, context: RequestContext, request: TxnOffsetCommitRequest) -> ErrorCode:
+    refusal = check(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
+    return refusal or check(services, context, READ_GROUP, request.group_id)
 
 
 def coordinator_error(code: ErrorCode) -> ErrorCode:

@@ -7,17 +7,20 @@ from typing import Any
 
 import pytest
 
+from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.security import AclEffect, Operation, PatternType, Resource
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages import committed_offsets
 from millstream.protocol.messages.acls import AclCreation, CreateAclsRequest, DeleteAclsFilter, DeleteAclsRequest
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from millstream.protocol.messages.sasl import SaslAuthenticateRequest, SaslHandshakeRequest
 from millstream.protocol.records import Record, build_batch
 from simulation.clients.connection import Address, Connection, Disconnected
 from simulation.cluster import LOGIN_PORT, SimulatedCluster
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, leader_of
-from simulation.test_transaction_scenarios import Transaction, create_topic, start_cluster
+from simulation.test_transaction_scenarios import Transaction, address_of, create_topic, move_replicas, start_cluster
 from simulation.test_transaction_scenarios import run as run_client
 
 SESSION_TIMEOUT_MS = 1000
@@ -163,4 +166,42 @@ def test_permission_that_is_revoked_while_a_request_waits_ends_before_its_record
 
     assert producing.result() is ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     assert leader.records(TOPIC, 0) == []
+    world.close()
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("code", [ErrorCode.NONE, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED])
+def test_offsets_that_wait_for_their_verification_are_refused_only_if_the_permission_is_revoked(code) -> None:
+    cluster, coordinator = start_cluster(SECURITY | {"offsets.topic.num.partitions": "1"})
+    world = cluster.world
+    leader = next(broker for broker in cluster.brokers.values() if broker is not coordinator)
+    create_topic(cluster, TOPIC, [leader.node_id])
+    resources = ((Resource.TOPIC, TOPIC), (Resource.TRANSACTIONAL_ID, "any"), (Resource.GROUP, "group"))
+    for each in resources:
+        run(cluster, CreateAclsRequest(creations=[acl_of_alice(*each, Operation.ALL)]), leader.node_id)
+    transaction, address = (
+        TransactionOfAlice(address_of(cluster, coordinator), "any", TOPIC),
+        address_of(cluster, leader),
+    )
+    run_client(cluster, transaction.ask(address, FindCoordinatorRequest(coordinator_keys=["group"]), 4))
+    move_replicas(cluster, CONSUMER_OFFSETS, [leader.node_id])
+    run_client(cluster, transaction.begin())
+    partitions = [committed_offsets.TxnOffsetCommitRequestPartition()]
+    request = committed_offsets.TxnOffsetCommitRequest(
+        transactional_id="any",
+        group_id="group",
+        producer_id=transaction.producer_id,
+        producer_epoch=transaction.producer_epoch,
+        topics=[committed_offsets.TxnOffsetCommitRequestTopic(name=TOPIC, partitions=partitions)],
+    )
+
+    coordinator.pause()
+    committing = world.machine("alice").start_process().spawn(transaction.ask(address, request, 5))
+    world.run_for(0.5)
+    if code:
+        run(cluster, DeleteAclsRequest(filters=[EVERY_ACL]), leader.node_id)
+    coordinator.resume()
+    world.run_until(committing.done, within_s=10)
+
+    assert committing.result().topics[0].partitions[0].error_code == code
     world.close()

@@ -76,6 +76,10 @@ class Transaction:
         await self.ask(self.address, added, 3)
 
     async def produce(self, leader: Address) -> ErrorCode:
+        [code] = await self.produce_to(leader, [self.topic], version=9)
+        return code
+
+    async def produce_to(self, leader: Address, names: list[str], *, version: int) -> list[ErrorCode]:
         records = build_batch(
             [Record(0, 0, b"key", b"x", [])],
             producer_id=self.producer_id,
@@ -83,10 +87,10 @@ class Transaction:
             base_sequence=0,
             transactional=True,
         )
-        topic = TopicProduceData(name=self.topic, partition_data=[PartitionProduceData(index=0, records=records)])
-        request = ProduceRequest(transactional_id=self.transactional_id, acks=-1, timeout_ms=1000, topic_data=[topic])
-        response = await self.ask(leader, request, 9)
-        return ErrorCode(response.responses[0].partition_responses[0].error_code)
+        topics = [TopicProduceData(name=name, partition_data=[PartitionProduceData(records=records)]) for name in names]
+        request = ProduceRequest(transactional_id=self.transactional_id, acks=-1, timeout_ms=1000, topic_data=topics)
+        response = await self.ask(leader, request, version)
+        return [ErrorCode(topic.partition_responses[0].error_code) for topic in response.responses]
 
     async def commit(self) -> None:
         """Returns when the decision is committed."""
@@ -264,4 +268,32 @@ def test_late_batch_begins_no_transaction_if_its_leader_missed_a_change_of_the_c
     codes.append(run(cluster, transaction.produce(address_of(cluster, leader))))
 
     assert codes == [ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.INVALID_TXN_STATE]
+    world.close()
+
+
+def test_batch_gets_a_retriable_error_when_its_node_becomes_the_leader_during_the_verification() -> None:
+    cluster, _ = start_cluster(NO_TIMEOUTS)
+    world = cluster.world
+    [successor] = [broker for broker in cluster.running if broker.quorum.is_leader]
+    coordinator, former = (broker for broker in cluster.running if broker is not successor)
+    move_replicas(cluster, TRANSACTION_STATE, [coordinator.node_id])
+    create_topic(cluster, "orders", [successor.node_id])
+    create_topic(cluster, "payments", [former.node_id, successor.node_id])
+    transaction, address = (
+        Transaction(address_of(cluster, coordinator), "any", "orders"),
+        address_of(cluster, successor),
+    )
+    run(cluster, transaction.begin())
+
+    coordinator.pause()
+    producer = world.machine("producer").start_process()
+    first = producer.spawn(transaction.produce_to(address, ["orders", "payments"], version=12))
+    world.run_for(0.1)
+    assert run(cluster, admin_move_replicas(address, ("payments", 0), [successor.node_id])) is ErrorCode.NONE
+    world.run_until(lambda: successor.leads("payments", 0), within_s=2)
+    coordinator.resume()
+    world.run_until(first.done, within_s=WITHIN_S)
+
+    assert first.result() == [ErrorCode.NONE, ErrorCode.NOT_ENOUGH_REPLICAS]
+    assert run(cluster, transaction.produce_to(address, ["payments"], version=12)) == [ErrorCode.NONE]
     world.close()

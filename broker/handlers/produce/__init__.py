@@ -16,6 +16,8 @@ Unlike Kafka:
   does that. Produce does not bring back any of the 10,000 topics that were deleted last.
 - a batch gets NOT_ENOUGH_REPLICAS if the partition has no state for its producer, and this broker has refused or
   dropped an earlier batch of it. Kafka 4.4 stores the later batch, and the earlier one is lost.
+- a transactional batch gets NOT_ENOUGH_REPLICAS if its partition got a new leader or a marker during the verification.
+  Kafka returns NOT_LEADER_OR_FOLLOWER for the first, and INVALID_TXN_STATE for the second.
 
 Not implemented:
 - compressed batches that unpack to more than 16 MiB and more than a hundred times their size, batches of more than

@@ -12,7 +12,7 @@ Also finds gaps, fenced epochs and open transactions. In Kafka, `ProducerStateMa
 | same epoch, first and last sequence of one of the last five batches | duplicate: its old offsets |
 | same epoch, sequence not the last one + 1 (2^31-1 is followed by 0) | OUT_OF_ORDER_SEQUENCE_NUMBER |
 | not transactional while this producer has an open transaction here | INVALID_TXN_STATE |
-| begins a transaction that its coordinator has not confirmed | INVALID_TXN_STATE |
+| begins a transaction that its coordinator has not confirmed | NOT_ENOUGH_REPLICAS, which all clients retry |
 """
 
 from __future__ import annotations
@@ -216,7 +216,7 @@ class ProducerStates:
     def check_coordinator_batch(self, header: BatchHeader) -> None:
         """Check offsets that a group coordinator writes for a transaction. Each of these batches has sequence 0.
 
-        Raises INVALID_PRODUCER_EPOCH if the producer was fenced, and INVALID_TXN_STATE."""
+        Raises INVALID_PRODUCER_EPOCH if the producer was fenced, and NOT_ENOUGH_REPLICAS."""
         entry = self.find(header.producer_id)
         if entry is not None and header.producer_epoch < entry.producer_epoch:
             raise stale_epoch(header, entry)
@@ -258,7 +258,13 @@ class ProducerStates:
     def _check_verified(self, header: BatchHeader) -> Verification:
         known = self._verifications.get(header.producer_id)
         if known is None or not known.is_confirmed or known.producer_epoch != header.producer_epoch:
-            raise KafkaError(ErrorCode.INVALID_TXN_STATE, f"producer {header.producer_id} has no open transaction")
+            # Handlers return the coordinator's refusals themselves, so this is a race: the request waited while this
+            # node became the leader, or while a marker arrived. The retry is verified again.
+            raise KafkaError(
+                ErrorCode.NOT_ENOUGH_REPLICAS,
+                f"the partition changed while the transaction of producer {header.producer_id} was verified: send "
+                "the batch again. The replicas are not the cause",
+            )
         return known
 
     # --- changes ---------------------------------------------------------------------------------------------------

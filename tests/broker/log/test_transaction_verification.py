@@ -43,9 +43,9 @@ def verify(on_disk: LogOnDisk, *, epoch: int = 0, sequence: int = 0, is_v2: bool
 @pytest.mark.parametrize("origin", AppendOrigin)
 def test_transaction_begins_only_after_its_verification(origin: AppendOrigin) -> None:
     on_disk = LogOnDisk()
-    assert append(on_disk, origin=origin) == "INVALID_TXN_STATE"
+    assert append(on_disk, origin=origin) == "NOT_ENOUGH_REPLICAS"
     verification = begin(on_disk)
-    assert append(on_disk, origin=origin) == "INVALID_TXN_STATE"
+    assert append(on_disk, origin=origin) == "NOT_ENOUGH_REPLICAS"
     verification.is_confirmed = True
     assert append(on_disk, origin=origin) == "NONE"
 
@@ -66,7 +66,7 @@ def test_verification_is_void_when_a_marker_arrives_before_the_records() -> None
     verification = begin(on_disk)
     end(on_disk, ControlType.ABORT)
     verification.is_confirmed = True
-    assert append(on_disk) == "INVALID_TXN_STATE"
+    assert append(on_disk) == "NOT_ENOUGH_REPLICAS"
 
 
 def test_fenced_producer_does_not_affect_the_verification_of_its_successor() -> None:
@@ -74,7 +74,7 @@ def test_fenced_producer_does_not_affect_the_verification_of_its_successor() -> 
     verification = begin(on_disk, epoch=1)
     late = begin(on_disk, epoch=0)
     verification.is_confirmed = late.is_confirmed = True
-    assert append(on_disk, epoch=0) == "INVALID_TXN_STATE"
+    assert append(on_disk, epoch=0) == "NOT_ENOUGH_REPLICAS"
     assert append(on_disk, epoch=1) == "NONE"
 
 
@@ -92,7 +92,7 @@ def test_next_transaction_is_verified_again() -> None:
     verify(on_disk)
     append(on_disk)
     end(on_disk, ControlType.COMMIT)
-    assert append(on_disk, sequence=1) == "INVALID_TXN_STATE"
+    assert append(on_disk, sequence=1) == "NOT_ENOUGH_REPLICAS"
     verify(on_disk)
     assert append(on_disk, sequence=1) == "NONE"
 
@@ -100,7 +100,7 @@ def test_next_transaction_is_verified_again() -> None:
 def test_verification_is_valid_for_one_epoch() -> None:
     on_disk = LogOnDisk()
     verify(on_disk, epoch=0)
-    assert append(on_disk, epoch=1) == "INVALID_TXN_STATE"
+    assert append(on_disk, epoch=1) == "NOT_ENOUGH_REPLICAS"
 
 
 def test_fenced_producer_needs_no_verification() -> None:
@@ -146,7 +146,7 @@ def test_next_transaction_is_verified_while_the_one_before_is_open() -> None:
     verify(on_disk, is_v2=True)
     append(on_disk)
     assert on_disk.log.producer_states.needs_verification(PRODUCER_ID, 1)
-    assert append(on_disk, epoch=1) == "INVALID_TXN_STATE"
+    assert append(on_disk, epoch=1) == "NOT_ENOUGH_REPLICAS"
 
 
 def test_repeated_marker_does_not_end_the_next_transaction() -> None:
