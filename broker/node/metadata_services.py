@@ -155,6 +155,7 @@ class MetadataServices:
             machines=lambda: {node_id: each.machine for node_id, each in self._publisher.image.brokers.items()},
             machine=config.broker_machine,
             is_only_voter=self._is_only_voter,
+            read_clocks=lambda: self.transport.read_clocks(),
         )
         own = OwnNode(
             node_id=config.node_id,

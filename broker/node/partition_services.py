@@ -84,7 +84,9 @@ class PartitionServices:
             truncations=self._truncation_queue,
             changing_files=changing_files,
         )
-        self.large_batches = LargeBatches(self._directory_sync, clock=core.clock, slices=core.slices, loop=loop)
+        self.large_batches = LargeBatches(
+            self._directory_sync, clock=core.clock, other_clocks=metadata.clocks, slices=core.slices, loop=loop
+        )
         self.log_checks = LogChecks(
             config=dynamic_config.current,
             connect=metadata.connection_to,

@@ -6,6 +6,7 @@
 | the rest of a request with very many batches | in slices |
 | one of the first of a new log | when its directory is synced |
 | one that ends a segment with megabytes of unwritten batches | after those were written in slices |
+| one whose timestamps are out of range just after the clock was set | when the other nodes' clocks were read again |
 
 Small batches never go to a thread, which would cost many times as much as their append. Producers that are behind send
 longer requests, so they would then never catch up.
@@ -18,7 +19,7 @@ import logging
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.event_loop.slices import Slices, Steps
@@ -39,6 +40,14 @@ WAITING_BYTES_MAX = 1024 * 1024 * 1024
 OnAppended = Callable[[AppendResult | KafkaError], None]
 
 
+class OtherClocks(Protocol):
+    """The readings of the other nodes' clocks. `ClockComparison` implements it."""
+
+    def is_outdated(self) -> bool: ...
+
+    async def until_current(self) -> None: ...
+
+
 class _Waiting(NamedTuple):
     partition: Partition
     records: bytes | memoryview
@@ -53,10 +62,17 @@ class LargeBatches:
     Call `append` and `stop` on the event loop's thread."""
 
     def __init__(
-        self, directory_sync: LogDirectorySync, *, clock: Clock, slices: Slices, loop: asyncio.AbstractEventLoop
+        self,
+        directory_sync: LogDirectorySync,
+        *,
+        clock: Clock,
+        other_clocks: OtherClocks,
+        slices: Slices,
+        loop: asyncio.AbstractEventLoop,
     ) -> None:
         self._directory_sync = directory_sync
         self._clock = clock
+        self._other_clocks = other_clocks
         self._slices = slices
         self._waiting: deque[_Waiting] = deque()
         self._waiting_bytes = 0
@@ -65,6 +81,10 @@ class LargeBatches:
     def must_append(self, partition: Partition, records: bytes | memoryview) -> bool:
         """Whether a batch must go through this queue, because its append would wait for the disk."""
         return self._lacks_directory(partition) or partition.log.appender.would_roll_slowly(records)
+
+    def must_repeat(self, error: KafkaError) -> bool:
+        """Whether a refused batch must be validated again in this queue, because this node's time is in doubt."""
+        return error.code is ErrorCode.INVALID_TIMESTAMP and self._other_clocks.is_outdated()
 
     def _lacks_directory(self, partition: Partition) -> bool:
         log = partition.log
@@ -102,6 +122,7 @@ class LargeBatches:
 
     async def _drain(self) -> None:
         while self._waiting:
+            await self._other_clocks.until_current()
             if self._waiting[0].is_large:
                 self._finish(await self._append_large(self._waiting[0]))
             else:
@@ -125,6 +146,8 @@ class LargeBatches:
                 return
             except Exception as error:  # noqa: BLE001 - a failure must not block the batches behind it
                 outcome = _refusal(waiting, error)
+                if self.must_repeat(outcome):
+                    return
             self._finish(outcome)
             yield
 

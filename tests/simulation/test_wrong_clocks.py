@@ -8,13 +8,17 @@ import pytest
 from support.exhaustive import mostly_exhaustive, mostly_soak
 
 from millstream.broker.metadata_log.raft_quorum import TERMS_BEGIN_MS
+from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from millstream.protocol.records import Record, build_batch
 from simulation import test_tiered_storage as tiered
+from simulation.clients import Connection
 from simulation.cluster import SimulatedCluster
 from simulation.simulated_clock import BEGINNING_MS
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, create_topic, leader_of
 from simulation.test_compaction import DELETE_RETENTION_S, compact, content, produce
 from simulation.test_compaction import SETTINGS as COMPACTED
-from simulation.test_transaction_scenarios import run
+from simulation.test_transaction_scenarios import address_of, run
 from simulation.world import World
 from simulation.wrong_clocks import EXPIRING_SETTINGS, HOUR_MS, IN_1970_MS, MONTH_MS, run_clock_seed
 
@@ -213,3 +217,36 @@ def test_follower_with_a_full_disk_deletes_what_its_leader_has_deleted():
         lambda: partition.log.log_start_offset == 1, within_s=7, what="the follower drops the first record"
     )
     world.close()
+
+
+async def produce_with_the_time_of(cluster, leader, size_bytes=1):
+    records = build_batch([Record(0, leader.machine.clock.now_ms(), None, bytes(size_bytes), [])])
+    topic = TopicProduceData(name=TOPIC, partition_data=[PartitionProduceData(records=records)])
+    connection = await Connection.open(address_of(cluster, leader), "client", 0)
+    response = await connection.call(
+        ProduceRequest(acks=1, timeout_ms=10_000, topic_data=[topic]), version=9, within_s=10
+    )
+    connection.close()
+    return response.responses[0].partition_responses[0].error_code
+
+
+@pytest.mark.parametrize("sleep_ms, size_bytes", mostly_exhaustive([(10 * HOUR_MS, 1), (MONTH_MS, 500_000)]))
+def test_right_timestamp_is_accepted_when_all_clocks_were_just_set(sleep_ms, size_bytes):
+    cluster = cluster_with_topic()
+    for broker in cluster.running:
+        broker.machine.clock.set_error(sleep_ms)
+
+    assert run(cluster, produce_with_the_time_of(cluster, leader_of(cluster), size_bytes), 0.5) == ErrorCode.NONE
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("is_one_silent", mostly_exhaustive([False, True]))
+def test_wrong_timestamp_is_refused_when_only_the_clock_of_its_leader_was_just_set(is_one_silent):
+    cluster = cluster_with_topic()
+    leader = leader_of(cluster)
+    if is_one_silent:
+        next(each for each in cluster.running if each not in (leader, controller_of(cluster))).power_loss()
+    leader.machine.clock.set_error(10 * HOUR_MS)
+
+    assert run(cluster, produce_with_the_time_of(cluster, leader), 8) == ErrorCode.INVALID_TIMESTAMP
+    cluster.world.close()

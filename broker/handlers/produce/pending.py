@@ -94,6 +94,9 @@ class PendingProduce:
                 result = partition.append(records, now_ms=now_ms, required_acks=self.acks)
             except BatchTooLarge:
                 is_large = True
+            except KafkaError as error:
+                if not large_batches.must_repeat(error):
+                    raise
             else:
                 self.wait_for(place, partition, result.last_offset + 1)
                 return result

@@ -20,7 +20,9 @@ class Node:
         self.uptime_ms = 0
         machine = ManualMachine(NOW_MS, lambda: self.uptime_ms)
         self.clock = ExpiryClock(machine, machine.monotonic_ms, others=None)
-        self.others = ClockComparison(self.clock, machines=lambda: machines, machine="a", is_only_voter=lambda: False)
+        self.others = ClockComparison(
+            self.clock, machines=lambda: machines, machine="a", is_only_voter=lambda: False, read_clocks=lambda: None
+        )
 
     def read(self, times, round_trip_ms=0):
         for node_id, wall_ms in times.items():

@@ -16,7 +16,7 @@ from typing import Any
 
 from simulation import SimulatedFilesystem
 
-from millstream.broker.cluster import StorageFailures
+from millstream.broker.cluster import ClockComparison, StorageFailures
 from millstream.broker.durability import Committer, PageCache
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.fetching import FetchSessions, WaitingFetches
@@ -66,6 +66,9 @@ class DataNode:
         self.services.large_batches = LargeBatches(
             self.partitions.directory_sync,
             clock=self.services.clock,
+            other_clocks=ClockComparison(
+                self.services.clock, machines=dict, machine=None, is_only_voter=lambda: True, read_clocks=lambda: None
+            ),
             slices=metadata.slices,
             loop=metadata.loop,
         )
