@@ -156,7 +156,7 @@ class PartitionServices:
         await self.replication.stop()
         await self._truncation_queue.stop()
         await self._checkpoint_writes.stop()
-        self.table.write_out()
+        self.table.write_all()
         if isinstance(self.table.durability, PageCache):
             await self.table.durability.stop()
 

@@ -53,6 +53,15 @@ class Proposal:
     partition_epoch: int
 
 
+@dataclass(slots=True)
+class DurableEnd:
+    """The end offset of a replica's durable records. Its `Partition` owns it, and a `LeaderRole` only reads it."""
+
+    offset: int
+    # The journal's confirmation of an entry from before a truncation is ignored.
+    truncation_count: int = 0
+
+
 class IsrState:
     """A period in which a leader's in-sync set stays the same, and no write fails.
 
@@ -93,9 +102,16 @@ class LeaderRole:
     """
 
     def __init__(
-        self, log: PartitionLog, assigned: PartitionImage, host: LeaderHost, high_watermark: int, now_ms: int
+        self,
+        log: PartitionLog,
+        durable_end: DurableEnd,
+        assigned: PartitionImage,
+        host: LeaderHost,
+        high_watermark: int,
+        now_ms: int,
     ) -> None:
         self._log = log
+        self._durable_end = durable_end
         self._host = host
         self.committed = OffsetWaiters(high_watermark)
         self.followers: dict[int, FollowerProgress] = {}
@@ -191,7 +207,7 @@ class LeaderRole:
     def set_provisional(self, is_provisional: bool) -> None:
         if is_provisional != self.is_provisional:
             self.is_provisional = is_provisional
-            self._acknowledged_end_offset = self._log.appender.durable_end_offset if is_provisional else 0
+            self._acknowledged_end_offset = self._durable_end.offset if is_provisional else 0
             self._end_isr_state(ErrorCode.NONE)
 
     @property
@@ -237,7 +253,7 @@ class LeaderRole:
         """Commit the records that the leader and all counted followers have on disk. Returns whether there were any."""
         if self.under_min_isr:
             return False
-        end_offset = self._log.appender.durable_end_offset
+        end_offset = self._durable_end.offset
         for follower in self._counted:
             if follower.end_offset < end_offset:
                 end_offset = follower.end_offset

@@ -34,13 +34,13 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.partition.first_batches import FirstBatches
 from millstream.broker.partition.follower import ANY_EPOCH
-from millstream.broker.partition.group_commit import GroupCommit
 from millstream.broker.partition.isr import UNKNOWN_BROKER_EPOCH
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
 from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.replica_logs import ReplicaLogs
 from millstream.broker.partition.truncation_queue import TruncationQueue
+from millstream.broker.partition.write_scheduler import WriteScheduler
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode
 from millstream.wal import StorageError
@@ -107,12 +107,12 @@ class PartitionTable:
             on_named=self._open_named,
         )
         self.offline: Mapping[TopicIdPartition, bool] = self._logs.offline
-        self._group_commit = GroupCommit(durability, end_of_iteration, clock.monotonic_ms)
-        # These are the bound methods of `GroupCommit`, which saves produce requests a call.
-        self.schedule_write = self._group_commit.schedule_write
-        self.when_durable = self._group_commit.when_durable
-        self.write_some = self._group_commit.write_some
-        self.write_out = self._group_commit.write_out
+        self._write_scheduler = WriteScheduler(durability, end_of_iteration, clock.monotonic_ms)
+        # These are the bound methods of `WriteScheduler`, which saves produce requests a call.
+        self.schedule_write = self._write_scheduler.schedule_write
+        self.when_durable = self._write_scheduler.when_durable
+        self.write_some = self._write_scheduler.write_some
+        self.write_all = self._write_scheduler.write_all
         self._image = EMPTY_IMAGE
         self._by_name: dict[str, dict[int, Partition]] = {}
         self._by_id: dict[bytes, dict[int, Partition]] = {}
@@ -564,7 +564,7 @@ class PartitionTable:
 
     @property
     def commit_waiter_count(self) -> int:
-        return self._group_commit.waiter_count
+        return self._write_scheduler.waiter_count
 
     def refuse_writes(self, reason: str) -> None:
         """Make all partitions stop acknowledging, because the journal has failed or hangs. "" ends that."""
@@ -574,4 +574,4 @@ class PartitionTable:
         # After the first call, no producer waits. A coordinator may, to load as soon as the disk answers.
         for partition in self if reason != former else ():
             partition.fail_waiters(reason)
-        self._group_commit.end_all()
+        self._write_scheduler.end_all()

@@ -328,7 +328,7 @@ class Fetcher:
         if truncated:
             logger.info("logs diverge from those of leader %d: %s", self.leader_id, name_some(truncated))
         if self._queues.storing:
-            self._services.write_out()
+            self._services.write_some()
         # Apply the leader's offsets only after the write. If that failed, the leader's high watermark may be above the
         # end of this log.
         for followed, data in appended:

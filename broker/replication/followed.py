@@ -62,7 +62,7 @@ class FollowerServices:
     loop: asyncio.AbstractEventLoop
     end_of_iteration: EndOfIteration
     # Begins to write the appended records at once.
-    write_out: Callable[[], None]
+    write_some: Callable[[], None]
     append: Append = Partition.append_as_follower
     throttle: ReplicationThrottle | None = None
     earlier_records: FindEarlierRecords | None = None
@@ -400,7 +400,7 @@ class Followed:
         self.enter(PAUSED)
         self._fetch_offset = self._next_offset = self.partition.log.log_end_offset
         if self.partition.following is self.role and self.append_or_truncate(data, truncated=[]):
-            self._services.write_out()
+            self._services.write_some()
             self.apply_leader_offsets(data.high_watermark, data.log_start_offset)
         self._queues.send_next()
 

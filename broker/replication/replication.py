@@ -155,7 +155,7 @@ class Replication:
             services = FollowerServices(
                 self._loop,
                 self._partitions.end_of_iteration,
-                write_out=self._partitions.write_some,
+                write_some=self._partitions.write_some,
                 append=kind.append,
                 throttle=self._throttle,
                 earlier_records=self._earlier_records,

@@ -163,7 +163,7 @@ TESTS = [
     "broker/log/test_writing_in_parts.py",
     "broker/network",
     "broker/handlers/produce",
-    "broker/partition/test_group_commit.py",
+    "broker/partition/test_write_scheduler.py",
     "broker/partition/test_offset_waiters.py",
 ]
 

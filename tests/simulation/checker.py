@@ -182,7 +182,7 @@ class Checker:
             table = None if broker.has_changed_files else broker.table
             replica = table.find_by_id(partition.topic_id, partition.index) if table is not None else None
             if replica is not None:
-                ends[node_id] = replica.log.appender.durable_end_offset  # a mutant replaces the property
+                ends[node_id] = replica._durable_end.offset  # a mutant replaces the property
         return ends
 
     # --- at the end ---

@@ -94,7 +94,7 @@ def high_watermark_of_the_fastest_follower(patch: pytest.MonkeyPatch) -> None:
 def _count_fastest_followers(patch: pytest.MonkeyPatch, count: int) -> None:
     def advance(role: leader.LeaderRole) -> bool:
         ends = sorted((follower.end_offset for follower in role._counted), reverse=True)[:count]
-        return not role.under_min_isr and role.committed.advance(min([role._log.appender.durable_end_offset, *ends]))
+        return not role.under_min_isr and role.committed.advance(min([role._durable_end.offset, *ends]))
 
     patch.setattr(leader.LeaderRole, "advance_high_watermark", advance)
 

@@ -8,7 +8,7 @@ import pytest
 
 from millstream.broker.log.replica import appending
 from millstream.broker.network import connection, frame_reader, produce_bursts, request_budget
-from millstream.broker.partition import group_commit
+from millstream.broker.partition import write_scheduler
 from simulation.scenario import run_cluster_seed
 from simulation.transactional_workload import start_transactional_clients
 from simulation.workload import start_clients
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.timeout(600), pytest.mark.exhaustive]
 @pytest.mark.parametrize("seed", range(3000, 3008))
 def test_cluster_keeps_all_invariants_under_faults(seed, monkeypatch):
     monkeypatch.setattr(appending, "PART_BYTES", 50)
-    monkeypatch.setattr(group_commit, "WRITE_MS_MAX", 0)
+    monkeypatch.setattr(write_scheduler, "WRITE_MS_MAX", 0)
     monkeypatch.setattr(produce_bursts, "BURST_MS_MAX", 0)
     monkeypatch.setattr(frame_reader, "BURST_BYTES_MIN", 0)
     for module in (connection, frame_reader, request_budget):

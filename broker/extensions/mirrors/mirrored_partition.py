@@ -180,9 +180,9 @@ class MirroredPartition:
         """Record the appended batches in the journal (the write-ahead log), at the end of this event-loop iteration."""
         self.records.journal()
 
-    def _write_out(self) -> None:
+    def _write_all(self) -> None:
         self.journal()
-        self._partitions.write_out()
+        self._partitions.write_all()
 
     def answered(self, fetched: Fetched) -> None:
         """Update the progress after the batches of this answer were appended."""
@@ -257,7 +257,7 @@ class MirroredPartition:
             )
             return bytes(read.records)
         if not self.is_empty:
-            self._write_out()
+            self._write_all()
         return await awaited(self.partition.log.without_blocking(self._read_last_batch))
 
     def _read_last_batch(self) -> bytes:
@@ -269,7 +269,7 @@ class MirroredPartition:
 
     def restart(self, offset: int) -> None:
         """Drop all records, which the source has deleted as well, and continue at `offset`. Raises StorageError."""
-        self._write_out()
+        self._write_all()
         self.partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         restart_at(self.partition, offset)
 
@@ -298,7 +298,7 @@ class MirroredPartition:
             earlier = await self._tiering.reader.earlier_records(partition, offset)
         if not self.is_current:
             return
-        self._write_out()
+        self._write_all()
         partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         logger.warning("%s: deleting the records from offset %d on, which the source of the mirror lacks", self, offset)
         if offset < log.log_start_offset:
@@ -316,7 +316,7 @@ class MirroredPartition:
             if not done.done():
                 done.set_result(code)
 
-        self._write_out()
+        self._write_all()
         self.partition.when_committed(self.end_offset, end, timeout_ms=COMMIT_TIMEOUT_MS)
         if code := await done:
             raise KafkaError(code, "the in-sync replicas do not have all records")

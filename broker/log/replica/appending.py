@@ -3,14 +3,15 @@
 A batch first gets its offsets and stays in memory. At the end of each event-loop iteration, `write_out` writes all
 pending batches to the active segment and returns the same buffers for the journal. Readers only see what was written.
 
-The appender owns the four end offsets of its log. They are exclusive, and none is above the one before it:
+The appender owns three end offsets of its log. They are exclusive, and none is above the one before it:
 
 | end offset | of the records that are |
 |---|---|
 | `pending.end_offset`, the log end offset | appended |
 | `written_end_offset` | in the active segment |
 | `journalled_end_offset` | passed to the journal |
-| `durable_end_offset` | durable. The partition sets it, when the journal confirms them |
+
+The log does not know which records are durable. The journal reports that to the `Partition`.
 
 Megabytes of pending batches go to the file in parts (`write_part`), which may take several iterations. They count as
 written only with the last part. After a crash in between, recovery removes the torn end.
@@ -103,7 +104,6 @@ class LogAppender:
         "_segments",
         "_write_error",
         "_written",
-        "durable_end_offset",
         "journalled_end_offset",
         "pending",
         "refusal",
@@ -131,7 +131,7 @@ class LogAppender:
         self.pending = PendingBatches(producers, log_end_offset)
         self._parts_bytes = 0  # how much of `pending` is already in the file
         self._written: list[Buffer] = []  # batches that the journal does not have yet
-        self.written_end_offset = self.journalled_end_offset = self.durable_end_offset = log_end_offset
+        self.written_end_offset = self.journalled_end_offset = log_end_offset
         self.update_config(config)
 
     def update_config(self, config: LogConfig) -> None:

@@ -40,7 +40,7 @@ class Node:
     def write(self, index, *values):
         for value in values:
             self.partitions[index].append(batch(value), now_ms=NOW_MS)
-            self.partitions[index].write_out()
+            self.partitions[index].write_and_journal()
 
     async def commit(self):
         """Returns kind and partition of each entry in the journal."""

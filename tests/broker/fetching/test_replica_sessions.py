@@ -46,7 +46,7 @@ class Leader:
         self.fetch(0, max_wait_ms=0)
 
     def _schedule_write(self, partition: Partition) -> None:
-        self._end_of_iteration.add(partition.write_out)
+        self._end_of_iteration.add(partition.write_and_journal)
         self._end_of_iteration.mark_busy()
 
     def append(self) -> None:
@@ -93,7 +93,7 @@ class WindowLeader(Leader):
 
     def write(self):
         self.append()
-        self.partition.write_out()
+        self.partition.write_and_journal()
 
     @property
     def acknowledged_offset(self):
@@ -141,7 +141,7 @@ def test_fetch_also_returns_records_that_are_being_appended() -> None:
 
     async def scenario(leader: Leader) -> None:
         leader.append()
-        leader.partition.write_out()
+        leader.partition.write_and_journal()
         leader.append()
         response = leader.fetch(0)
         assert not response.done()
@@ -185,7 +185,7 @@ def test_follower_keeps_records_that_its_new_leader_is_still_writing(max_wait_ms
         (data,) = (await leader.fetch(1, max_wait_ms=max_wait_ms, epoch=1)).responses[0].partitions
         assert (data.error_code, data.diverging_epoch.end_offset) == (ErrorCode.OFFSET_NOT_AVAILABLE, -1)
 
-        partition.write_out()
+        partition.write_and_journal()
         await leader.fetch(1, max_wait_ms=0, epoch=1)
         assert partition.leading is not None and partition.leading.followers[FOLLOWER].end_offset == 1
 
@@ -198,7 +198,7 @@ def test_follower_of_an_earlier_release_gets_records_only_for_a_fetch_offset():
         response = await leader.fetch(0)
         assert response.unknown_tagged_fields is None
         leader.append()
-        leader.partition.write_out()
+        leader.partition.write_and_journal()
         assert not (await leader.send(FetchRequest(session_id=7, session_epoch=2))).responses
 
     run_with_leader(scenario)
@@ -212,7 +212,7 @@ def test_fetch_offset_acknowledges_nothing_when_the_logs_diverge(last_fetched_ep
         partition.lead(PartitionImage(0, replicas, replicas, leader=NODE_ID, leader_epoch=2, partition_epoch=1))
         leader.append()
         leader.append()
-        partition.write_out()
+        partition.write_and_journal()
 
         (data,) = (await leader.fetch(2, epoch=last_fetched_epoch)).responses[0].partitions
 
@@ -312,7 +312,7 @@ class Backlog:
 
     def append(self, index: int, size: int) -> None:
         self.partitions[index].append(batch(bytes(size)), now_ms=NOW_MS)
-        self.partitions[index].write_out()
+        self.partitions[index].write_and_journal()
 
     def fetch(self) -> list[int]:
         """Returns the partitions that had records. As a follower does, it names only those whose offsets changed."""

@@ -47,7 +47,7 @@ def leader(
 def test_high_watermark_is_the_lowest_end_offset(durable, followers, expected):
     with asyncio.Runner() as runner:
         role = leader((NODE_ID, FOLLOWER, ABSENT)[: 1 + len(followers)], runner.get_loop())
-    role._log.appender.durable_end_offset = durable
+    role._durable_end.offset = durable
     for follower, end_offset in zip(role.followers.values(), followers, strict=False):
         follower.end_offset = end_offset
     role.advance_high_watermark()
@@ -123,7 +123,7 @@ def test_high_watermark_waits_for_a_proposed_replica_that_fell_behind() -> None:
         role.drop_lagging_joiners(0)
         role._log.appender.append_as_leader(batch(b"x"), leader_epoch=1, now_ms=NOW_MS)
         append_entry(role._log)
-        role._log.appender.durable_end_offset = 1
+        role._durable_end.offset = 1
         assert not role.advance_high_watermark()
 
 
@@ -183,7 +183,7 @@ def test_follower_joins_a_provisional_leader_only_with_all_acknowledged_records(
     with asyncio.Runner() as runner:
         role = leader((NODE_ID,), runner.get_loop())
         role.under_min_isr = True
-        role._log.appender.durable_end_offset = 5
+        role._durable_end.offset = 5
         role.set_provisional(True)
         role.fetched(FOLLOWER, 4, 0, broker_epoch=77, session=SessionOfFollower(), now_ms=0)
         assert role.has_handed_over and role.propose(0) is None

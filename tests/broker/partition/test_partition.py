@@ -49,7 +49,7 @@ class Bench:
         self.loop.call_soon(self._write_out)
 
     def _write_out(self) -> None:
-        self.partition.write_out()
+        self.partition.write_and_journal()
         self.committer.wake()
 
     def _storage_failed(self, error: StorageError) -> None:
@@ -99,7 +99,7 @@ def test_gap_in_a_sequence_is_a_storage_error_only_soon_after_a_failed_write() -
                 bench.partition.append(records, now_ms=NOW_MS)
             except KafkaError as error:
                 return error.code
-            bench.partition.write_out()
+            bench.partition.write_and_journal()
             return ErrorCode.NONE
 
         assert [send(0), send(2)] == [ErrorCode.NONE, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]
@@ -221,7 +221,7 @@ def test_client_may_not_write_to_an_internal_topic() -> None:
 
     async def scenario(bench: Bench) -> None:
         log = bench.node.logs.get_or_create("__consumer_offsets", bytes(15) + b"\1", 0)
-        internal = Partition(log, StandaloneHost(bench.committer, lambda partition: partition.write_out()))
+        internal = Partition(log, StandaloneHost(bench.committer, lambda partition: partition.write_and_journal()))
         internal.lead(single_replica_partition())
         with pytest.raises(KafkaError) as refused:
             internal.append(batch(b"x"), now_ms=NOW_MS)
@@ -238,7 +238,9 @@ def test_other_partitions_commit_when_a_waiter_raises() -> None:
 
         first = bench.partition.append(batch(b"x"), now_ms=NOW_MS)
         bench.partition.when_committed(first.last_offset + 1, fail)
-        other = Partition(LogOnDisk().log, StandaloneHost(bench.committer, lambda partition: partition.write_out()))
+        other = Partition(
+            LogOnDisk().log, StandaloneHost(bench.committer, lambda partition: partition.write_and_journal())
+        )
         other.lead(single_replica_partition())
         done: asyncio.Future[ErrorCode] = bench.loop.create_future()
         bench.loop.set_exception_handler(lambda loop, context: None)
@@ -259,7 +261,7 @@ def test_leader_epoch_starts_earlier_when_the_disk_refuses_records_from_before_t
         bench.partition.append(batch(b"dropped"), now_ms=NOW_MS)
         bench.partition.lead(PartitionImage(0, (1,), (1,), leader=1, leader_epoch=7))
         bench.disk.fail("write", errno.ENOSPC, path_part=".log")
-        bench.partition.write_out()
+        bench.partition.write_and_journal()
         assert bench.partition.has_committed_own_epoch
         assert bench.log.leader_epochs.entries[-1] == (7, 1)
 
@@ -278,7 +280,7 @@ def test_high_watermark_of_a_catch_up_is_stored_only_as_far_as_the_records_are_d
         partition.apply_leader_offsets(high_watermark=100, log_start_offset=0)
         assert list(high_watermarks_of([partition]).values()) == [0]
 
-        partition.write_out()
+        partition.write_and_journal()
         await bench.committer.catch_up()
 
         assert list(high_watermarks_of([partition]).values()) == [2]

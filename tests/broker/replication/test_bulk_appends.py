@@ -74,7 +74,7 @@ def fetcher_of(node: DataNode, leader: Leader) -> Fetcher:
         FollowerServices(
             loop,
             node.partitions.end_of_iteration,
-            node.partitions.write_out,
+            node.partitions.write_all,
             partial(BulkAppends(node.partitions, loop).append, Work.MIRROR),
         ),
         new_session=lambda: FetchSessionHandler(1, 1),

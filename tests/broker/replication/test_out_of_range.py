@@ -69,7 +69,7 @@ class Node:
         self._loop.call_soon(self.write_out)
 
     def write_out(self) -> None:
-        self.partition.write_out()
+        self.partition.write_and_journal()
         self.durability.wake()
 
     @property

@@ -77,7 +77,7 @@ class LeaderWorld(StateWorld):
         return partition
 
     def _write_out(self, partition: Partition) -> None:
-        partition.write_out()
+        partition.write_and_journal()
         self.durability.wake()
 
     def append(self, partition: Partition, *values: bytes) -> None:

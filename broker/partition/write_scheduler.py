@@ -1,8 +1,8 @@
-"""Group commit: all appends of an event-loop iteration are written together, and then wait for the disk together.
+"""Schedules the writes of partitions: all appends of an event-loop iteration are written together.
 
 1. Partitions with new records call `schedule_write`. Requests that wait for the disk call `when_durable`.
 2. At the end of the iteration, `write_some` writes to the segments and the journal, and wakes the committer.
-3. When the journal is durable up to there, the requests resume.
+3. When the group commit of `durability/committer.py` has made the journal durable up to there, the requests resume.
 
 Appends go into the journal one after the other. When the last of them is durable, all are. So each request needs one
 wait and each iteration one callback, however many partitions are written.
@@ -34,11 +34,11 @@ class Writable(Protocol):
     def write_part(self) -> Callable[[], bool]:
         """Writes a part of the appended records, if they are too many for one write. Returns whether it did."""
 
-    def write_out(self) -> None:
+    def write_and_journal(self) -> None:
         """Write the appended records to the segment and the journal."""
 
 
-class GroupCommit:
+class WriteScheduler:
     """Writes the appends of each event-loop iteration together, and resumes the requests that wait for them.
 
     Each waiter runs once: when the appends of its iteration are durable, or when the journal has failed.
@@ -76,7 +76,7 @@ class GroupCommit:
         return len(self._waiters) + paused_count + sum(map(len, self._by_iteration.values()))
 
     def schedule_write(self, partition: Writable) -> None:
-        """Call `partition.write_out` at the end of this iteration. Hot path."""
+        """Call `partition.write_and_journal` at the end of this iteration. Hot path."""
         if not self._to_write and not self._waiters:
             self._end_of_iteration.add(self.write_some)
             if partition.following is None:
@@ -95,7 +95,7 @@ class GroupCommit:
         if (self._to_write or self._waiters) and self._paused is None:
             self._write_group(self._now_ms() + WRITE_MS_MAX)
 
-    def write_out(self) -> None:
+    def write_all(self) -> None:
         """Write all appends now, however long it takes."""
         if self._paused is not None:
             self._write_group(math.inf)
@@ -118,7 +118,7 @@ class GroupCommit:
             (partitions, waiters), self._paused = self._paused, None
         while partitions:
             if not partitions[-1].write_part():
-                partitions.pop().write_out()
+                partitions.pop().write_and_journal()
             if partitions and self._now_ms() >= pause_at_ms:
                 self._paused = partitions, waiters
                 self._end_of_iteration.add_to_next(self._continue)

@@ -9,7 +9,7 @@ from support.groups.loop import VirtualTimeLoop
 
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.partition import FollowerRole
-from millstream.broker.partition.group_commit import WRITE_MS_MAX, GroupCommit
+from millstream.broker.partition.write_scheduler import WRITE_MS_MAX, WriteScheduler
 from millstream.wal import Buffer
 
 
@@ -47,7 +47,7 @@ class Appended:
     def write_part(self) -> bool:
         return False
 
-    def write_out(self) -> None:
+    def write_and_journal(self) -> None:
         self.writes += 1
         self._on_write()
 
@@ -57,11 +57,11 @@ class World:
         self.loop, self.disk = VirtualTimeLoop(), Disk()
         self.now_ms = 0
         self.end_of_iteration = EndOfIteration(self.loop)
-        self.commit = GroupCommit(self.disk, self.end_of_iteration, lambda: self.now_ms)
+        self.scheduler = WriteScheduler(self.disk, self.end_of_iteration, lambda: self.now_ms)
         self.resumed: list[str] = []
 
     def request(self, name: str) -> None:
-        self.commit.when_durable(lambda: self.resumed.append(name))
+        self.scheduler.when_durable(lambda: self.resumed.append(name))
 
 
 @pytest.fixture
@@ -88,7 +88,7 @@ def test_woken_fetches_are_answered_first_unless_a_write_would_delay_the_produce
     world.request("produce")
     world.loop.settle()
     if "write" in expected:
-        world.commit.schedule_write(Appended(lambda: world.resumed.append("write")))
+        world.scheduler.schedule_write(Appended(lambda: world.resumed.append("write")))
     world.end_of_iteration.add(lambda: world.resumed.append("fetch"))
 
     world.disk.pending[0]()
@@ -109,8 +109,8 @@ def test_newer_iteration_resumes_first_when_it_is_acknowledged_first(world: Worl
 
 def test_appends_are_written_once_and_nothing_waits_when_no_request_does(world: World) -> None:
     partition = Appended()
-    world.commit.schedule_write(partition)
-    world.commit.write_out()
+    world.scheduler.schedule_write(partition)
+    world.scheduler.write_all()
     world.loop.settle()
     assert (partition.writes, world.disk.wakes) == (1, 1)
     assert not world.disk.pending
@@ -119,7 +119,7 @@ def test_appends_are_written_once_and_nothing_waits_when_no_request_does(world: 
 def test_append_that_follows_from_a_failed_write_is_written_too(world: World) -> None:
     """Otherwise no partition of the node would be written any more, because each append would wait for this one."""
     other = Appended()
-    world.commit.schedule_write(Appended(on_write=lambda: world.commit.schedule_write(other)))
+    world.scheduler.schedule_write(Appended(on_write=lambda: world.scheduler.schedule_write(other)))
     world.request("waits")
     world.loop.settle()
     assert other.writes == 1
@@ -128,13 +128,13 @@ def test_append_that_follows_from_a_failed_write_is_written_too(world: World) ->
 def test_requests_resume_once_when_the_journal_failed(world: World) -> None:
     world.request("first")
     world.loop.settle()
-    world.commit.end_all()
+    world.scheduler.end_all()
     world.disk.pending[0]()
     assert world.resumed == ["first"]
 
 
 def test_other_requests_resume_when_one_raises(world: World) -> None:
-    world.commit.when_durable(lambda: [][0])
+    world.scheduler.when_durable(lambda: [][0])
     world.request("second")
     world.loop.settle()
     world.disk.pending[0]()
@@ -146,7 +146,7 @@ def test_commit_gathers_records_of_clients_but_not_those_of_a_leader(world, foll
     partition = Appended()
     partition.following = following
 
-    world.commit.schedule_write(partition)
+    world.scheduler.schedule_write(partition)
 
     assert world.end_of_iteration.gather(lambda: None) is gathers
 
@@ -157,7 +157,7 @@ class Large(Appended):
     def __init__(self, world, part_ms):
         super().__init__()
         self._world, self._part_ms, self.parts = world, part_ms, 0
-        world.commit.schedule_write(self)
+        world.scheduler.schedule_write(self)
 
     def write_part(self):
         if self.parts == 10:
@@ -170,10 +170,10 @@ class Large(Appended):
 def test_slow_writes_pause_and_no_request_waits_for_the_disk_before_they_end(world):
     large = Large(world, WRITE_MS_MAX // 2)
     world.request("first")
-    world.commit.write_some()
+    world.scheduler.write_some()
     world.request("second")
-    world.commit.write_some()
-    assert (large.parts, world.disk.pending, world.commit.waiter_count) == (2, [], 2)
+    world.scheduler.write_some()
+    assert (large.parts, world.disk.pending, world.scheduler.waiter_count) == (2, [], 2)
 
     world.loop.settle()
     for on_durable in world.disk.pending:
@@ -183,13 +183,13 @@ def test_slow_writes_pause_and_no_request_waits_for_the_disk_before_they_end(wor
 
 def test_fast_writes_do_not_pause(world):
     large = Large(world, 1)
-    world.commit.write_some()
+    world.scheduler.write_some()
     assert large.writes == 1
 
 
-def test_write_out_finishes_the_paused_group_and_the_next(world):
+def test_write_all_finishes_the_paused_group_and_the_next(world):
     paused = Large(world, WRITE_MS_MAX)
-    world.commit.write_some()
+    world.scheduler.write_some()
     later = Large(world, WRITE_MS_MAX)
-    world.commit.write_out()
+    world.scheduler.write_all()
     assert (paused.writes, later.writes) == (1, 1)
