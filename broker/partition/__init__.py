@@ -1,13 +1,13 @@
 """The partitions of this node. `Partition` is one of them; `PartitionTable` creates them from the metadata image.
 
-Read `partition.py` first, then `leader.py` and `group_commit.py`. In this package, a record is "committed" when it is
+Read `partition.py` first, then `leader.py` and `write_scheduler.py`. In this package, a record is "committed" when it is
 below the high watermark. The "group commit" is the sync of the journal.
 
 | module | contents |
 |---|---|
 | `partition.py`, `leader.py`, `follower.py` | one replica, and its two roles |
 | `table.py`, `replica_logs.py` | create and delete replicas and their logs, as the metadata says |
-| `group_commit.py`, `record_writer.py` | write the appends of an event-loop iteration, and wait for the disk |
+| `write_scheduler.py`, `record_writer.py` | write the appends of an event-loop iteration, and wait for the disk |
 | `isr.py`, `min_isr.py` | which replicas are in sync, and whether they are enough |
 | `offset_waiters.py`, `waiting_readers.py` | requests that wait for an offset, or for new records |
 | `truncation.py`, `truncation_queue.py` | where a follower truncates its log, and the syncs for that |
