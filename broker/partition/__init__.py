@@ -1,7 +1,7 @@
 """The partitions of this node. `Partition` is one of them; `PartitionTable` creates them from the metadata image.
 
-Read `partition.py` first, then `leader.py` and `write_scheduler.py`. In this package, a record is "committed" when it is
-below the high watermark. The "group commit" is the sync of the journal.
+Read `partition.py` first, then `leader.py` and `write_scheduler.py`. In this package, a record is "committed" when it
+is below the high watermark. The "group commit" is the sync of the journal.
 
 | module | contents |
 |---|---|
