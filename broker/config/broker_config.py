@@ -75,6 +75,8 @@ from millstream.broker.config.node_settings import (
     check_schema_registry,
 )
 from millstream.broker.config.security_settings import (
+    OLDER_AUTHORIZERS,
+    STANDARD_AUTHORIZER,
     AuthorizationSettings,
     DelegationTokenSettings,
     SecuritySettings,
@@ -142,6 +144,8 @@ class BrokerConfig(
                 kafka_only[key] = text
             else:
                 raise unknown_name(key, [*BROKER_DEFINITIONS, *kafka_only_names()], "broker setting")
+        if static.get("authorizer.class.name", "").strip() in OLDER_AUTHORIZERS:
+            static["authorizer.class.name"] = STANDARD_AUTHORIZER
         warnings = check_kafka_only(kafka_only, static)
         if ignored:
             warnings.append(f"these settings are ignored because of {IGNORE_UNSUPPORTED}: {', '.join(ignored)}")

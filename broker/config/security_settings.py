@@ -194,6 +194,8 @@ def suites_by_version(listed: tuple[str, ...]) -> tuple[list[str], list[str]]:
 
 
 STANDARD_AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+# Kafka's authorizers for clusters with ZooKeeper. They have the same rules, so their names mean STANDARD_AUTHORIZER.
+OLDER_AUTHORIZERS = ("kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -203,7 +205,7 @@ class AuthorizationSettings:
     authorizer_class_name: str = string(
         "",
         f"{STANDARD_AUTHORIZER} checks all requests against the ACLs in the cluster metadata. If not set, everybody "
-        "may do everything.",
+        f"may do everything. The older names {' and '.join(OLDER_AUTHORIZERS)} mean the same authorizer.",
         form=f"{STANDARD_AUTHORIZER}, or empty",
     )
     super_users: str = string(

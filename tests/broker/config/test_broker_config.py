@@ -169,8 +169,14 @@ def test_settings_have_kafkas_update_mode() -> None:
 
 def test_unknown_authorizer_is_refused_with_the_name_of_the_one_that_exists() -> None:
     with pytest.raises(ConfigError, match="StandardAuthorizer") as refusal:
-        BrokerConfig.from_properties({"authorizer.class.name": "kafka.security.authorizer.AclAuthorizer"})
+        BrokerConfig.from_properties({"authorizer.class.name": "org.example.AclAuthorizer"})
     assert refusal.value.key == "authorizer.class.name"
+
+
+@pytest.mark.parametrize("name", ["kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer"])
+def test_older_name_of_the_authorizer_means_the_standard_one(name: str) -> None:
+    config = BrokerConfig.from_properties({"authorizer.class.name": name})
+    assert config.authorizer_class_name == "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 
 
 def test_super_users_are_separated_by_semicolons_and_need_a_type() -> None:
