@@ -34,6 +34,8 @@ from millstream.broker.config.text_files import TextFileError, read_text_file
 SECRETS_DIRECTORY = "/etc/kafka/secrets"
 BITNAMI_CERTIFICATES = ("/opt/bitnami/kafka/config/certs", "/bitnami/kafka/config/certs")
 _JAAS_OPTION = "-Djava.security.auth.login.config="
+# Bitnami's image writes this file from its variables. Here these become settings, so the file may be missing.
+_BITNAMI_JAAS_FILE = "/opt/bitnami/kafka/config/kafka_jaas.conf"
 _MODULE_CLASSES = {
     PLAIN: "org.apache.kafka.common.security.plain.PlainLoginModule",
     SCRAM: "org.apache.kafka.common.security.scram.ScramLoginModule",
@@ -141,7 +143,7 @@ def _add_jaas_file(environ: Mapping[str, str], listeners: Mapping[str, str], set
     except ValueError:
         raise ConfigError("KAFKA_OPTS: a quotation mark does not end", key=None) from None
     paths = [each.removeprefix(_JAAS_OPTION) for each in options if each.startswith(_JAAS_OPTION)]
-    if not paths:
+    if not paths or (paths[-1] == _BITNAMI_JAAS_FILE and not os.path.lexists(paths[-1])):
         return
     sections = parse_jaas_file(_read("KAFKA_OPTS", paths[-1]), origin=paths[-1])
     for name, protocol in listeners.items():

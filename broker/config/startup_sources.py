@@ -7,7 +7,9 @@ set `advertised.listeners` without `listeners`, and values have the escapes of a
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
 from millstream.broker.config.broker_config import BROKER_DEFINITIONS, BrokerConfig
 from millstream.broker.config.definition import ConfigError, nearest_name
@@ -16,6 +18,7 @@ from millstream.broker.config.listener_security import LISTENER_PREFIX
 from millstream.broker.config.listeners import on_every_interface, with_port
 from millstream.broker.config.properties import read_properties_file, unescape_variable
 from millstream.broker.config.tiering_settings import STORE_PREFIX
+from millstream.broker.config.zookeeper import ZOOKEEPER_CONNECT, warn_of_missing_brokers
 
 _PREFIX = "KAFKA_"
 _BITNAMI_PREFIX = "KAFKA_CFG_"
@@ -28,6 +31,62 @@ _TYPO_SIMILARITY = 0.85
 _OF_OTHERS = ("confluent.", "schema.registry.url")
 
 _LISTENER_KEYS = ("listeners", "advertised.listeners")
+
+# Words in the names of settings that concern security or durability. Even the image refuses a typing error in these.
+_SECURITY = re.compile(
+    r"ssl|sasl|secur|auth|acl|super\.user|principal|token|password|policy|^max\.connection|^listeners$|^admin\."
+    r"|^schema\.registry\."
+)
+_DURABILITY = re.compile(
+    r"flush|journal|unclean|log\.dir|retention|compaction|^remote\.|^delete\.topic|quorum|process\.roles|rack|machine"
+)
+_REPLICA_COUNT = re.compile(r"replication\.factor|insync|min\.isr")
+
+_VARIABLE_SOURCE = "the environment variable "
+
+
+@dataclass(frozen=True, slots=True)
+class GivenSettings:
+    """The settings of all sources, merged but not yet validated.
+
+    `sources` describes the origin of each key for error messages. It is empty for the command line, because the user
+    has just typed that. Defaults have no entry."""
+
+    values: Mapping[str, str] = field(repr=False)
+    sources: Mapping[str, str]
+    warnings: Sequence[str]
+
+    def is_argument(self, key: str) -> bool:
+        return self.sources.get(key) == ""
+
+    def variable_of(self, key: str) -> str:
+        """The environment variable from which the value comes. Empty for other sources."""
+        source = self.sources.get(key, "")
+        return source.removeprefix(_VARIABLE_SOURCE) if source.startswith(_VARIABLE_SOURCE) else ""
+
+    def with_defaults(self, defaults: Mapping[str, str]) -> GivenSettings:
+        return replace(self, values={**defaults, **self.values})
+
+    def without(self, *keys: str) -> GivenSettings:
+        return replace(self, values={key: value for key, value in self.values.items() if key not in keys})
+
+    def to_config(self, port: int | None = None) -> BrokerConfig:
+        """Validate the settings. `port` and the errors are those of `load_config`."""
+        values = dict(self.values)
+        if port is not None:
+            listeners = values.get("listeners") or BROKER_DEFINITIONS["listeners"].default or ""
+            values["listeners"] = with_port(listeners, port)
+        try:
+            config = BrokerConfig.from_properties(values)
+        except ConfigError as error:
+            raise _with_source(error, self.sources) from None
+        warnings = [*self.warnings, *warn_of_missing_brokers(config, values, self._spelled)]
+        return config.with_warnings(warnings) if warnings else config
+
+    def _spelled(self, key: str) -> str:
+        """The name with which the user sets `key` beside zookeeper.connect: as a variable, or as it is."""
+        model = self.variable_of(key) or self.variable_of(ZOOKEEPER_CONNECT)
+        return variable_of_key(key, _prefix_of(model)) if model else key
 
 
 def load_config(
@@ -43,6 +102,11 @@ def load_config(
 
     Raises ConfigError, which names the source of the invalid setting.
     """
+    return read_settings(config_file, environ or {}, settings).to_config(port)
+
+
+def read_settings(config_file: str | None, environ: Mapping[str, str], settings: Sequence[str]) -> GivenSettings:
+    """Merge the sources. Raises ConfigError if one cannot be read."""
     merged: dict[str, str] = {}
     warnings: list[str] = []
     sources: dict[str, str] = {}
@@ -54,7 +118,7 @@ def load_config(
     if environ:
         variables, ignored = variables_by_key(environ)
         merged.update({key: unescape_variable(environ[variable]) for key, variable in variables.items()})
-        sources |= {key: f"the environment variable {variable}" for key, variable in variables.items()}
+        sources |= {key: _VARIABLE_SOURCE + variable for key, variable in variables.items()}
         for key, variable in variables.items():
             other = variable_of_key(key)
             if environ.get(other, environ[variable]) != environ[variable]:
@@ -65,17 +129,11 @@ def load_config(
             )
     from_arguments = settings_from_arguments(settings, warnings)
     merged.update(from_arguments)
-    sources |= dict.fromkeys(from_arguments, "")  # The user has just typed it, so errors need not name the source.
-    if "listeners" not in merged and sources.get("advertised.listeners", "").startswith("the environment variable"):
+    sources |= dict.fromkeys(from_arguments, "")
+    if "listeners" not in merged and sources.get("advertised.listeners", "").startswith(_VARIABLE_SOURCE):
         merged["listeners"] = on_every_interface(merged["advertised.listeners"])
         sources["listeners"] = sources["advertised.listeners"]
-    if port is not None:
-        merged["listeners"] = with_port(merged.get("listeners") or BROKER_DEFINITIONS["listeners"].default or "", port)
-    try:
-        config = BrokerConfig.from_properties(merged)
-    except ConfigError as error:
-        raise _with_source(error, sources) from None
-    return config.with_warnings(warnings) if warnings else config
+    return GivenSettings(merged, sources, warnings)
 
 
 def _with_source(error: ConfigError, sources: Mapping[str, str]) -> ConfigError:
@@ -98,20 +156,56 @@ def variables_by_key(environ: Mapping[str, str]) -> tuple[dict[str, str], list[s
         key = key_of_variable(variable)
         if key in _LISTENER_KEYS and not environ[variable].strip():
             continue
-        if key in BROKER_DEFINITIONS or is_kafka_only(key) or key.startswith((LISTENER_PREFIX, STORE_PREFIX)):
+        if _is_setting(key):
             variables[key] = variable
-        elif key.startswith(_OF_OTHERS):
-            ignored.append(variable)
-        elif (nearest := nearest_name(key, _all_names(), min_similarity=_TYPO_SIMILARITY)) is not None:
-            prefix = _BITNAMI_PREFIX if variable.startswith(_BITNAMI_PREFIX) else _PREFIX
-            raise ConfigError(
-                f"the environment variable {variable} would set {key}, which is not a broker setting; did you "
-                f"mean {variable_of_key(nearest, prefix)} ({nearest})?",
-                key=key,
-            )
+        elif intended := _intended_key(variable):
+            raise ConfigError(_describe_typo(variable, intended), key=key)
         else:
             ignored.append(variable)
     return variables, ignored
+
+
+def without_harmless_typos(environ: Mapping[str, str], warnings: list[str]) -> dict[str, str]:
+    """Remove the misspelled variables that concern neither security nor durability, with a warning for each.
+
+    Kafka ignores unknown settings, so compose files that work with Kafka often contain some."""
+    remaining = dict(environ)
+    for variable, value in sorted(environ.items()):
+        if (intended := _intended_key(variable)) and not _may_protect(key_of_variable(variable), intended, value):
+            warnings.append(f"{_describe_typo(variable, intended)} The variable is ignored, as in Kafka")
+            del remaining[variable]
+    return remaining
+
+
+def _is_setting(key: str) -> bool:
+    return key in BROKER_DEFINITIONS or is_kafka_only(key) or key.startswith((LISTENER_PREFIX, STORE_PREFIX))
+
+
+def _intended_key(variable: str) -> str | None:
+    """The setting whose name the variable misspells, if any."""
+    key = key_of_variable(variable)
+    if not variable.startswith(_PREFIX) or _is_setting(key) or key.startswith(_OF_OTHERS):
+        return None
+    return nearest_name(key, _all_names(), min_similarity=_TYPO_SIMILARITY)
+
+
+def _may_protect(key: str, intended: str, value: str) -> bool:
+    if _REPLICA_COUNT.search(intended):
+        return value.strip() != "1"  # no default is less durable than one replica
+    if "listener" in intended and re.search("SSL|SASL", value, re.IGNORECASE):
+        return True
+    return any(words.search(name) for words in (_SECURITY, _DURABILITY) for name in (key, intended))
+
+
+def _describe_typo(variable: str, intended: str) -> str:
+    return (
+        f"the environment variable {variable} would set {key_of_variable(variable)}, which is not a broker setting; "
+        f"did you mean {variable_of_key(intended, _prefix_of(variable))} ({intended})?"
+    )
+
+
+def _prefix_of(variable: str) -> str:
+    return _BITNAMI_PREFIX if variable.startswith(_BITNAMI_PREFIX) else _PREFIX
 
 
 def settings_from_arguments(arguments: Sequence[str], warnings: list[str]) -> dict[str, str]:

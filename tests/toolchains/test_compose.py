@@ -29,7 +29,7 @@ services:
       KAFKA_CFG_LISTENERS: PLAINTEXT://:9092,CONTROLLER://:9093
       KAFKA_CFG_ADVERTISED_LISTENERS: PLAINTEXT://kafka:9092
       KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP: CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT
-    volumes: ["data:/bitnami/kafka"]
+    volumes: ["data:/bitnami/kafka/data"]
 volumes: {data: }
 """
 
@@ -79,13 +79,14 @@ def test_compose_file_starts_nodes_that_store_records(
 
     project = f"test-{uuid.uuid4().hex[:8]}"
     script = f"""
+        cub kafka-ready -b {server} {len(services)} 60 || exit
         kafka-topics.sh --bootstrap-server {server} --create --topic orders >&2
         echo hello | kafka-console-producer.sh --bootstrap-server {server} --topic orders >&2
         kafka-console-consumer.sh --bootstrap-server {server} --topic orders --from-beginning --max-messages 1
     """
     try:
         compose("up", "--detach", "--no-build", "--wait", "--wait-timeout=90")
-        assert compose("exec", "--no-TTY", service, "bash", "-c", script).strip() == "hello"
+        assert compose("exec", "--no-TTY", service, "bash", "-lc", script).strip() == "hello"
     finally:
         docker("compose", f"--project-name={project}", *files, "down", "--volumes")
 

@@ -16,6 +16,8 @@ from millstream.broker.hosts import comparable_host, host_and_port, host_text, p
 
 # The admin port that is used in docs/operations/monitoring.md, and in the Docker image.
 DEFAULT_PORT = 9644
+# In the Docker image, the node writes its admin port here, because a mounted file may have chosen another one.
+PORT_FILE = "/var/lib/millstream-image/admin-port"
 TIMEOUT_S = 3.0
 RESPONSE_BYTES_MAX = 64 * 1024
 RETRY_S = 1.0
@@ -30,6 +32,9 @@ def check_quickly(arguments: Sequence[str]) -> int | None:
 def address_in_environment() -> tuple[str, int]:
     """The admin port of a node that was started with the same environment variables."""
     port = os.environ.get("KAFKA_ADMIN_PORT", "")
+    if port == str(DEFAULT_PORT) and os.access(PORT_FILE, os.R_OK):
+        with open(PORT_FILE, encoding="ascii") as file:
+            port = file.read()
     host = os.environ.get("KAFKA_ADMIN_HOST") or "127.0.0.1"
     return host, int(port) if port.isdecimal() else DEFAULT_PORT
 

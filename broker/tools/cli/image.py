@@ -1,75 +1,144 @@
-"""Starts the broker in the Docker image: `python -m millstream.broker.tools.cli.image [ARGUMENTS OF serve]`.
+"""The configuration of a broker in the Docker image. All defaults of the image are decided here.
 
-It adds what the start scripts of other Kafka images do: settings from those images' variables (image_environment.py),
-and the id and SCRAM users of a new cluster. It also opens the console to the outside of the container, if that gives
-nobody more rights than the Kafka port does.
+The first of these sources that has a setting counts:
+
+1. the command line
+2. variables that name a setting
+3. the configuration file, which may be a mounted `server.properties`
+4. the special variables of other Kafka images (image_environment.py)
+5. the image's defaults for the listeners, the admin port and the data directory
+
+The only exception is a data directory that is already in use (image_volumes.py). The image's scripts set
+MILLSTREAM_IMAGE, which makes `serve` and `storage format` use this module.
 """
 
 from __future__ import annotations
 
 import os
-import sys
+import re
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
 
-from millstream.broker.config import ConfigError, clients_need_login, load_config
+from millstream.broker.cluster import was_used, write_first_cluster_id, write_first_users
+from millstream.broker.config import BrokerConfig, clients_need_login
 from millstream.broker.config.image_environment import cluster_id_of, settings_of_image, without_own_variables
-from millstream.broker.config.properties import read_properties_file, unescape_variable
-from millstream.broker.config.startup_sources import settings_from_arguments, variables_by_key
-from millstream.broker.tools.cli.app import USAGE_ERROR, run
-from millstream.broker.tools.cli.output import say
-from millstream.broker.tools.cli.serve import IMAGE_VARIABLE, ServeOptions, parse_simple_arguments
+from millstream.broker.config.listeners import on_every_interface
+from millstream.broker.config.startup_sources import GivenSettings, read_settings, without_harmless_typos
+from millstream.broker.config.zookeeper import ZOOKEEPER_CONNECT
+from millstream.broker.hosts import host_and_port, is_unspecified, parse_host
+from millstream.broker.security import SCRAM_MECHANISMS
+from millstream.broker.tools.cli.health import DEFAULT_PORT, PORT_FILE
+from millstream.broker.tools.cli.image_volumes import Volumes
+from millstream.wal import OsFilesystem
 
-ADMIN_HOST, REMOTE_CONSOLE = "admin.host", "admin.console.remote.enable"
+_MOUNTED_FILES = ("bitnami/kafka/config/server.properties", "mnt/shared/config/server.properties")
+# Kafka's installations have a server.properties in these directories. It is read only if the command names it.
+_OTHER_CONFIG_DIRECTORIES = (
+    "opt/bitnami/kafka/config",
+    "opt/kafka/config",
+    "opt/kafka/config/kraft",
+    "etc/kafka",
+    "etc/kafka/kraft",
+    "etc/kafka/docker",
+)
+_DIRECTORY_VARIABLES = ("KAFKA_LOG_DIRS", "KAFKA_LOG_DIR", "KAFKA_CFG_LOG_DIRS", "KAFKA_CFG_LOG_DIR")
+_OPEN_CONSOLE = {"admin.host": "0.0.0.0", "admin.console.remote.enable": "true"}
+_KAFKA_PORT = 9092
+_DEFAULT_LISTENER = re.compile(rf"(^|,)\s*PLAINTEXT://(0\.0\.0\.0|\[::])?:{_KAFKA_PORT}\b", re.IGNORECASE)
 
 
-def main(arguments: Sequence[str]) -> int:
-    options = parse_simple_arguments(arguments)
-    try:
-        settings = {} if options is None else image_settings(options, os.environ)
-    except ConfigError as error:
-        say(f"millstream: {error}")
-        return USAGE_ERROR
-    for variable in os.environ.keys() - without_own_variables(os.environ).keys():
-        del os.environ[variable]
-    os.environ[IMAGE_VARIABLE] = "true"
-    # Pass the settings as arguments, because `serve` reads a backslash in an environment variable as an escape.
-    # This is a call within the process, so `ps` does not show them.
-    return run(["serve", *(f"--set={key}={value}" for key, value in settings.items()), *arguments])
+@dataclass(frozen=True, slots=True)
+class ImageStart:
+    """The configuration of the container's node, and the id and SCRAM users that a new cluster gets."""
+
+    config: BrokerConfig
+    cluster_id: str
+    passwords: Mapping[str, str] = field(repr=False)
+    root: Path
+
+    def prepare(self) -> BrokerConfig:
+        """Write the files that the node and the health check need. Returns `config` with any further warning."""
+        directory, port = self.config.data_directory, self.config.admin_port
+        if (self.cluster_id or self.passwords) and not was_used(directory):
+            if self.cluster_id:
+                write_first_cluster_id(OsFilesystem(), directory, self.cluster_id)
+            if self.passwords:
+                write_first_users(OsFilesystem(), directory, self.passwords, list(SCRAM_MECHANISMS))
+        try:
+            (self.root / PORT_FILE.lstrip("/")).write_text(str(port), encoding="ascii")
+        except OSError:  # the container's filesystem is read-only
+            if port > 0 and port != DEFAULT_PORT:
+                return self.config.with_warnings([f"the container's health check needs KAFKA_ADMIN_PORT={port}"])
+        return self.config
 
 
-def image_settings(options: ServeOptions, environ: Mapping[str, str]) -> dict[str, str]:
-    """The settings that `serve` needs in addition to its file, environment and arguments. Raises ConfigError."""
-    remaining = without_own_variables(environ)
-    variables, _ = variables_by_key(remaining)
-    configured = read_properties_file(options.config, []) if options.config else {}
-    configured |= {key: unescape_variable(remaining[variable]) for key, variable in variables.items()}
-    configured |= settings_from_arguments(options.settings, [])
-    image = settings_of_image(environ, configured)
-    texts = [f"{key}={value}" for key, value in image.settings.items()]
-    config = load_config(config_file=options.config, environ=remaining, settings=[*texts, *options.settings])
-    _prepare_cluster(options.data or config.data_directory, cluster_id_of(environ), image.scram_users)
-    # Without logins, an open console adds no rights: any client can already read and write everything.
-    is_open = not clients_need_login(config.authorizer_class_name, config.listeners)
+def plan_start(
+    *,
+    config_file: str | None = None,
+    environ: Mapping[str, str],
+    settings: Sequence[str] = (),
+    port: int | None = None,
+    root: Path = Path("/"),
+) -> ImageStart:
+    """Like `load_config`, with the image's defaults. Changes no file. Raises ConfigError and ClientError."""
+    warnings: list[str] = []
+    variables = _users_variables(environ, warnings)
+    given = read_settings(config_file or _mounted_file(root, warnings), variables, settings)
+    derived = settings_of_image(environ, given.values)
+    defaults = {"admin.port": str(DEFAULT_PORT), **_default_listeners(given, warnings)}
+    volumes = Volumes(root)
+    given = given.with_defaults(defaults | derived.settings)
+    if variables.keys().isdisjoint(_DIRECTORY_VARIABLES) and not given.is_argument("log.dirs"):
+        configured = given.values.get("log.dirs") or given.values.get("log.dir", "")
+        directory = volumes.choose_directory(configured.strip(), warnings)
+        given = given.without("log.dirs").with_defaults({"log.dirs": directory})
+    if "advertised.listeners" in defaults:
+        given = given.without("advertised.host.name", "advertised.port")  # the default contains them
+    config = given.to_config(port)
+    if _is_open_to_everybody(config) and given.values.keys().isdisjoint(_OPEN_CONSOLE):
+        config = given.with_defaults(_OPEN_CONSOLE).to_config(port)
+    warnings += volumes.warn_of_unused(config.data_directory)
+    return ImageStart(config.with_warnings(warnings), cluster_id_of(environ), derived.scram_users, root)
+
+
+def _users_variables(environ: Mapping[str, str], warnings: list[str]) -> dict[str, str]:
+    """The variables with which the user sets a setting."""
+    # Compose files pass on variables without a value. The Dockerfile sets the admin port for a plain `serve`.
+    unset = dict.fromkeys(_DIRECTORY_VARIABLES, "") | {"KAFKA_ADMIN_PORT": str(DEFAULT_PORT)}
+    variables = {name: value for name, value in without_own_variables(environ).items() if unset.get(name) != value}
+    return without_harmless_typos(variables, warnings)
+
+
+def _mounted_file(root: Path, warnings: list[str]) -> str | None:
+    for directory in _OTHER_CONFIG_DIRECTORIES:
+        if os.path.isfile(file := root / directory / "server.properties"):
+            warnings.append(f"{file} is not read. To use it, mount it on {root / _MOUNTED_FILES[-1]}")
+    return next((str(root / name) for name in _MOUNTED_FILES if os.path.isfile(root / name)), None)
+
+
+def _default_listeners(given: GivenSettings, warnings: list[str]) -> dict[str, str]:
+    """The node listens on all interfaces. Unless the user gives an address, clients connect to localhost:9092."""
+    values = given.values
+    if advertised := values.get("advertised.listeners"):
+        return {"listeners": on_every_interface(advertised)}
+    if "listeners" in values and (given.variable_of("listeners") or not _DEFAULT_LISTENER.search(values["listeners"])):
+        return {}
+    # Compose files for Kafka 2 give the address in two settings.
+    host = parse_host(values.get("advertised.host.name", "").strip())
+    port = values.get("advertised.port", "").strip()
+    if not host or is_unspecified(host):
+        host = "localhost"
+        if ZOOKEEPER_CONNECT in values or "listeners" in values:
+            warnings.append(
+                "advertised.listeners is not set, so clients are sent to localhost. For clients in other containers, "
+                f"set KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://NAME-OF-THIS-SERVICE:{_KAFKA_PORT}"
+            )
+    address = host_and_port(host, int(port) if port.isdecimal() else _KAFKA_PORT)
+    return {"listeners": f"PLAINTEXT://0.0.0.0:{_KAFKA_PORT}", "advertised.listeners": f"PLAINTEXT://{address}"}
+
+
+def _is_open_to_everybody(config: BrokerConfig) -> bool:
+    """If so, a public console adds no rights: any client can already read and write everything."""
     is_public = any(listener.is_wildcard for listener in config.listeners)
-    if is_open and is_public and not {ADMIN_HOST, REMOTE_CONSOLE} & configured.keys():
-        return {**image.settings, ADMIN_HOST: "0.0.0.0", REMOTE_CONSOLE: "true"}
-    return image.settings
-
-
-def _prepare_cluster(directory: str, cluster_id: str, passwords: Mapping[str, str]) -> None:
-    if not (cluster_id or passwords):
-        return
-    from millstream.broker.cluster import was_used, write_first_cluster_id, write_first_users
-    from millstream.broker.security import SCRAM_MECHANISMS
-    from millstream.wal import OsFilesystem
-
-    if was_used(directory):
-        return  # the cluster exists already: keep its id and its current users
-    if cluster_id:
-        write_first_cluster_id(OsFilesystem(), directory, cluster_id)
-    if passwords:
-        write_first_users(OsFilesystem(), directory, passwords, list(SCRAM_MECHANISMS))
-
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    return is_public and not clients_need_login(config.authorizer_class_name, config.listeners)

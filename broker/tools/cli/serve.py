@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("millstream")
 
-# If this environment variable is set, the broker runs in Millstream's container image. image.py sets it.
+# If this environment variable is set, the broker runs in Millstream's container image. Its scripts set it.
 IMAGE_VARIABLE = "MILLSTREAM_IMAGE"
 
 
@@ -100,7 +100,13 @@ def run_broker(options: ServeOptions) -> None:
     settings = list(options.settings)
     if options.data is not None:
         settings.append(f"log.dirs={options.data}")
-    config = load_config(config_file=options.config, environ=os.environ, settings=settings, port=options.port)
+    if IMAGE_VARIABLE in os.environ:
+        from millstream.broker.tools.cli.image import plan_start
+
+        start = plan_start(config_file=options.config, environ=os.environ, settings=settings, port=options.port)
+        config = start.prepare()
+    else:
+        config = load_config(config_file=options.config, environ=os.environ, settings=settings, port=options.port)
     log_level = options.log_level.value.upper()
     log_to_stderr(log_level)
     for warning in config.warnings:

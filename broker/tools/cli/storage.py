@@ -25,8 +25,10 @@ from millstream.broker.config import BrokerConfig, load_config
 from millstream.broker.metadata import KRAFT_VERSION, METADATA_VERSION, SUPPORTED
 from millstream.broker.metadata_log import new_uuid, uuid_text
 from millstream.broker.security import ITERATIONS_MAX, ITERATIONS_MIN
+from millstream.broker.tools.cli.image import plan_start
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand
 from millstream.broker.tools.cli.output import say, say_no_effect
+from millstream.broker.tools.cli.serve import IMAGE_VARIABLE
 from millstream.wal import OsFilesystem
 
 app = typer.Typer(no_args_is_help=True, help="Prepare the data directory of a new node, as kafka-storage does.")
@@ -103,7 +105,10 @@ def format_storage(
       millstream storage format --config server.properties --add-scram 'SCRAM-SHA-256=[name=admin,password=secret]'
       millstream storage format --config server.properties --standalone
     """
-    settings = load_config(config_file=config, environ=os.environ)
+    if IMAGE_VARIABLE in os.environ:
+        settings = plan_start(config_file=config, environ=os.environ).config
+    else:
+        settings = load_config(config_file=config, environ=os.environ)
     directory = settings.data_directory
     users = [_parse_user(text) for text in add_scram or []]
     if len({(mechanism, name) for mechanism, _, name, _ in users}) < len(users):

@@ -6,8 +6,9 @@ from style.source_files import ROOT
 
 from millstream.broker.cluster import read_first_users
 from millstream.broker.config import ConfigError, load_config
-from millstream.broker.tools.cli.image import image_settings
-from millstream.broker.tools.cli.serve import ServeOptions, console_text, registry_text
+from millstream.broker.tools.cli.image import plan_start
+from millstream.broker.tools.cli.serve import console_text, registry_text
+from millstream.protocol.config_numbers import ConfigSource
 from millstream.wal import OsFilesystem
 
 OPEN_CONSOLE = ["admin.host=0.0.0.0", "admin.console.remote.enable=true"]
@@ -32,10 +33,11 @@ BITNAMI = {
 
 
 def config_of(environ, tmp_path):
-    options = ServeOptions(data=str(tmp_path / "data"))
-    settings = image_settings(options, environ)
-    texts = [f"{key}={value}" for key, value in settings.items()]
-    return load_config(environ={k: v for k, v in environ.items() if k.startswith("KAFKA_CFG_")}, settings=texts)
+    return plan_start(environ=environ, root=tmp_path).prepare()
+
+
+def settings_of(environ, tmp_path):
+    return config_of(environ, tmp_path).layers[ConfigSource.STATIC_BROKER]
 
 
 def test_bitnamis_users_can_log_in_with_every_mechanism(tmp_path):
@@ -51,6 +53,14 @@ def test_bitnamis_users_stay_as_they_are_when_the_cluster_exists(tmp_path):
     (tmp_path / "data" / "metadata").mkdir(parents=True)
     config_of(BITNAMI, tmp_path)
     assert not read_first_users(OsFilesystem(), str(tmp_path / "data"))
+
+
+def test_only_the_jaas_file_that_bitnami_generates_may_be_missing(tmp_path):
+    option = "-Djava.security.auth.login.config={}/kafka_jaas.conf"
+    config = config_of({**BITNAMI, "KAFKA_OPTS": option.format("/opt/bitnami/kafka/config")}, tmp_path)
+    assert set(config.security_of("CLIENT").login_modules["PLAIN"].users) == {"alice", "bob"}
+    with pytest.raises(ConfigError, match="cannot be read"):
+        config_of({**BITNAMI, "KAFKA_OPTS": option.format(tmp_path)}, tmp_path)
 
 
 def test_bitnamis_passwords_can_be_in_a_file(tmp_path):
@@ -73,7 +83,7 @@ def test_files_and_credentials_of_apaches_image_become_settings(tmp_path):
         "KAFKA_SSL_KEYSTORE_CREDENTIALS": str(tmp_path / "credentials"),
         "KAFKA_SSL_KEY_CREDENTIALS": str(tmp_path / "credentials"),
     }
-    assert image_settings(ServeOptions(), environ) == {
+    assert {key: value for key, value in settings_of(environ, tmp_path).items() if "ssl" in key} == {
         "ssl.keystore.location": "/etc/kafka/secrets/broker.jks",
         "ssl.keystore.password": "secret",
         "ssl.key.password": "secret",
@@ -91,7 +101,7 @@ def test_jaas_file_of_kafka_opts_has_the_users_of_each_sasl_listener(tmp_path):
         "KAFKA_SASL_ENABLED_MECHANISMS": "PLAIN",
         "KAFKA_OPTS": f"-Xmx1g -Djava.security.auth.login.config={file}",
     }
-    settings = image_settings(ServeOptions(), environ)
+    settings = settings_of(environ, tmp_path)
     assert settings["listener.name.int.plain.sasl.jaas.config"] == module.format("a", 1)
     assert settings["listener.name.ext.plain.sasl.jaas.config"] == module.format("b", 2)
 
@@ -106,8 +116,8 @@ def test_jaas_file_of_kafka_opts_has_the_users_of_each_sasl_listener(tmp_path):
     ],
 )
 def test_console_is_public_only_if_the_kafka_port_gives_the_same_rights_without_a_login(environ, is_public, tmp_path):
-    settings = image_settings(ServeOptions(data=str(tmp_path / "data")), environ)
-    assert ("admin.host" in settings) == is_public
+    settings = settings_of(environ, tmp_path)
+    assert (settings.get("admin.host") == "0.0.0.0") == is_public
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,98 @@
+"""The warning for a broker that expects to find other brokers through ZooKeeper.
+
+Millstream never connects to ZooKeeper, so each such broker begins a cluster of its own. A node sees only its own
+settings. They can suggest that there are other brokers, but they cannot prove it, so the node still starts.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from itertools import count
+
+from millstream.broker.config.broker_config import MIN_ISR, BrokerConfig
+from millstream.broker.config.listener_security import clients_need_login
+from millstream.broker.config.security_settings import parse_super_users
+
+ZOOKEEPER_CONNECT = "zookeeper.connect"
+
+_OFFSETS_REPLICAS = "offsets.topic.replication.factor"
+_REPLICA_COUNTS = (
+    "default.replication.factor",
+    _OFFSETS_REPLICAS,
+    "transaction.state.log.replication.factor",
+    "transaction.state.log.min.isr",
+    MIN_ISR,
+)
+# The usual ids of a single broker. 1001 is the first id that Kafka generates.
+_FIRST_IDS = (0, 1, 1001)
+_NUMBERED_HOST = re.compile(r"(?P<name>[A-Za-z_-]+0*)(?P<number>[0-9])(?P<domain>\..+)?")
+_CONTROLLER_PORT = 9193
+_VOTER_COUNT = 3
+
+
+def warn_of_missing_brokers(config: BrokerConfig, texts: Mapping[str, str], spelled: Callable[[str], str]) -> list[str]:
+    """Say that the node is alone, and which settings would form a cluster. Empty if it expects no other brokers.
+
+    `texts` are the configured settings. `spelled` returns the name of a setting as the user must write it."""
+    if not texts.get(ZOOKEEPER_CONNECT) or config.controller_quorum_bootstrap_servers or not config.is_broker:
+        return []
+    if len(config.controller_quorum_voters) > 1 or not config.is_controller:
+        return []
+    host = next(each.host for each in config.advertised_listeners if each.name == config.inter_broker_listener_name)
+    sign = _sign_of_other_brokers(config, texts, host)
+    if not sign:
+        return []
+    warnings = [
+        f"this broker is alone, although {sign} suggests that there are others. Millstream does not use ZooKeeper, so "
+        "each broker is a separate cluster with its own records. To form one cluster, start all brokers with empty "
+        "data directories and settings like those below. controller.quorum.voters must list the id and host of every "
+        "broker, and must be the same on all of them",
+        *(f"    {spelled(key)}={value}" for key, value in _cluster_settings(config, host).items()),
+    ]
+    if clients_need_login(config.authorizer_class_name, config.listeners):
+        warnings.append(
+            "those settings are only for development: they give all permissions to anybody who connects without "
+            "authentication. docs/operations/cluster-security.md shows how nodes authenticate each other"
+        )
+    return warnings
+
+
+def _sign_of_other_brokers(config: BrokerConfig, texts: Mapping[str, str], host: str) -> str:
+    for key in _REPLICA_COUNTS:
+        if key in texts and (replicas := getattr(config, key.replace(".", "_"))) > 1:
+            return f"{key}={replicas}"
+    if config.node_id not in _FIRST_IDS:
+        return f"its id {config.node_id}"
+    # Kafka's default is three replicas of the offsets, so the settings of a single broker usually lower it.
+    numbered = _NUMBERED_HOST.fullmatch(host)
+    if numbered and (int(numbered["number"]) > 1 or _OFFSETS_REPLICAS not in texts):
+        return f"its host name {host}"
+    return ""
+
+
+def _cluster_settings(config: BrokerConfig, host: str) -> dict[str, str]:
+    listeners = [each for each in config.listeners if each.name != "CONTROLLER"]
+    port = next(port for port in count(_CONTROLLER_PORT) if all(each.port != port for each in listeners))
+    voters = [f"{node_id}@{name}:{port}" for node_id, name in _probable_brokers(config.node_id, host).items()]
+    settings = {
+        "node.id": str(config.node_id),
+        "controller.quorum.voters": ",".join(voters),
+        "controller.listener.names": "CONTROLLER",
+        "listeners": ",".join([*map(str, listeners), f"CONTROLLER://:{port}"]),
+    }
+    if config.authorizer_class_name:
+        settings["super.users"] = ";".join(sorted({*parse_super_users(config.super_users), "User:ANONYMOUS"}))
+    return settings
+
+
+def _probable_brokers(node_id: int, host: str) -> dict[int, str]:
+    """The hosts of the brokers by id. They are placeholders unless the name of this host ends with a number."""
+    numbered = _NUMBERED_HOST.fullmatch(host)
+    if numbered is None or int(numbered["number"]) > node_id + 1:
+        first = max(min(node_id, 1), node_id - _VOTER_COUNT + 1)
+        return {each: f"HOST-OF-BROKER-{each}" for each in range(first, first + _VOTER_COUNT)}
+    own = int(numbered["number"])
+    first = min(own, 1)
+    numbers = range(first, max(first + _VOTER_COUNT, own + 1))
+    return {node_id - own + each: f"{numbered['name']}{each}{numbered['domain'] or ''}" for each in numbers}

@@ -1,0 +1,160 @@
+"""Chooses the data directory of a container, and warns of volumes that stay unused.
+
+The first of these is used:
+
+1. `log.dirs` from a variable or the command line
+2. the directory that 0.8.0 chose, if it has data. That release ignored `log.dirs` in a file, and knew fewer volumes
+3. `log.dirs` from the configuration file
+4. a volume on one of USUAL_VOLUMES, preferably one with data
+5. /data
+
+This module never moves or changes data.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection
+from pathlib import Path
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.platform.data_directory import BACKUP_LOCK_FILE
+
+_VOLUMES_OF_0_8 = ("bitnami/kafka", "bitnami", "tmp/kraft-combined-logs", "var/lib/kafka/data")
+# Where compose files mount Kafka's data, by priority. docker/image/install-links creates these directories.
+USUAL_VOLUMES = (
+    "bitnami/kafka/data",
+    *_VOLUMES_OF_0_8,
+    "tmp/kafka-logs",
+    "tmp/kraft-broker-logs",
+    "tmp/kraft-controller-logs",
+    "opt/kafka/data",
+    "opt/bitnami/kafka/data",
+    "var/lib/kafka",
+    "kafka/data",
+    "kafka",
+)
+# The data directory within such a volume, which may still contain Kafka's own files.
+_SUBDIRECTORY = "millstream"
+# Two of these names identify a data directory, even a damaged one. A directory of Kafka or of the user may have one.
+_OWN_NAMES = ("meta.properties", "metadata", "journal", BACKUP_LOCK_FILE)
+
+_ANONYMOUS_VOLUME = re.compile(r"/[0-9a-f]{64}/_data$")
+_NEVER_DATA = re.compile(r"(proc|sys|dev|run|etc|var/log)(/|$)|tmp$|.*\b(config|secrets|certs)$")
+_NAME_OF_DATA = re.compile(r"data|(kafka|kraft).*logs")
+
+
+class Volumes:
+    """The directories that are mounted in a container whose filesystem begins at `root`."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._default = root / "data"
+        self._mounted = _mounted_directories(root)
+        self._usual = self._mounted_among(USUAL_VOLUMES)
+
+    def choose_directory(self, configured: str, warnings: list[str]) -> str:
+        """The data directory, if neither a variable nor the command line sets it. `configured` is that of the file.
+
+        Raises ClientError if the volume belongs to another user."""
+        known = self._mounted_among(_VOLUMES_OF_0_8)
+        former = known[0] / _SUBDIRECTORY if known else self._default
+        chosen = Path(configured) if configured else self._usual_directory(known, former)
+        if chosen.resolve() != former.resolve() and _may_have_data(former):
+            warnings.append(self._how_to_move(former, chosen))
+            chosen = former
+        volume = self._volume_of(chosen)
+        existing = next(each for each in (chosen, *chosen.parents) if os.path.exists(each))
+        if volume is not None and (problem := _wrong_owner(existing)):
+            raise ClientError(f"cannot write to the volume on {volume}. {problem}")
+        return str(chosen)
+
+    def warn_of_unused(self, directory: str) -> list[str]:
+        """A warning for each volume that seems to be meant for the data, but does not contain `directory`."""
+        used = self._volume_of(Path(directory))
+        unused = [each for each in self._usual if each != used]
+        if used is None:
+            unused += [each for each in self._mounted if each not in unused and self._may_be_for_data(each)]
+        if self._default not in (*unused, Path(directory).resolve()) and _is_data_directory(self._default):
+            unused.append(self._default)
+        risk = "" if used else ", which a new container will not have"
+        return [
+            f"the volume on {volume} is not used: the data is in {directory}{risk}. "
+            + (_wrong_owner(volume) or f"KAFKA_LOG_DIRS={_directory_in(volume)} uses that volume, but moves no data")
+            for volume in unused
+        ]
+
+    def _mounted_among(self, names: Collection[str]) -> list[Path]:
+        return [self._root / name for name in names if self._root / name in self._mounted]
+
+    def _usual_directory(self, known: Collection[Path], former: Path) -> Path:
+        others = [each for each in self._usual if _directory_in(each) != former]
+        with_data = [each for each in others if _may_have_data(_directory_in(each))]
+        # 0.8.0 started beside the other volumes, so one that is not writable only gets a warning.
+        usable = with_data or [each for each in self._usual if each in known or os.access(each, os.W_OK)]
+        return _directory_in(usable[0]) if usable else self._default
+
+    def _volume_of(self, directory: Path) -> Path | None:
+        path = directory.resolve()
+        return next((each for each in (path, *path.parents) if each in self._mounted), None)
+
+    def _how_to_move(self, former: Path, wanted: Path) -> str:
+        stays = f"{former} already has data, so it stays in use instead of {wanted}"
+        if _may_have_data(wanted):
+            return f"{stays}, which has data too. Set KAFKA_LOG_DIRS to the right one, or move the other one away"
+        mount = "" if self._volume_of(wanted) else f"mount a volume on {wanted}, "
+        return (
+            f"{stays}. To move the data, stop the container without removing it, {mount}copy the contents of {former} "
+            f"to {wanted}, and set KAFKA_LOG_DIRS={wanted}. docs/guides/docker.md has the commands"
+        )
+
+    def _may_be_for_data(self, volume: Path) -> bool:
+        if _NEVER_DATA.match(str(volume.relative_to(self._root))) or not os.access(volume, os.R_OK):
+            return False
+        has_data = os.path.exists(volume / "meta.properties") or _may_have_data(volume / _SUBDIRECTORY)
+        return has_data or bool(_NAME_OF_DATA.search(volume.name)) or not os.listdir(volume)
+
+
+def _mounted_directories(root: Path) -> list[Path]:
+    """The mount points, without the anonymous volume that the engine creates on /data for each new container."""
+    try:
+        lines = os.fsdecode((root / "proc/self/mountinfo").read_bytes()).split("\n")
+    except FileNotFoundError:
+        return [root / name for name in USUAL_VOLUMES if os.path.ismount(root / name)]
+    found = set()
+    for line in filter(None, lines):
+        source, target = line.split(" ")[3:5]
+        if target != "/" and not (target == "/data" and _ANONYMOUS_VOLUME.search(source)):
+            found.add(root / re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), target[1:]))
+    return sorted(filter(os.path.isdir, found))
+
+
+def _directory_in(volume: Path) -> Path:
+    """The volume itself is the data directory if it was mounted on /data before, or if `log.dirs` named it."""
+    inner = volume / _SUBDIRECTORY
+    return volume if _is_data_directory(volume) and not _may_have_data(inner) else inner
+
+
+def _is_data_directory(directory: Path) -> bool:
+    return sum(os.path.exists(directory / name) for name in _OWN_NAMES) > 1
+
+
+def _may_have_data(directory: Path) -> bool:
+    """True also for an unreadable directory, so that no empty cluster silently takes its place."""
+    try:
+        os.listdir(directory)
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError | NotADirectoryError)
+    return _is_data_directory(directory)
+
+
+def _wrong_owner(directory: Path) -> str:
+    """What to do if the directory is not writable because another user owns it. Otherwise empty."""
+    owner = directory.stat().st_uid
+    if os.access(directory, os.W_OK) or owner == os.getuid():
+        return ""
+    return (
+        f"{directory} belongs to user {owner}, and this container runs as user {os.getuid()}. "
+        f'Run it as the owner: docker run --user {owner}, or user: "{owner}" in the compose file'
+    )

@@ -1,0 +1,186 @@
+"""The defaults of the Docker image rank below the user's settings, and never abandon data."""
+
+import re
+
+import pytest
+from style.source_files import ROOT
+
+from millstream.broker.config import ConfigError, load_config
+from millstream.broker.tools.cli.health import PORT_FILE
+from millstream.broker.tools.cli.image import plan_start
+from millstream.broker.tools.cli.image_volumes import USUAL_VOLUMES
+
+MOUNTED_FILE = "mnt/shared/config/server.properties"
+
+
+class Container:
+    """The files of a container, in a directory."""
+
+    def __init__(self, root):
+        self.root = root
+        self.write("proc/self/mountinfo", "1 0 0:1 / / rw - overlay overlay rw\n")
+        self.write(PORT_FILE[1:], "")
+        self.mount("data", volume="a" * 64)
+
+    def write(self, name, text):
+        (self.root / name).parent.mkdir(parents=True, exist_ok=True)
+        with (self.root / name).open("a") as file:
+            file.write(text)
+
+    def mount(self, directory, volume="named"):
+        (self.root / directory).mkdir(parents=True, exist_ok=True)
+        target = directory.replace(" ", r"\040")
+        self.write("proc/self/mountinfo", f"2 1 8:1 /volumes/{volume}/_data /{target} rw - ext4 /dev/sda1 rw\n")
+
+    def add_data(self, directory):
+        self.write(f"{directory}/meta.properties", "")
+        (self.root / directory / "metadata").mkdir()
+
+    def start(self, *settings, **variables):
+        environ = {"KAFKA_ADMIN_PORT": "9644", **variables}
+        self.config = plan_start(environ=environ, settings=settings, root=self.root).prepare()
+        self.directory = self.config.data_directory.removeprefix(f"{self.root}/")
+        self.log = "\n".join(self.config.warnings).replace(str(self.root), "")
+
+
+@pytest.fixture
+def container(tmp_path):
+    return Container(tmp_path.resolve())
+
+
+@pytest.mark.parametrize("volume", USUAL_VOLUMES)
+def test_data_goes_to_a_volume_on_a_usual_directory(container, volume):
+    container.mount(volume)
+    container.start(KAFKA_LOG_DIRS="")
+    assert container.directory == f"{volume}/millstream"
+    assert "data" not in container.log
+
+
+@pytest.mark.parametrize("file", ["docker/image/install-links", "docs/guides/docker.md"])
+def test_image_and_guide_have_every_usual_directory(file):
+    assert set(USUAL_VOLUMES) <= set(re.findall(r"/([\w/-]+)", (ROOT / file).read_text()))
+
+
+@pytest.mark.parametrize(
+    ("volumes", "in_file", "former", "wanted"),
+    [
+        (["bitnami/kafka/data"], False, "data", "bitnami/kafka/data/millstream"),
+        (["bitnami", "bitnami/kafka/data"], False, "bitnami/millstream", "bitnami/kafka/data/millstream"),
+        (["records"], True, "data", "records"),
+        (["var/lib/kafka/data"], True, "var/lib/kafka/data/millstream", "var/lib/kafka/data"),
+    ],
+)
+def test_directory_with_data_of_0_8_0_stays_until_the_user_moves_it(container, volumes, in_file, former, wanted):
+    for volume in volumes:
+        container.mount(volume)
+    if in_file:
+        container.write(MOUNTED_FILE, f"log.dirs={container.root / wanted}")
+    container.start()
+    assert container.directory == wanted
+
+    container.add_data(former)
+    container.start()
+    assert container.directory == former
+    assert f"copy the contents of /{former} to /{wanted}, and set KAFKA_LOG_DIRS=/{wanted}" in container.log
+
+    container.add_data(wanted)  # the copy may be incomplete
+    container.start()
+    assert container.directory == former
+    assert "has data too" in container.log
+
+    container.start(KAFKA_LOG_DIRS=str(container.root / wanted))
+    assert container.directory == wanted
+
+
+def test_other_files_in_the_default_directory_do_not_count_as_data(container):
+    container.write(MOUNTED_FILE, f"log.dirs={container.root}/data/kafka-1")
+    container.write("data/metadata/users.csv", "")
+    container.add_data("data/kafka-1")
+    container.start()
+    assert container.directory == "data/kafka-1"
+    assert "data" not in container.log
+
+
+@pytest.mark.parametrize("directory", ["kafka", "kafka/millstream"])
+def test_volume_with_data_stays_in_use_when_another_is_added(container, directory):
+    container.mount("kafka")
+    container.add_data(directory)
+    container.mount("bitnami")
+    container.start()
+    assert container.directory == directory
+    assert "the volume on /bitnami is not used" in container.log
+
+
+@pytest.mark.parametrize(
+    ("volume", "file", "is_reported"),
+    [
+        ("var/lib/kafka/data", "", True),
+        ("srv/my records", "", True),
+        ("srv/old", "meta.properties", True),
+        ("scripts", "create-topics.sh", False),
+        ("etc/kafka/secrets", "", False),
+    ],
+)
+def test_unused_volume_is_reported_when_it_may_be_meant_for_data(container, volume, file, is_reported):
+    container.mount(volume)
+    if file:
+        container.write(f"{volume}/{file}", "")
+    container.start(f"log.dirs={container.root}/elsewhere")
+    assert container.directory == "elsewhere"
+    assert re.findall("the volume on /(.*) is not used", container.log) == [volume] * is_reported
+
+
+@pytest.mark.parametrize(
+    ("line", "variables", "advertised", "bound_port"),
+    [
+        ("", {}, ("localhost", 9092), 9092),
+        ("advertised.listeners=PLAINTEXT://a:1", {}, ("a", 1), 1),
+        ("advertised.listeners=PLAINTEXT://a:1", {"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://b:2"}, ("b", 2), 2),
+        ("listeners=PLAINTEXT://a:1", {}, ("a", 1), 1),
+        ("listeners=PLAINTEXT://:9092", {}, ("localhost", 9092), 9092),
+        ("", {"KAFKA_ADVERTISED_HOST_NAME": "c", "KAFKA_ADVERTISED_PORT": "3"}, ("c", 3), 9092),
+    ],
+)
+def test_default_address_counts_only_without_one_of_the_user(container, line, variables, advertised, bound_port):
+    container.write(MOUNTED_FILE, line)
+    container.start(**variables)
+    assert container.config.advertised_endpoints({}) == {"PLAINTEXT": advertised}
+    assert [listener.port for listener in container.config.listeners] == [bound_port]
+
+
+def test_admin_port_of_the_file_is_used_and_recorded_for_the_health_check(container):
+    container.write(MOUNTED_FILE, "admin.port=9700")
+    container.start()
+    assert container.config.admin_port == int((container.root / PORT_FILE[1:]).read_text()) == 9700
+
+
+def test_file_in_another_directory_is_reported(container):
+    container.write("opt/kafka/config/server.properties", "num.partitions=7")
+    container.start()
+    assert f"is not read. To use it, mount it on /{MOUNTED_FILE}" in container.log
+
+
+@pytest.mark.parametrize(
+    "variable", ["KAFKA_ADVERTISED_HOSTNAME", "KAFKA_CFG_NUM_PARTITION", "KAFKA_OFFSET_TOPIC_REPLICATION_FACTOR"]
+)
+def test_misspelled_variable_is_a_warning_only_in_the_image(container, variable):
+    container.start(**{variable: "1"})
+    assert re.search(f"{variable} .* did you mean .* ignored", container.log)
+    with pytest.raises(ConfigError, match=variable):
+        load_config(environ={variable: "1"})
+
+
+@pytest.mark.parametrize(
+    ("variable", "value"),
+    [
+        ("KAFKA_SSL_CLIENT_AUT", "required"),
+        ("KAFKA_AUTORIZER_CLASS_NAME", "kafka.security.authorizer.AclAuthorizer"),
+        ("KAFKA_ADVERTISED_LISTENER", "SASL_SSL://kafka:9092"),
+        ("KAFKA_MIN_INSYNC_REPLICA", "2"),
+        ("KAFKA_CFG_LOG_RETENTION_HOUR", "-1"),
+        ("KAFKA_LOGS_DIRS", "/records"),
+    ],
+)
+def test_misspelled_variable_stops_the_start_when_it_concerns_security_or_durability(container, variable, value):
+    with pytest.raises(ConfigError, match=variable):
+        container.start(**{variable: value})
