@@ -2,20 +2,12 @@
 
 Failures, recoveries and ticks go in. Health, the report to the controller, the refusal of writes and the stop come out.
 
-| cause | cannot be written | ends with | the node stops |
-|---|---|---|---|
-| CHECKPOINT | nothing | the next checkpoint | never |
-| SEGMENT_SYNC | nothing, but the journal grows | a restart | if the controller confirms it |
-| SEGMENT_WRITE | the replica, or all if many fail | the next write | never |
-| OFFLINE_LOG | the replica | its opening, or a new copy | never |
-| FAILED_LOG | the replica | a restart, or a new copy | if the controller confirms it |
-| REMOVED_FILES | the replica | a restart, or a new copy | the same, after it has saved them |
-| NEW_COPY | counts like a failed replica | its catching up (`node/new_copies.py`) | never |
-| REFUSING_DISK | all | a test write | never |
-| HANGING_DISK | all | an answer | never |
-| FULL_JOURNAL | all | the commit that waits for space | never |
-| JOURNAL | all | a restart | if the controller confirms it |
-| METADATA_LOG | all | a restart | if the controllers continue without it, and it is not the only broker |
+| remedy | causes |
+|---|---|
+| a retry | CHECKPOINT, SEGMENT_WRITE, REFUSING_DISK, HANGING_DISK, FULL_JOURNAL |
+| a new copy, which is the cause NEW_COPY until it has caught up | OFFLINE_LOG, FAILED_LOG, REMOVED_FILES |
+| an exit that the controller confirms | JOURNAL, SEGMENT_SYNC, and NEEDED_LOG: a failed log that cannot be copied |
+| an exit when the controllers continue without this node | METADATA_LOG |
 
 The controller moves what cannot be written to other replicas (`controller/failed_replicas.py`). A node without its
 metadata log cannot see that, and would name outdated leaders. So it stays only while no metadata can change.
@@ -23,7 +15,7 @@ metadata log cannot see that, and would name outdated leaders. So it stays only 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from itertools import islice
@@ -38,12 +30,10 @@ WRITE_FORGOTTEN_MS = 10_000
 FAILED_WRITES_OF_A_DISK = 4
 # With more failed replicas than this, the node reports its whole disk.
 REPORTED_REPLICAS_MAX = 5000
-# How long a node waits before it asks to stop, so that other nodes can report the same failure. One that still writes
-# most of its replicas is in no hurry, and the search for removed files takes longer.
+# How long a node waits before it asks to stop or begins a copy, so that other nodes can report the same failure. One
+# that still writes most of its replicas is in no hurry, and the search for removed files takes longer.
 JOURNAL_STOP_MS = 1000
-LOG_STOP_MS = 20_000
-# A restart comes first, because it usually keeps the replica's records.
-NEW_COPY_MS = LOG_STOP_MS + 5000
+LOG_STOP_MS = NEW_COPY_MS = 20_000
 
 
 class Cause(Enum):
@@ -54,6 +44,7 @@ class Cause(Enum):
     FAILED_LOG = auto()
     REMOVED_FILES = auto()
     NEW_COPY = auto()
+    NEEDED_LOG = auto()
     REFUSING_DISK = auto()
     HANGING_DISK = auto()
     FULL_JOURNAL = auto()
@@ -65,6 +56,7 @@ class Cause(Enum):
 _FINAL = (Cause.METADATA_LOG, Cause.JOURNAL)
 FINAL_FOR_A_LOG = (Cause.REMOVED_FILES, Cause.FAILED_LOG)
 _COPIED = (Cause.OFFLINE_LOG, *FINAL_FOR_A_LOG)
+_STOP_AFTER_MS = {Cause.JOURNAL: JOURNAL_STOP_MS, Cause.SEGMENT_SYNC: LOG_STOP_MS, Cause.NEEDED_LOG: LOG_STOP_MS}
 
 
 @dataclass(slots=True)
@@ -172,7 +164,8 @@ class StorageFailures:
     @property
     def wish_to_stop(self) -> str:
         """Why the node asks to stop, so that its service manager restarts it. Empty if it does not."""
-        due = (each.reason for each, wait_ms in self._awaiting_restart() if self._now_ms - each.first_ms >= wait_ms)
+        waits = ((self._of_node.get(cause), wait_ms) for cause, wait_ms in _STOP_AFTER_MS.items())
+        due = (each.reason for each, wait_ms in waits if each and self._now_ms - each.first_ms >= wait_ms)
         return "" if self.unsaved else next(due, "")
 
     @property
@@ -195,10 +188,3 @@ class StorageFailures:
     @property
     def _has_failed_disk(self) -> bool:
         return bool(self.reason(*_FINAL, Cause.FULL_JOURNAL, Cause.REFUSING_DISK))
-
-    def _awaiting_restart(self) -> Iterator[tuple[Failure, int]]:
-        for cause, wait_ms in ((Cause.JOURNAL, JOURNAL_STOP_MS), (Cause.SEGMENT_SYNC, LOG_STOP_MS)):
-            if cause in self._of_node:
-                yield self._of_node[cause], wait_ms
-        for cause in FINAL_FOR_A_LOG:
-            yield from ((each, LOG_STOP_MS) for each in self._of_replicas[cause].values())

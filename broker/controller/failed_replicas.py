@@ -84,33 +84,22 @@ class FailedReplicas:
             return False
         must_restart = node_id in self.unwritable.brokers or self._needs_restart(node_id)
         return all(
-            self._can_do_without(node_id, topic.topic_id, topic.name, partition, must_restart)
+            self._can_do_without(node_id, topic.topic_id, partition) if len(partition.replicas) > 1 else must_restart
             for topic in self.image.topics_by_id.values()
             for partition in topic.partitions
             if node_id in partition.replicas
         )
 
     def _needs_restart(self, node_id: int) -> bool:
-        """Whether no new copy can end its failure. Healthy partitions that need it then wait for its restart."""
-        if finalized(self.image)[METADATA_VERSION] < FAILED_REPLICAS_MIN_LEVEL:
-            return False  # an earlier release also asks to stop after the failure of an only replica
-        topics, keys = self.image.topics_by_id, self.unwritable.replicas.get(node_id, ())
-        failed = [topics[topic_id].partitions[index] for topic_id, index in keys if topic_id in topics]
-        return not keys or not all(can_be_copied(partition, node_id) for partition in failed)
+        """Earlier releases also ask to stop where a copy helps, and before 0.8.0 when an only replica has failed."""
+        keys = self.unwritable.replicas.get(node_id, ())
+        is_copied = bool(keys) and all(can_be_copied(self.image, key, node_id) for key in keys)
+        return not is_copied and finalized(self.image)[METADATA_VERSION] >= FAILED_REPLICAS_MIN_LEVEL
 
-    def _can_do_without(
-        self, node_id: int, topic_id: bytes, topic: str, partition: PartitionImage, must_restart: bool
-    ) -> bool:
-        if len(partition.replicas) == 1:
-            return must_restart
-        others = [each for each in self._writers(topic_id, partition, partition.isr) if each != node_id]
-        if node_id in self.unwritable.brokers:
-            return bool(others)  # the stop ends no writes
-        # The broker still writes most of its replicas, so it stays if anything else is wrong with one of them.
-        if len(others) < len(partition.replicas) - 1:
-            return False
-        has_failed = self.unwritable.has(node_id, topic_id, partition.partition)
-        return must_restart or has_failed or self._are_enough(others, topic, partition)
+    def _can_do_without(self, node_id: int, topic_id: bytes, partition: PartitionImage) -> bool:
+        """A broker that still writes this replica stays while anything is wrong with another one."""
+        others = set(self._writers(topic_id, partition, partition.isr)) - {node_id}
+        return len(others) >= (1 if node_id in self.unwritable.brokers else len(partition.replicas) - 1)
 
     def _writers(self, topic_id: bytes, partition: PartitionImage, isr: Sequence[int]) -> list[int]:
         return [
@@ -124,6 +113,12 @@ class FailedReplicas:
         return is_enough(self.image, writers, partition.replicas, min_isr(self.image, topic, self.config))
 
 
-def can_be_copied(partition: PartitionImage, node_id: int) -> bool:
+def can_be_copied(image: MetadataImage, key: TopicIdPartition, node_id: int) -> bool:
     """Whether this replica may begin again without records: another one leads, and no clean election can choose it."""
-    return partition.leader != NO_LEADER and node_id not in (*partition.isr, *partition.eligible_replicas)
+    if (topic := image.topics_by_id.get(key[0])) is None:
+        return False
+    partition = topic.partitions[key[1]]
+    if partition.leader not in image.brokers or node_id in (*partition.isr, *partition.eligible_replicas):
+        return False
+    # A leader before 0.8.0 would keep proposing the empty copy with the offset of the former log.
+    return image.brokers[partition.leader].features.get(METADATA_VERSION, (0, 0))[1] >= FAILED_REPLICAS_MIN_LEVEL

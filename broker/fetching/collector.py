@@ -21,7 +21,7 @@ from millstream.broker.partition.truncation import diverging_epoch
 from millstream.protocol.encoding import DETACHED_BYTES_MIN
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.fetch_bytes import plain_partition
-from millstream.protocol.messages.fetch import AbortedTransaction, PartitionData
+from millstream.protocol.messages.fetch import AbortedTransaction, FetchPartition, PartitionData
 from millstream.protocol.records import convert_down, iterate_batches
 from millstream.wal import StorageError
 
@@ -215,7 +215,7 @@ class Collector:
 
     def _read_partition(self, target: FetchTarget, partition: Partition) -> PartitionData | None:
         request, limits = target.request, self.limits
-        require_readable(partition, limits.version, request.current_leader_epoch)
+        require_readable(partition, limits.version, request)
         target.watch(partition)
         log, offset, high_watermark = partition.log, request.fetch_offset, partition.high_watermark
         if log.producer_snapshots.states is None:  # the first use of the log reads its producers
@@ -409,11 +409,20 @@ class Collector:
         data.records = bytes(converted)
 
 
-def require_readable(partition: Partition, version: int, leader_epoch: int) -> None:
-    """Raises KafkaError unless the role and the leader epoch of this replica allow a consumer's fetch."""
-    may_follow = version >= FOLLOWER_READS_MIN_VERSION
+def require_readable(partition: Partition, version: int, request: FetchPartition) -> None:
+    """Raises KafkaError unless this replica may answer a consumer's fetch.
+
+    A follower that cannot follow, or is behind the consumer, answers NOT_LEADER_OR_FOLLOWER. Every client then looks
+    for the leader and keeps its position. After a storage error, some keep asking the same replica."""
+    may_follow, leader_epoch = version >= FOLLOWER_READS_MIN_VERSION, request.current_leader_epoch
     if error := partition.check_replica(leader_epoch) if may_follow else partition.check_leader(leader_epoch):
         raise KafkaError(error)
+    if (role := partition.following) is not None:
+        log, epoch = partition.log, request.last_fetched_epoch
+        if not role.is_in_sync or role.is_stalled or not log.is_open:
+            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if request.fetch_offset > log.log_end_offset or (epoch >= 0 and epoch > log.leader_epochs.latest):
+            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
 
 def _beginning_with(first: Sequence[PartitionKey], targets: list[FetchTarget]) -> list[FetchTarget]:

@@ -38,7 +38,7 @@ def read_tail(
                 session.became_quiet(target, end[1])
                 continue
             partition = consumer.find(target)
-            require_readable(partition, version, request.current_leader_epoch)
+            require_readable(partition, version, request)
             log, offset, high_watermark = partition.log, request.fetch_offset, partition.high_watermark
             if (
                 not log.log_start_offset <= offset <= high_watermark

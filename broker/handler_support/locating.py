@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from millstream.broker.handler_support import Services
-from millstream.broker.metadata import TopicImage
+from millstream.broker.metadata import NO_LEADER, TopicImage
 from millstream.broker.partition import Partition
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -13,8 +13,8 @@ _UNKNOWN_TOPIC = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 def find_by_name(services: Services, topic: str, index: int) -> Partition:
     """The local replica of a partition. Raises KafkaError:
 
-    - NOT_LEADER_OR_FOLLOWER if only other brokers have replicas,
-    - KAFKA_STORAGE_ERROR if the local replica could not be opened,
+    - NOT_LEADER_OR_FOLLOWER if only other brokers have replicas, or another one leads an offline replica,
+    - KAFKA_STORAGE_ERROR if the local replica could not be opened, and no other one leads,
     - UNKNOWN_TOPIC_OR_PARTITION if the partition does not exist."""
     partition = services.partitions.find(topic, index)
     if partition is None:
@@ -35,7 +35,10 @@ def _absent(
     services: Services, requested: str | bytes, topic: TopicImage | None, index: int, unknown: ErrorCode
 ) -> KafkaError:
     if services.partitions.absence(requested, index) is ErrorCode.KAFKA_STORAGE_ERROR:
-        return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, "this broker could not open its replica; its log says why")
+        leader = topic.partitions[index].leader if topic and index < len(topic.partitions) else NO_LEADER
+        has_moved = leader not in (NO_LEADER, services.node_id)
+        code = ErrorCode.NOT_LEADER_OR_FOLLOWER if has_moved else ErrorCode.KAFKA_STORAGE_ERROR
+        return KafkaError(code, "this broker could not open its replica; its log says why")
     if topic is None:
         return KafkaError(unknown, "the topic does not exist")
     if not 0 <= index < len(topic.partitions):

@@ -14,7 +14,7 @@ from __future__ import annotations
 from millstream import __version__
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import authorized_cluster_operations, is_allowed, require
-from millstream.broker.health.findings import ADVISORY, CLUSTER, HEALTH_TAG, NODE, Finding, encode_findings
+from millstream.broker.health.findings import ADVISORY, CLUSTER, HEALTH_TAG, NODE, Finding, findings_as_tags
 from millstream.broker.metadata import with_machine
 from millstream.broker.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION, DESCRIBE_CLUSTER
@@ -40,7 +40,7 @@ async def handle(
         # Clients need DESCRIBE on the cluster. CLUSTER_ACTION is enough, too, because other nodes may have only that.
         if not is_allowed(services, context, CLUSTER_ACTION):
             require(services, context, DESCRIBE_CLUSTER)
-        response.unknown_tagged_fields = [(HEALTH_TAG, encode_findings(await _findings(services, context, scope)))]
+        response.unknown_tagged_fields = findings_as_tags(await _findings(services, context, scope))
     if RELEASE_TAG in tags:
         response.unknown_tagged_fields = [*(response.unknown_tagged_fields or ()), (RELEASE_TAG, __version__.encode())]
     return response
@@ -55,8 +55,8 @@ async def handle_at_controller(
     cluster. A broker that asks for this node's findings gets only those."""
     if (HEALTH_TAG, NODE) in (request.unknown_tagged_fields or ()):
         require(services, context, CLUSTER_ACTION)
-        findings = encode_findings(await services.health.findings())
-        return DescribeClusterResponse(cluster_id=services.cluster_id, unknown_tagged_fields=[(HEALTH_TAG, findings)])
+        findings = findings_as_tags(await services.health.findings())
+        return DescribeClusterResponse(cluster_id=services.cluster_id, unknown_tagged_fields=findings)
     require(services, context, ALTER_CLUSTER)
     if request.endpoint_type != ENDPOINT_CONTROLLER:
         return _wrong_endpoint_type(request, "this is a controller's listener: use --bootstrap-controller")

@@ -5,6 +5,7 @@ its tags from 0, so Millstream uses 10000 to avoid a clash. Other brokers and cl
 
     request  10000: which findings are wanted: `node`, `cluster` or `all`
     response 10000: a list of findings
+    response 10005: more of them, which 0.8.0 must not see: it would take an unknown advisory kind for a problem
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import msgspec
 from millstream.broker.metadata import some_partitions
 
 HEALTH_TAG = 10_000
+LATER_ADVISORY_TAG = 10_005
 # The scopes of a request: the findings of one node, or those of the whole cluster. Only ALL includes the ADVISORY ones,
 # because the command of 0.6.0 asks for CLUSTER and fails with any finding. Earlier nodes read ALL as CLUSTER.
 NODE, CLUSTER, ALL = b"node", b"cluster", b"all"
@@ -59,6 +61,8 @@ class Kind(StrEnum):
     REPLICAS_FAILED = "replicas_failed"
     REPLICAS_DAMAGED = "replicas_damaged"
     REPLICAS_STALLED = "replicas_stalled"
+    COPY_WAITS = "copy_waits"
+    LEFTOVER_FILES = "leftover_files"
     ISOLATED = "isolated"
     CERTIFICATE_INVALID = "certificate_invalid"
     CERTIFICATE_EXPIRES = "certificate_expires"
@@ -80,7 +84,8 @@ class Kind(StrEnum):
 
 # A cluster with only these counts as healthy. They appear in every rolling change of a setting, or while clusters share
 # an object store, and scripts wait for a healthy cluster before they restart the next node.
-ADVISORY = frozenset(
+_LATER_ADVISORY = frozenset({Kind.LEFTOVER_FILES})
+ADVISORY = _LATER_ADVISORY | frozenset(
     {Kind.SETTINGS_DIFFER, Kind.SETTING_WITHOUT_EFFECT, Kind.REMOTE_OBJECTS_UNKNOWN, Kind.REMOTE_OBJECTS_INHERITED}
 )
 
@@ -151,11 +156,16 @@ def worst_first(findings: Iterable[Finding]) -> list[Finding]:
     return sorted(unique, key=place)
 
 
-def encode_findings(findings: Sequence[Finding]) -> bytes:
-    return msgspec.json.encode(findings)
+def findings_as_tags(findings: Sequence[Finding]) -> list[tuple[int, bytes]]:
+    later = [each for each in findings if each.kind in _LATER_ADVISORY]
+    tags = [(HEALTH_TAG, msgspec.json.encode([each for each in findings if each not in later]))]
+    return [*tags, (LATER_ADVISORY_TAG, msgspec.json.encode(later))] if later else tags
 
 
 def findings_in(tagged_fields: Iterable[tuple[int, bytes]] | None) -> list[Finding] | None:
     """The findings in the tagged fields of a response. None if the broker that answered does not report findings."""
-    encoded = dict(tagged_fields or ()).get(HEALTH_TAG)
-    return None if encoded is None else msgspec.json.decode(encoded, type=list[Finding])
+    tags = dict(tagged_fields or ())
+    if HEALTH_TAG not in tags:
+        return None
+    lists = tags[HEALTH_TAG], tags.get(LATER_ADVISORY_TAG, b"[]")
+    return [finding for each in lists for finding in msgspec.json.decode(each, type=list[Finding])]

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 
 from msgspec.structs import replace
 
 from millstream.broker.cluster import Cause, StorageFailures
 from millstream.broker.health.findings import Finding, Kind, Severity
+from millstream.broker.log import leftover_partition
 from millstream.broker.metadata import some_partitions
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.replication import damaged_offsets
+from millstream.broker.text import size_text
+from millstream.wal import Journal
 
 # How many partitions a finding lists. It counts all of them.
 LISTED_MAX = 100
@@ -65,14 +68,15 @@ def failure_findings(partitions: PartitionTable, failures: StorageFailures) -> I
             failures.replicas(Cause.REMOVED_FILES),
             Kind.FILES_REMOVED,
             f"Files of node {node_id} were removed or replaced while it used them",
-            "Put them back if possible, and restart the node. Without a backup or another replica, put back the "
-            "`*-stray` copy that its log names. Keep clean-up jobs away from its data directory.",
+            "It copies them again if other replicas have taken over. Otherwise put them back, or the `*-stray` copy "
+            "that its log names, and restart the node. Keep clean-up jobs away from its data directory.",
         ),
         (
             failures.replicas(Cause.FAILED_LOG),
             Kind.REPLICAS_FAILED,
             f"Replicas of node {node_id} have failed after an error of its disk",
-            "Its log has the error. Restart the node when the disk is in order.",
+            "Its log has the error. It copies them again if other replicas have taken over. Otherwise restart the node "
+            "when the disk is in order.",
         ),
         (
             failures.failed_writes,
@@ -83,6 +87,47 @@ def failure_findings(partitions: PartitionTable, failures: StorageFailures) -> I
     ):
         if found := {each: "accepts no records" for key in keys if (each := partitions.find_by_id(*key))}:
             yield _finding(kind, Severity.CRITICAL, problem, advice, node_id, found)
+
+
+def waiting_copy_findings(node_id: int, reasons: Mapping[str, str]) -> Iterator[Finding]:
+    """`reasons` says by the name of a partition why its new copy does not begin."""
+    if reasons:
+        problem = f"Node {node_id} waits before it copies failed replicas again, and keeps their files"
+        advice = (
+            "Free space, or enlarge the disk. If earlier copies have failed, repair the disk, and move their "
+            "`*-failed-stray` directories out of the data directory."
+        )
+        yield _listing(Finding(Kind.COPY_WAITS, Severity.WARNING, problem, advice, node_id), reasons)
+
+
+def leftover_findings(node_id: int, sizes: Mapping[str, int], unmatched: Container[str]) -> Iterator[Finding]:
+    """`sizes` is by path. The `unmatched` paths were compared with a new copy, and must stay."""
+    by_partition: dict[str, list[str]] = {}
+    for path, size_bytes in sorted(sizes.items()):
+        remark = ", which may have records that the replica lacks" if path in unmatched else ""
+        # Scripts search for "damaged", which must not stay after a repair.
+        name = path.rpartition("/")[2].replace(".damaged", ".* from before a repair")
+        text = f"{size_text(size_bytes)} in {name}{remark}"
+        by_partition.setdefault(leftover_partition(path), []).append(text)
+    if by_partition:
+        problem = f"Node {node_id} keeps {size_text(sum(sizes.values()))} in files that it has set aside"
+        advice = (
+            "It deletes a `*-failed-stray` directory when the replica has all of its records. Delete the other files "
+            "yourself if you do not need their records."
+        )
+        details = {name: "; ".join(texts) for name, texts in by_partition.items()}
+        yield _listing(Finding(Kind.LEFTOVER_FILES, Severity.WARNING, problem, advice, node_id), details)
+
+
+def held_journal_findings(node_id: int, journal: Journal) -> Iterator[Finding]:
+    if journal.held_bytes:
+        problem = f"The journal of node {node_id} keeps {size_text(journal.held_bytes)} for offline or failed replicas"
+        advice = "The next checkpoint after their return frees that space. Do not delete `*.kept` or `*.wal` files."
+        yield Finding(Kind.LEFTOVER_FILES, Severity.WARNING, problem, advice, node_id)
+    if journal.lacks_room_to_trim:
+        problem = f"The journal of node {node_id} grows, because the entries of offline or failed replicas need room"
+        advice = "Free space, enlarge the disk, or bring these replicas back."
+        yield Finding(Kind.JOURNAL_NOT_TRIMMED, Severity.WARNING, problem, advice, node_id)
 
 
 def missing_segment_findings(node_id: int, base_offsets: Mapping[Partition, int]) -> Iterator[Finding]:
@@ -115,15 +160,10 @@ def hanging_transaction_findings(node_id: int, first_offsets: Mapping[Partition,
 def _finding(
     kind: Kind, severity: Severity, problem: str, advice: str, node_id: int, details: Mapping[Partition, str]
 ) -> Finding:
-    by_name = {str(each): each for each in sorted(details, key=lambda each: (each.topic, each.index))}
-    listed = [by_name[name] for name in some_partitions(by_name, LISTED_MAX)]
-    return Finding(
-        kind,
-        severity,
-        problem,
-        advice,
-        node_id,
-        partitions=tuple(map(str, listed)),
-        count=len(details),
-        details=tuple(details[partition] for partition in listed),
-    )
+    by_name = {str(each): details[each] for each in sorted(details, key=lambda each: (each.topic, each.index))}
+    return _listing(Finding(kind, severity, problem, advice, node_id), by_name)
+
+
+def _listing(finding: Finding, details: Mapping[str, str]) -> Finding:
+    listed = tuple(some_partitions(details, LISTED_MAX))
+    return replace(finding, partitions=listed, count=len(details), details=tuple(details[name] for name in listed))

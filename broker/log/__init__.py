@@ -34,6 +34,7 @@ from millstream.broker.log.checkpoint.checkpoint_files import (
 from millstream.broker.log.checkpoint.checkpointing import Checkpoint
 from millstream.broker.log.checkpoint.log_checkpoint import check_in_place
 from millstream.broker.log.cleaning.compaction_trigger import Cleanable
+from millstream.broker.log.cleaning.former_directory import CopyComparison, record_files
 from millstream.broker.log.cleaning.log_cleaner import LogCleaner
 from millstream.broker.log.cleaning.rescue import rescue_segments
 from millstream.broker.log.cleaning.retention import apply_retention, dated_segment, read_retention_timestamps
@@ -45,6 +46,7 @@ from millstream.broker.log.files.checkpoint_format import FORMAT_VERSION as CHEC
 from millstream.broker.log.files.checkpoint_format import read_by_topic_id, write_by_topic_id, write_checkpoint
 from millstream.broker.log.files.cold_reads import ColdRead, awaited, until_cached
 from millstream.broker.log.files.disk import Disk, NotCached
+from millstream.broker.log.files.leftovers import leftover_partition, used_bytes
 from millstream.broker.log.files.own_files import (
     METADATA_FILE,
     is_deleted_partition,
@@ -118,6 +120,7 @@ __all__ = [
     "Checkpoint",
     "Cleanable",
     "ColdRead",
+    "CopyComparison",
     "Damage",
     "DamageFilling",
     "Disk",
@@ -164,6 +167,7 @@ __all__ = [
     "is_node_file",
     "is_partition_file",
     "journal_entries",
+    "leftover_partition",
     "limits_of",
     "looks_compacted",
     "name_foreign",
@@ -174,6 +178,7 @@ __all__ = [
     "read_by_topic_id",
     "read_recovery_points",
     "read_retention_timestamps",
+    "record_files",
     "remove_paths",
     "replay_batches",
     "rescue_segments",
@@ -182,6 +187,7 @@ __all__ = [
     "sync_damage_markers",
     "sync_together",
     "until_cached",
+    "used_bytes",
     "validate",
     "verified_batches",
     "whole_batches",

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 
 from millstream.broker.event_loop.slices import Steps, finish
@@ -26,6 +27,7 @@ from millstream.broker.log.checkpoint.checkpoint_files import BOOT_ID, MAY_LACK_
 from millstream.broker.log.checkpoint.checkpointing import Checkpoint, Checkpoints
 from millstream.broker.log.files.disk import OPEN_FILES_DEFAULT, Disk
 from millstream.broker.log.files.journal_entries import TRUNCATE, encode_owner, encode_truncate
+from millstream.broker.log.files.leftovers import used_bytes
 from millstream.broker.log.files.own_files import (
     METADATA_FILE,
     classify_names,
@@ -114,6 +116,7 @@ class LogManager:
         # Set by `load_all`: whether the last shutdown was clean, and whether the data directory had any partition.
         self.was_clean = self.has_partitions = False
         self._directories = PartitionDirectories(self.disk, data_directory)
+        self.delete_former = self._directories.delete_former
         self._checkpoints = Checkpoints(self.disk, self.files, self._directories, self._is_current)
         self.producer_limit = ProducerLimit(producers_max)
         self._write_memory = WriteMemory()
@@ -152,6 +155,8 @@ class LogManager:
         disk.sync_directory(self.data_directory)
         found = classify_names(disk.filesystem, self.data_directory, names)
         name_unused(self.data_directory, found)
+        for name in found.strays:
+            disk.leftovers.add(self._path(name))
         for name in found.deleted:
             self._directories.deletions.add(self._path(name), due_ms=now_ms)
         partitions = [*found.partitions.values(), *found.unreadable.values()]
@@ -475,37 +480,26 @@ class LogManager:
             self._set_aside_offline(topic, partition, topic_id)
             self.journalled_without_log.add((topic_id, partition))
 
-    def set_aside_failed(self, topic: str, topic_id: bytes, partition: int) -> str:
-        """Rename the directory of a failed or offline replica, so that it can be created again. Raises StorageError.
-
-        Returns its new path. That is "" if it is missing, or may belong to another topic."""
+    def set_aside_failed(self, topic: str, topic_id: bytes, partition: int) -> None:
+        """Rename the directory of a failed or offline replica, so that it can be created again. Raises StorageError."""
         log, name = self.find(topic_id, partition), (topic, partition)
-        is_own = log is not None or self._opening.topic_id_of_offline(*name) == topic_id
         self.journalled_without_log.add((topic_id, partition))
         if log is not None:
             log.segments.release_files(log.segments)
             self._forget(log)
-        path = self._directories.set_aside_failed(topic, partition, topic_id)
+        self._directories.set_aside_failed(topic, partition, topic_id)
         if name in self.offline:
             self.files.forget(name)
             self.files.forget_creation((topic_id, partition))
             self._opening.opened(name)
             self.files.keep_closed_sizes(self.disk, self.offline)
-        return path if is_own else ""
 
-    def directory_bytes(self, topic: str, partition: int) -> int:
-        """The size of a replica's files, even if it is offline. 0 if they cannot be listed."""
-        path = self._directories.path(topic, partition)
-        try:
-            return sum(self.disk.size(f"{path}/{name}") for name in self.disk.list(path))
-        except StorageError:
-            return 0
-
-    def delete_set_aside(self, path: str) -> None:
-        try:
-            self._directories.delete_set_aside(path)
-        except StorageError as error:
-            logger.warning("%s; that directory is no longer needed", error)
+    def prepare_measuring(self, topic: str, key: TopicIdPartition) -> Callable[[], int]:
+        """Returns a function for a worker thread, which estimates the size of a new copy of a failed replica."""
+        paths, known_bytes = [self._directories.path(topic, key[1]), *self.disk.leftovers.former.get(key, ())], 0
+        with suppress(KeyError, StorageError):
+            known_bytes = self.logs[key].size_bytes  # its files may have been removed
+        return lambda: max(known_bytes, *(used_bytes(self.disk.filesystem, path) for path in paths))
 
     def _keep(self, unassigned: list[str]) -> None:
         self.unassigned = unassigned

@@ -19,6 +19,7 @@ from millstream.broker.event_loop.background import BackgroundTasks, in_interrup
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.health.disk import DiskState
 from millstream.broker.health.findings import Finding, Kind, Severity
+from millstream.broker.health.replicas import held_journal_findings
 from millstream.broker.log import (
     Checkpoint,
     Cleanable,
@@ -236,6 +237,7 @@ class Housekeeping:
         self._journal_bytes_kept = self._journal.size_bytes
 
     def journal_findings(self) -> Iterator[Finding]:
+        yield from held_journal_findings(self._partitions.node_id, self._journal)
         if self._failures.final_reason:
             return  # the node writes nothing, so the journal does not grow
         if self._logs.space.is_full and not (self._logs.need_journal or self._logs.disk.volume.sync_failure):
@@ -255,11 +257,11 @@ class Housekeeping:
         A deletion must work during a backup and on a full disk. Its checkpoint then follows as soon as possible."""
         with suppress(OSError), self._changing_files() as is_allowed:  # NFS can refuse the lock
             if is_allowed:
-                await self._sync_now([log for log in self._logs.logs.values() if log in logs])
+                await self.sync_now([log for log in self._logs.logs.values() if log in logs])
                 return
         self._checkpoint_due_ms = 0
 
-    async def _sync_now(self, logs: list[PartitionLog]) -> None:
+    async def sync_now(self, logs: list[PartitionLog]) -> None:
         """Make a checkpoint of only these logs now, because the next checkpoint of all logs may be a minute away."""
         with self._changing_files() as is_allowed:
             if not logs or not is_allowed or self._checkpoint_failure:
@@ -309,7 +311,7 @@ class Housekeeping:
         The files of deleted segments stay until the new start of their log is durable."""
         if logs:
             self._logs.space.make_room()
-            await self._sync_now(logs)
+            await self.sync_now(logs)
             await self._remove_deleted()
 
     async def _retain(self, partition: Partition) -> bool:
@@ -370,7 +372,7 @@ class Housekeeping:
             self._cleaner.roll_outgrown((CONSUMER_OFFSETS, TRANSACTION_STATE))
             await self._slices.run(self._cleaner.read_timestamps(self._clock.earliest_ms(), self._high_watermark_of))
             # Only synced segments can be compacted.
-            await self._sync_now(
+            await self.sync_now(
                 self._cleaner.waiting_for_checkpoint(self._clock.earliest_ms(), self._high_watermark_of)
             )
             for work in self._cleaner.due_work(self._clock.earliest_ms, self._high_watermark_of):

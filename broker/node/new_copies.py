@@ -1,52 +1,39 @@
-"""Copies a failed or offline replica again from its leader, unless a restart has repaired it before.
+"""Copies a failed or offline replica again from its leader.
 
 | step | when |
 |---|---|
-| the directory is set aside, and an empty one begins | another replica leads, and this one cannot be elected |
+| the directory is set aside, and an empty one begins | `can_be_copied`, and the disk has room for both |
 | the replica may join the in-sync set | it has what it had committed. Its leader may remember that offset until then |
-| the former directory is deleted | the replica is in sync; or all others are, and the copy needs the space |
 
-The former directory stays after a restart in between, and if it may have records that an unclean election has lost.
-While it must stay, a copy begins only if the disk has room for both.
+A copy only adds. It pauses if the room runs out (`replication/followed.py`), and `leftover_watch.py` deletes the former
+directory.
 """
 
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
 from contextlib import suppress
-from itertools import islice
-from typing import NamedTuple
 
 from millstream.broker.cluster import Cause, Status, StorageFailures
 from millstream.broker.controller.failed_replicas import can_be_copied
+from millstream.broker.event_loop.background import in_worker
+from millstream.broker.health.findings import Finding
+from millstream.broker.health.replicas import waiting_copy_findings
 from millstream.broker.log import LogManager
-from millstream.broker.metadata import FAILED_REPLICAS_MIN_LEVEL, METADATA_VERSION, PartitionImage
 from millstream.broker.node.core import NodeCore
 from millstream.broker.partition import PartitionTable
+from millstream.broker.text import size_text
 from millstream.protocol import TopicIdPartition
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
 
 NEW_COPIES_CHECK_S = 1.0
-# Each renames a directory on the event loop.
-COPIES_PER_CHECK = 32
 # What the WAL may hold of the copies, in addition to their segments.
 JOURNALLED_BYTES_MAX = 1024 * 1024 * 1024
-
-
-class _Former(NamedTuple):
-    """A failed replica. `leader_epoch` is that of its last records, or 0 if it is unknown."""
-
-    size_bytes: int
-    leader_epoch: int
-    path: str = ""
-
-    def may_have_lost_records(self, assigned: PartitionImage) -> bool:
-        return self.leader_epoch < assigned.unclean_leader_epoch
-
-    def is_dispensable(self, assigned: PartitionImage) -> bool:
-        return len(assigned.isr) >= len(assigned.replicas) - 1 and not self.may_have_lost_records(assigned)
+# Each copy that fails leaves one more directory.
+FORMER_DIRECTORIES_MAX = 4
 
 
 class NewCopies:
@@ -57,103 +44,62 @@ class NewCopies:
         self._partitions = partitions
         self._logs = logs
         self._failures = failures
-        # The replicas that are about to be copied, or wait for room.
-        self._measured: dict[TopicIdPartition, _Former] = {}
-        # The directory that each replica had before its first failure, while it is copied.
-        self._former: dict[TopicIdPartition, _Former] = {}
-        # The leader epoch in which each `Cause.NEW_COPY` began.
-        self._leader_epochs: dict[TopicIdPartition, int] = {}
+        # The copies that are not in sync yet: the leader epoch in which each began, and its expected size.
+        self._running: dict[TopicIdPartition, tuple[int, int]] = {}
+        # Why copies do not begin, by the name of the partition.
+        self._waiting: dict[str, str] = {}
+
+    def findings(self) -> Iterator[Finding]:
+        return waiting_copy_findings(self._partitions.node_id, self._waiting)
 
     async def check(self) -> None:
-        for key, failure in list(self._failures.replicas(Cause.NEW_COPY).items()):
-            if self._is_caught_up(key, failure.end_offset):
-                del self._leader_epochs[key]
-                self._failures.replica_recovered(Cause.NEW_COPY, key)
-        if self._core.status.state is Status.SERVING and not self._logs.keeps_unassigned:
-            self._begin_due()
-        if self._former:
-            self._delete_replaced()
+        promised_bytes, waiting = sum(map(self._check_running, list(self._running))), {}
+        for key in filter(self._can_begin, self._failures.due_for_a_copy):
+            topic = self._core.publisher.image.topics_by_id[key[0]].name
+            size_bytes = await in_worker(self._logs.prepare_measuring(topic, key))
+            if problem := self._obstacle(key, promised_bytes + size_bytes):
+                waiting[f"{topic}-{key[1]}"] = problem
+            elif self._can_begin(key):
+                promised_bytes += size_bytes
+                self._begin(key, size_bytes)
+        self._waiting = waiting
 
-    def _begin_due(self) -> None:
-        due, known = list(filter(self._can_begin, self._failures.due_for_a_copy)), self._measured
-        new = islice((key for key in due if key not in known), COPIES_PER_CHECK)
-        self._measured = {key: known[key] for key in due if key in known} | {key: self._measure(key) for key in new}
-        promised_bytes, count = self._uncopied_bytes(), 0
-        for key, former in list(self._measured.items()):
-            assigned = self._partitions.assignment(key)
-            assert assigned is not None
-            if not (former.is_dispensable(assigned) or self._has_room(promised_bytes + former.size_bytes)):
-                if key not in known:
-                    logger.warning("%s-%d is copied again when the disk has room for a second copy", *self._name(key))
-            elif count < COPIES_PER_CHECK:
-                promised_bytes, count = promised_bytes + former.size_bytes, count + 1
-                self._begin(key, assigned, self._measured.pop(key))
+    def _check_running(self, key: TopicIdPartition) -> int:
+        """Let a copy join when the leader cannot take it for longer than it is. Returns the bytes that it lacks."""
+        table, (leader_epoch, size_bytes) = self._partitions, self._running[key]
+        assigned, partition = table.assignment(key), table.find_by_id(*key)
+        if failure := self._failures.replicas(Cause.NEW_COPY).get(key):
+            is_forgotten = assigned is None or assigned.leader_epoch != leader_epoch
+            if is_forgotten or (partition and partition.durable_end_offset >= failure.end_offset):
+                self._failures.replica_recovered(Cause.NEW_COPY, key)
+        elif assigned is None or table.node_id in assigned.isr:
+            del self._running[key]
+        copied_bytes = partition.log.size_bytes if partition else 0
+        return 0 if table.has_failed_for_good(key) else max(size_bytes - copied_bytes, 0)
 
     def _can_begin(self, key: TopicIdPartition) -> bool:
         table, image = self._partitions, self._core.publisher.image
-        assigned = table.assignment(key)
-        if assigned is None or key[0] not in image.topics_by_id or not can_be_copied(assigned, table.node_id):
+        if self._core.status.state is not Status.SERVING or self._logs.keeps_unassigned or not table.assignment(key):
             return False
-        # A leader of an earlier release would keep proposing the empty copy with the offset of the former log.
-        levels = image.brokers[assigned.leader].features if assigned.leader in image.brokers else {}
-        return levels.get(METADATA_VERSION, (0, 0))[1] >= FAILED_REPLICAS_MIN_LEVEL and table.has_failed_for_good(key)
+        return table.has_failed_for_good(key) and can_be_copied(image, key, table.node_id)
 
-    def _name(self, key: TopicIdPartition) -> tuple[str, int]:
-        return self._core.publisher.image.topics_by_id[key[0]].name, key[1]
+    def _obstacle(self, key: TopicIdPartition, size_bytes: int) -> str:
+        if len(self._logs.disk.leftovers.former.get(key, ())) >= FORMER_DIRECTORIES_MAX:
+            return "earlier copies have failed"
+        needed_bytes = self._logs.space.needed_for_repair(size_bytes + min(size_bytes, JOURNALLED_BYTES_MAX))
+        return f"needs {size_text(needed_bytes)} of free space" if needed_bytes else ""
 
-    def _measure(self, key: TopicIdPartition) -> _Former:
-        leader_epoch = 0
-        if (log := self._logs.find(*key)) is not None:
-            with suppress(StorageError):
-                leader_epoch = max(log.leader_epochs.latest, 0)
-        return _Former(self._logs.directory_bytes(*self._name(key)), leader_epoch)
-
-    def _begin(self, key: TopicIdPartition, assigned: PartitionImage, former: _Former) -> None:
-        partition = self._partitions.find_by_id(*key)
-        self._leader_epochs[key] = assigned.leader_epoch
+    def _begin(self, key: TopicIdPartition, size_bytes: int) -> None:
+        assigned, partition = self._partitions.assignment(key), self._partitions.find_by_id(*key)
+        assert assigned is not None
+        self._running[key] = assigned.leader_epoch, size_bytes
         end_offset = partition.high_watermark if partition else 0
-        if partition and former.leader_epoch == assigned.leader_epoch:
-            # The leader has all of these records, and may have committed more of them than this replica knows.
-            end_offset = max(end_offset, partition.durable_end_offset)
+        with suppress(StorageError):
+            if partition and partition.log.leader_epochs.latest == assigned.leader_epoch:
+                # The leader has all of these records, and may have committed more of them than this replica knows.
+                end_offset = max(end_offset, partition.durable_end_offset)
         self._failures.copy_began(key, end_offset)
         try:
-            path = self._partitions.copy_again(key)
+            self._partitions.copy_again(key)
         except StorageError as error:
             logger.error("a failed replica cannot be set aside: %s", error)
-            return
-        if path and self._former.setdefault(key, former._replace(path=path)).path != path:
-            self._logs.delete_set_aside(path)  # an unfinished copy
-
-    def _delete_replaced(self) -> None:
-        needs_space = self._logs.space.is_full or not self._has_room(self._uncopied_bytes())
-        for key, former in list(self._former.items()):
-            # A replica that was moved away has no assignment, but its topic may still lack the records.
-            assigned, topic = self._partitions.assignment(key), self._core.publisher.image.topics_by_id.get(key[0])
-            if assigned is not None and not self._is_in_sync(key, assigned):
-                if needs_space and former.is_dispensable(assigned):
-                    self._logs.delete_set_aside(self._former.pop(key).path)
-            elif topic is not None and former.may_have_lost_records(topic.partitions[key[1]]):
-                del self._former[key]
-                logger.warning("%s stays: it may have records that an unclean election has lost", former.path)
-            else:
-                self._logs.delete_set_aside(self._former.pop(key).path)
-
-    def _is_in_sync(self, key: TopicIdPartition, assigned: PartitionImage) -> bool:
-        return self._partitions.node_id in assigned.isr and key not in self._leader_epochs
-
-    def _uncopied_bytes(self) -> int:
-        copies = ((former, self._logs.find(*key)) for key, former in self._former.items())
-        return sum(max(former.size_bytes - (0 if log is None else log.size_bytes), 0) for former, log in copies)
-
-    def _has_room(self, size_bytes: int) -> bool:
-        try:
-            return self._logs.space.has_room(size_bytes + min(size_bytes, JOURNALLED_BYTES_MAX))
-        except OSError:
-            return True  # the health checks report an unreadable disk
-
-    def _is_caught_up(self, key: TopicIdPartition, end_offset: int) -> bool:
-        """Whether the leader cannot take the copy for longer than it is. A new epoch forgets the old log."""
-        assigned, partition = self._partitions.assignment(key), self._partitions.find_by_id(*key)
-        if assigned is None or assigned.leader_epoch != self._leader_epochs[key]:
-            return True
-        return partition is not None and partition.durable_end_offset >= end_offset

@@ -58,6 +58,7 @@ from millstream.broker.node.file_watch import FILE_CHECK_S, FileWatch
 from millstream.broker.node.handler_services import build_services
 from millstream.broker.node.housekeeping import Housekeeping
 from millstream.broker.node.internal_replicas import InternalReplicas
+from millstream.broker.node.leftover_watch import LEFTOVERS_CHECK_S, LeftoverWatch
 from millstream.broker.node.listeners import NodeListeners, request_budget
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.new_copies import NEW_COPIES_CHECK_S, NewCopies
@@ -304,6 +305,7 @@ class Node:
         # Coordinators must learn of deleted topics before partitions change leaders, see Coordinator.on_topics_deleted.
         self._publisher.subscribe(lambda delta, _: self._coordinators.registry.topics_deleted(delta.deleted_topics))
         self._publisher.subscribe(self._partitions.on_metadata_update)
+        self._publisher.subscribe(self._leftovers.on_metadata_update)
         warn_of_single_replicas(image)
         if problem := unreadable_remote_logs(image, self._dynamic_config.static):
             self._fail(problem)
@@ -316,8 +318,9 @@ class Node:
             self._internal_replicas.start()
         self._partition_services.start_replication(self._background)
         self._background.every(FILE_CHECK_S, "files", self._file_watch.check)
-        copies = NewCopies(self._core, self._partitions, self._storage.logs, self._state.failures)
-        self._background.every(NEW_COPIES_CHECK_S, "new copies", copies.check)
+        self._background.every(NEW_COPIES_CHECK_S, "new copies", self._new_copies.check)
+        self._background.every(LEFTOVERS_CHECK_S, "leftovers", self._leftovers.measure)
+        self._background.every(LEFTOVERS_CHECK_S, "former directories", self._leftovers.delete_copied)
         self._security.watch_files(self._background)
         self._background.every(READ_CLOCKS_S, "clocks", self._metadata_services.read_clocks)
         self._background.every(HEALTH_CHECK_S, "health", self._log_health)
@@ -404,6 +407,8 @@ class Node:
                 *self._internal_replicas.findings(),
                 *failure_findings(self._partitions, self._state.failures),
                 *self._file_watch.findings(),
+                *self._new_copies.findings(),
+                *self._leftovers.findings(),
                 *self._housekeeping.late_transactions.findings(),
                 *self._housekeeping.journal_findings(),
             ],
@@ -472,6 +477,8 @@ class Node:
             self._state.failures,
             on_journal_lost=partial(self._commit_failed, Cause.JOURNAL),
         )
+        self._new_copies = NewCopies(self._core, self._partitions, self._storage.logs, self._state.failures)
+        self._leftovers = LeftoverWatch(self._storage.logs, self._partitions, self._housekeeping.sync_now)
         self._partition_services.use(self._housekeeping)
         apis = self._optional.add_apis(APIS, self._core, self._services, self._housekeeping)
         self._dispatcher = dispatcher(

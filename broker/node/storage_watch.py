@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable
 
 from millstream.broker.cluster import FINAL_FOR_A_LOG, Cause, DiskReport, Status, StorageFailures
+from millstream.broker.controller.failed_replicas import can_be_copied
 from millstream.broker.health.disk import Disk
 from millstream.broker.health.node import NodeState
 from millstream.broker.log import LogState, PartitionLog
@@ -104,6 +105,7 @@ class StorageWatch:
         status = self._core.status
         hang = "the disk of this broker does not answer" if status.must_refuse_writes else ""
         self._observe(Cause.HANGING_DISK, hang)
+        self._observe(Cause.NEEDED_LOG, self._failure_without_a_copy())
         self._partitions.refuse_writes(self._failures.refusal)
         reason = self._failures.reason_to_stop(
             is_registered=self._core.dynamic_config.static.is_broker and not self._state.waits_for_controller,
@@ -113,6 +115,11 @@ class StorageWatch:
         if reason and status.state is not Status.FAILED:
             status.storage_failed()
             self._stop_node(reason)
+
+    def _failure_without_a_copy(self) -> str:
+        image, node_id = self._core.publisher.image, self._partitions.node_id
+        failed = (each for cause in FINAL_FOR_A_LOG for each in self._failures.replicas(cause).items())
+        return next((failure.reason for key, failure in failed if not can_be_copied(image, key, node_id)), "")
 
     def _is_confirmed(self) -> bool:
         if (may_stop := self._core.status.may_stop) is not None:

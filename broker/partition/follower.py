@@ -21,6 +21,8 @@ class FollowerRole:
 
     __slots__ = (
         "has_all",
+        "is_in_sync",
+        "is_stalled",
         "leader_epoch",
         "leader_id",
         "on_deletion_stored",
@@ -36,6 +38,9 @@ class FollowerRole:
         self.unclean_leader_epoch = unclean_leader_epoch
         # Whether this replica had every committed record, according to the leader's last response.
         self.has_all = False
+        # Whether the metadata has this replica in the ISR, and whether its fetches have made no progress for long.
+        self.is_in_sync = True
+        self.is_stalled = False
         # How often this replica has refused to truncate committed records that the leader lacks.
         self.refused_truncations = 0
         # After such a refusal: the end of the records that both logs have. The next fetch acknowledges only those.

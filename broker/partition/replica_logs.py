@@ -241,11 +241,11 @@ class ReplicaLogs:
             name = f"{topic.name}-{assigned.partition}"
             logger.error("%s is gone, but the journal keeps its entries until the next start: %s", name, error)
 
-    def set_aside_failed(self, topic: TopicImage, index: int) -> str:
+    def set_aside_failed(self, topic: TopicImage, index: int) -> None:
         """See `LogManager.set_aside_failed`."""
         self.offline.pop((topic.topic_id, index), None)
         self._unfinished.discard((topic.topic_id, index))
-        return self._logs.set_aside_failed(topic.name, topic.topic_id, index)
+        self._logs.set_aside_failed(topic.name, topic.topic_id, index)
 
     def set_aside_strays(self, assigned: Container[TopicIdPartition]) -> None:
         """Set aside the replicas on disk that the metadata no longer assigns to this node, at the end of the start."""

@@ -398,14 +398,14 @@ class PartitionTable:
         partition = self.find_by_id(*key)
         return self.offline.get(key) is False if partition is None else not partition.log.is_open
 
-    def copy_again(self, key: TopicIdPartition) -> str:
-        """Replace a failed follower by an empty one. Returns and raises as `LogManager.set_aside_failed`."""
+    def copy_again(self, key: TopicIdPartition) -> None:
+        """Replace a failed follower by an empty one. Raises StorageError."""
         topic, index = self._image.topics_by_id[key[0]], key[1]
         logger.warning("%s-%d has failed here: copying it again from its leader", topic.name, index)
         if (partition := self._by_id.get(topic.topic_id, {}).pop(index, None)) is not None:
             self._end_role(partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         try:
-            return self._logs.set_aside_failed(topic, index)
+            self._logs.set_aside_failed(topic, index)
         finally:
             self._apply(topic, topic.partitions[index])
 
@@ -443,6 +443,7 @@ class PartitionTable:
             partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         else:
             partition.follow(assigned.leader, assigned.leader_epoch, self._unclean_leader_epoch(assigned))
+            partition.set_in_sync(self.node_id in assigned.isr)
         if (partition.leader_epoch, partition.is_leader) == (former_epoch, was_leader):
             return
         if partition.is_leader:

@@ -12,6 +12,7 @@ own size: a small one passes on a disk that is full for a large one. A `check` c
 | clients' topics | nothing | is refused |
 | internal topics, which consumers need | its first part | is refused |
 | the WAL, the metadata log, work that frees space | all but its last part | waits |
+| a new copy of a replica | nothing, and it leaves a margin | waits |
 | a start | all | fails |
 """
 
@@ -36,6 +37,8 @@ SPACE_RETRY_S = 0.1
 GIVEN_UP_S = 60.0
 # The margin is one part of the reserve divided by this.
 MARGIN_DIVISOR = 4
+# A repair leaves this much room to the healthy partitions, or this share of a small disk.
+REPAIR_MARGIN_BYTES, REPAIR_MARGIN_SHARE = 64 * 1024 * 1024, 0.05
 _TRIED_FILE = ".write-check"
 _TRIED_BYTES_MIN, _TRIED_BYTES_MAX = 64 * 1024, 4 * 1024 * 1024
 
@@ -134,6 +137,15 @@ class FreeSpace:
     def has_room(self, needed_bytes: int = 0) -> bool:
         """Raises OSError."""
         return self._room_bytes() >= needed_bytes
+
+    def needed_for_repair(self, size_bytes: int) -> int:
+        """Returns 0 if a repair may write `size_bytes`, and otherwise the free space that it needs."""
+        try:
+            share_bytes = int(self._filesystem.total_bytes(self._directory) * REPAIR_MARGIN_SHARE)
+            needed_bytes = size_bytes + min(REPAIR_MARGIN_BYTES, share_bytes)
+            return 0 if self.has_room(needed_bytes) else needed_bytes + self.reserve.part_bytes
+        except OSError:
+            return 0  # the write reports what is wrong with the disk
 
     def _room_bytes(self) -> int:
         reserve, pending_bytes = self.reserve, self._pending_bytes() if self._pending_bytes else 0

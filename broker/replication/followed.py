@@ -361,6 +361,9 @@ class Followed:
             self.enter(PAUSED)
             services.directory_sync.when_synced(log, self.fetch_again)
             return
+        is_second_copy = not self.role.is_in_sync and partition.key in log.disk.leftovers.former
+        if is_second_copy and log.disk.space is not None and log.disk.space.needed_for_repair(2 * len(records)):
+            raise StorageError("the disk has no room for the new copy beside the former directory; free some space")
         services.append(partition, records)
         if partition.is_follower_throttled and services.throttle is not None:
             services.throttle.record(len(records))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
+from itertools import chain
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
@@ -233,6 +234,9 @@ class Replication:
             is_silent = silent_ms.get(leader_id, 0) > 2 * self._config().replica_fetch_wait_max_ms
             if stalled := fetcher.find_stalled(self._now_s, limit_s, is_silent=is_silent):
                 self.stalled.setdefault(leader_id, {}).update(stalled)
+        all_stalled = {partition for each in self.stalled.values() for partition in each}
+        for partition in chain(*former.values(), *self.stalled.values()):
+            partition.set_stalled(partition in all_stalled)
         for leader_id in sorted({*former, *self.stalled}):
             _log_stalls(leader_id, former.get(leader_id, {}), self.stalled.get(leader_id, {}))
 

@@ -71,7 +71,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.FILES_REMOVED: (
         "Another program removed files.",
-        f"[Put the files back]({DISKS}#files-were-removed), and restart the node.",
+        f"Wait for the new copy, or [put the files back]({DISKS}#files-were-removed).",
     ),
     Kind.JOURNAL_NOT_TRIMMED: (
         "The WAL (journal) grows until the disk is full.",
@@ -92,6 +92,14 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     Kind.REPLICAS_OFFLINE: (
         "The node cannot open some of its replicas.",
         f"Its log names the [missing or corrupt files]({DISKS}#a-replica-is-offline).",
+    ),
+    Kind.COPY_WAITS: (
+        "A failed replica is not copied again: the disk lacks room, or earlier copies have failed.",
+        f"[Free space, or repair the disk]({DISKS}#a-new-copy-waits).",
+    ),
+    Kind.LEFTOVER_FILES: (
+        "Files that the node has set aside take disk space. The cluster counts as healthy.",
+        f"[Delete those that you do not need]({DISKS}#delete-leftover-files).",
     ),
     Kind.REPLICAS_DAMAGED: (
         "Records are corrupt. If this node leads, consumers and new followers wait at the named offsets.",

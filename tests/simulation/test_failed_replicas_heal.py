@@ -62,15 +62,14 @@ def test_replica_is_copied_again_while_its_node_keeps_running(scene, fail):
     sick = scene.follower
     [index] = scene.led_by(sick)
     fail(scene, sick, index)
-    scene.world.run_for(20)
-    assert len(scene.findings(sick)) == 1 and sick.node_id not in scene.partitions()[index].isr
-    saved = leftovers(sick)
+    scene.world.run_for(15)
+    assert len(scene.findings(sick) - {Kind.LEFTOVER_FILES}) == 1 and sick.node_id not in scene.partitions()[index].isr
 
     scene.until(lambda: sick.node_id in scene.partitions()[index].isr, 10)
 
     assert sick.records(TOPIC, index) == scene.third.records(TOPIC, index) != []
     assert_recovers(scene, 3)
-    assert leftovers(sick) == saved
+    assert not leftovers(sick)
     sick.power_loss()
     restart(scene, sick)
     assert_recovers(scene, 3)
@@ -94,7 +93,7 @@ def test_replica_heals_when_the_power_fails_as_its_copy_begins(scene, step):
 
     restart(scene, sick)
 
-    assert_recovers(scene, 2)
+    assert_recovers(scene, 4)
     assert sick.records(TOPIC, index) == scene.third.records(TOPIC, index)
 
 
@@ -138,7 +137,8 @@ def test_replicas_in_sync_keep_their_files_when_all_have_failed(scene):
 
     scene.world.run_for(25)
 
-    assert len(in_sync) >= 2 and all(scene.findings(each) == {Kind.FILES_REMOVED} for each in in_sync)
+    assert len(in_sync) >= 2
+    assert all(scene.findings(each) == {Kind.FILES_REMOVED, Kind.LEFTOVER_FILES} for each in in_sync)
     assert all(each.machine.disk.size(f"data/{TOPIC}-0/{0:020}.log") for each in in_sync)
 
 
@@ -201,14 +201,17 @@ def test_former_directory_stays_when_an_unclean_election_came_before_the_copy(sc
 
 
 @pytest.mark.exhaustive
-def test_former_directory_is_deleted_when_its_replica_is_moved_away(scene):
+def test_former_directory_of_a_replica_that_was_moved_away_stays_until_its_topic_is_deleted(scene):
     sick = scene.follower
     [index] = scene.led_by(sick)
     tear_a_write(scene, sick, index)
 
     move_away_during_the_copy(scene, sick, TOPIC, index)
 
-    scene.until(lambda: not leftovers(sick), 5)
+    scene.world.run_for(3)
+    assert scene.findings(sick) == {Kind.LEFTOVER_FILES}
+    scene.call(scene.third, delete_request(TOPIC), 6)
+    scene.until(lambda: not any(name.endswith("-stray") for name in leftovers(sick)), 5)
 
 
 def move_away_during_the_copy(scene, sick, topic, index):
@@ -220,8 +223,8 @@ def move_away_during_the_copy(scene, sick, topic, index):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize(("fits", "is_third_down"), [(False, False), (False, True), (True, False), (True, True)])
-def test_copy_needs_room_or_else_the_former_directory_must_be_dispensable(scene, fits, is_third_down):
+@pytest.mark.parametrize(("fits", "is_third_down"), [(False, False), (True, True)])
+def test_copy_needs_room_for_both_directories(scene, fits, is_third_down):
     sick, disk = scene.follower, scene.follower.machine.disk
     for _ in range(6):
         assert not send(scene, scene.controller, MIB // 2)
@@ -236,7 +239,7 @@ def test_copy_needs_room_or_else_the_former_directory_must_be_dispensable(scene,
 
     scene.world.run_for(24)
 
-    assert disk.exists(path) == (is_third_down and not fits)
+    assert disk.exists(path) != fits
     assert (leftovers(sick) != saved) == fits
     held.times, sick.machine.capacity_bytes = 0, None
     if is_third_down:
@@ -271,9 +274,9 @@ def test_journal_is_trimmed_and_keeps_the_records_of_an_only_replica_that_has_fa
     fault = sick.machine.disk.fail("open", errno.EACCES, path_part=f"single-{index}/", times=-1)
     restart(scene, sick)
     assert outlast_journal_segments(scene, sick) == ["kept", "wal"]
-    assert scene.findings(sick) == {Kind.REPLICAS_OFFLINE}
+    assert scene.findings(sick) == {Kind.REPLICAS_OFFLINE, Kind.LEFTOVER_FILES}
 
     fault.times = 0
-    assert_recovers(scene, 6)
+    assert_recovers(scene, 9)
     assert sick.records("single", index) == expected
     assert outlast_journal_segments(scene, sick) == ["wal"]

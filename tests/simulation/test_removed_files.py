@@ -29,15 +29,27 @@ def test_only_replica_refuses_records_and_health_says_why():
     cluster.world.close()
 
 
-@pytest.mark.parametrize(("place", "name"), mostly_exhaustive([(0, f"{TOPIC}-0"), (1, f"{TOPIC}-0"), (0, "journal")]))
-def test_node_stops_and_has_all_records_after_its_start(place, name, caplog):
+@pytest.mark.parametrize("place", mostly_exhaustive([0, 1]))
+def test_removed_directory_is_copied_again_without_an_exit(place):
     cluster, *brokers = start(batches=2)
     broker, expected = brokers[place], stored(brokers[0])
 
-    broker.machine.disk.remove_directory(f"data/{name}")
+    broker.machine.disk.remove_directory(f"data/{TOPIC}-0")
+    cluster.world.run_for(25)
+
+    assert broker in cluster.running and stored(broker) == expected
+    cluster.world.close()
+
+
+@pytest.mark.exhaustive
+def test_node_stops_when_its_journal_is_removed_and_has_all_records_after_its_start(caplog):
+    cluster, *brokers = start(batches=2)
+    broker, expected = brokers[0], stored(brokers[0])
+
+    broker.machine.disk.remove_directory("data/journal")
     cluster.world.poll_until(lambda: broker not in cluster.running, within_s=30, what="the node stops")
 
-    assert f"data/{name}" in broker.failure
+    assert "data/journal" in broker.failure
     broker.start()
     wait_for_bytes(cluster, brokers, expected)
     assert "did not make" not in caplog.text

@@ -317,12 +317,13 @@ class Client:
 
     def _expected_error(self, key):
         node, model, epoch = self.node, self.node.models[key], self._epochs[key]
+        is_ahead = self.offsets[key] > len(model.batches)
         errors = {
             ErrorCode.UNKNOWN_TOPIC_ID: self.version >= 13 and self._ids[key[0]] != node.ids.get(key[0]),
             ErrorCode.TOPIC_AUTHORIZATION_FAILED: key[0] == node.denied,
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: key[0] not in node.ids,
             ErrorCode.FENCED_LEADER_EPOCH: self.version >= 9 and epoch < model.epoch,
             ErrorCode.UNKNOWN_LEADER_EPOCH: self.version >= 9 and epoch > model.epoch,
-            ErrorCode.NOT_LEADER_OR_FOLLOWER: self.version < 11 and not model.leads,
+            ErrorCode.NOT_LEADER_OR_FOLLOWER: not model.leads and (self.version < 11 or is_ahead),
         }
         return next((code for code, applies in errors.items() if applies), 0)

@@ -2,7 +2,7 @@
 
 The copy has no creation id, so an operator can rename it to the partition's directory, and go on with what is left.
 
-    <data>/<topic>-<partition>.<topic id>-<time in ms>-stray
+    <data>/<topic>-<partition>.<topic id>-<time in ms>-failed-stray
 """
 
 from __future__ import annotations
@@ -14,8 +14,9 @@ from itertools import takewhile
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.log.cleaning.segment_repair import FREE_BYTES_KEPT
 from millstream.broker.log.files.disk import Disk, parent_of
+from millstream.broker.log.files.leftovers import FORMER_SUFFIX
 from millstream.broker.log.files.own_files import METADATA_FILE
-from millstream.broker.log.files.partition_directory import STRAY_SUFFIX, UNKNOWN_CREATION, encode_metadata, renamed
+from millstream.broker.log.files.partition_directory import UNKNOWN_CREATION, encode_metadata, renamed
 from millstream.broker.log.recovery.replaced_directories import UNFINISHED_SUFFIX
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.batch_files import VERIFY_CHUNK_BYTES
@@ -27,7 +28,7 @@ logger = logging.getLogger(__name__)
 
 async def rescue_segments(log: PartitionLog, filesystem: Filesystem, now_ms: int) -> None:
     """Copy the readable segments from the recovery point on, and log the result. The log must have failed."""
-    name = renamed(log.topic, log.partition, log.topic_id, f"-{max(0, now_ms)}{STRAY_SUFFIX}")
+    name = renamed(log.topic, log.partition, log.topic_id, f"-{max(0, now_ms)}{FORMER_SUFFIX}")
     directory = f"{parent_of(log.directory)}/{name}"
     unsynced = log.segments[log.segments.index_of(log.recovery_point) :]
     segments = list(takewhile(lambda each: log.disk.exists(each.log_path), reversed(unsynced)))
@@ -38,8 +39,10 @@ async def rescue_segments(log: PartitionLog, filesystem: Filesystem, now_ms: int
             await _copy(log, segments, disk, directory)
     except StorageError as error:
         logger.error("%s: its newest records could not be saved: %s", log, error)
+        log.disk.leftovers.add(directory + UNFINISHED_SUFFIX)  # it may have the only copy of some records
     else:
         logger.warning("%s: its records from offset %d on are saved in %s", log, segments[-1].base_offset, directory)
+    log.disk.leftovers.add(directory)
 
 
 async def _copy(log: PartitionLog, segments: list[Segment], disk: Disk, directory: str) -> None:

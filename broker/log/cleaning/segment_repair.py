@@ -64,6 +64,7 @@ class NewSegment:
 
     def copy(self, position: int, end: int) -> int:
         """Copy at most PART_BYTES of the old file's range [position, end). Returns where the next copy starts."""
+        self._require_room(end - position)
         length = min(PART_BYTES, end - position)
         self.append([read_or_zeros(self.disk, self.old.log_path, length, position)])
         return position + length
@@ -74,10 +75,13 @@ class NewSegment:
             raise StorageError(
                 f"the records for {self.old.log_path} do not fit into one segment until they are compacted"
             )
-        if self.disk.free_bytes(self._log.directory) - size_bytes < FREE_BYTES_KEPT:
-            raise StorageError(f"the disk has no space for a second copy of {self.old.log_path}")
+        self._require_room(size_bytes)
         if size_bytes:
             self.size_bytes += self.disk.append(self._path, buffers)
+
+    def _require_room(self, size_bytes: int) -> None:
+        if self.disk.free_bytes(self._log.directory) - size_bytes < FREE_BYTES_KEPT:
+            raise StorageError(f"the disk has no space for a second copy of {self.old.log_path}")
 
     def certain_damage(self) -> Sequence[Damage]:
         """Returns the damaged ranges of the old file, without batches whose only flaw is an unverifiable base offset.

@@ -21,6 +21,7 @@ from contextlib import suppress
 from functools import partial, wraps
 from typing import Concatenate, ParamSpec, TypeVar
 
+from millstream.broker.log.files.leftovers import Leftovers
 from millstream.broker.log.files.written_file import WrittenFile
 from millstream.broker.platform.disk_estimate import REQUEST_BYTES
 from millstream.broker.platform.free_space import FreeSpace
@@ -118,6 +119,7 @@ class Disk:
         "_written",
         "before_read",
         "filesystem",
+        "leftovers",
         "space",
         "volume",
     )
@@ -128,6 +130,7 @@ class Disk:
         # It admits the appends to segments. The disks of worker threads have none.
         self.space: FreeSpace | None = None
         self.volume = _IDLE_VOLUME
+        self.leftovers = Leftovers()
         # Called with the path, length and position of each read, during `ColdRead.attempt`. Raises NotCached.
         self.before_read: Callable[[str, int, int], None] | None = None
         self._limit = open_files_max
@@ -567,7 +570,7 @@ class LogDisk(Disk):
         super().__init__(self._log_filesystem, disk._limit)
         self._files, self._files_in, self._held = disk._files, disk._files_in, disk._held
         self._written, self._writers = disk._written, disk._writers
-        self.space, self.volume = disk.space, disk.volume
+        self.space, self.volume, self.leftovers = disk.space, disk.volume, disk.leftovers
         self._directory = directory
 
     @property

@@ -21,9 +21,11 @@ import threading
 from base64 import b64decode, urlsafe_b64encode
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
+from itertools import count
 
 from millstream.broker.event_loop.background import end_if_interrupted
 from millstream.broker.log.files.disk import Disk, LogDisk, parent_of
+from millstream.broker.log.files.leftovers import FORMER_SUFFIX
 from millstream.broker.log.files.own_files import remove_partition
 from millstream.checksum import crc32c
 from millstream.wal import CorruptionError, Filesystem, StorageError
@@ -295,6 +297,7 @@ class PartitionDirectories:
 
     def set_aside(self, topic: str, partition: int, topic_id: bytes) -> None:
         target = self._rename(topic, partition, topic_id, STRAY_SUFFIX)
+        self._disk.leftovers.add(target)
         logger.warning(
             "%s is no longer assigned to this node, or its topic was created again; its files are kept in %s: remove "
             "them to free disk space",
@@ -302,17 +305,20 @@ class PartitionDirectories:
             target,
         )
 
-    def set_aside_failed(self, topic: str, partition: int, topic_id: bytes) -> str:
-        """Make way for a new copy. Returns the new path, or "" if the directory is missing."""
-        if not self._disk.exists(self.path(topic, partition)):
-            return ""
-        target = self._rename(topic, partition, topic_id, STRAY_SUFFIX)
-        logger.warning("the former files of %s are in %s", directory_name(topic, partition), target)
-        return target
+    def set_aside_failed(self, topic: str, partition: int, topic_id: bytes) -> None:
+        """Make way for a new copy."""
+        if self._disk.exists(self.path(topic, partition)):
+            target = self._rename(topic, partition, topic_id, FORMER_SUFFIX)
+            self._disk.leftovers.add(target)
+            logger.warning("the former files of %s are in %s", directory_name(topic, partition), target)
 
-    def delete_set_aside(self, path: str) -> None:
-        target = path.removesuffix(STRAY_SUFFIX) + DELETE_SUFFIX
+    def delete_former(self, path: str) -> None:
+        """Delete a directory that `set_aside_failed` has renamed. Raises StorageError."""
+        name, _, ending = path.rpartition(".")
+        targets = (f"{name}.{ending.partition('-')[0]}-{number}{DELETE_SUFFIX}" for number in count(1))
+        target = next(each for each in targets if not self._disk.exists(each))
         self._disk.rename(path, target)
+        logger.info("%s is no longer needed, and is deleted", path)
         self.deletions.add(target, due_ms=0)
 
     def _rename(self, topic: str, partition: int, topic_id: bytes, suffix: str) -> str:

@@ -20,6 +20,7 @@ from __future__ import annotations
 from itertools import pairwise
 
 from millstream.broker.log.files.disk import Disk, LogDisk
+from millstream.broker.log.files.leftovers import LEFTOVER_FILE_SUFFIXES
 from millstream.broker.log.files.own_files import METADATA_FILE, is_partition_file, name_foreign, partition_files
 from millstream.broker.log.files.partition_directory import LogIdentity, read_catch_up_source
 from millstream.broker.log.log_config import LogConfig
@@ -306,6 +307,8 @@ def _remove_leftovers(disk: Disk, directory: str, names: list[str]) -> None:
     needs its transaction index."""
     known = set(_base_offsets(names))
     for name in names:
+        if name.endswith(LEFTOVER_FILE_SUFFIXES):
+            disk.leftovers.add(f"{directory}/{name}")  # only the operator removes it
         orphan = name.endswith(SEGMENT_SUFFIXES) and int(name[:20]) not in known
         if name.endswith(DELETED_SUFFIX) or orphan:
             disk.remove(f"{directory}/{name}")

@@ -125,4 +125,5 @@ class ReplacedDirectories:
         log.new_files.make_durable()
         log.close("its records were set aside")
         self._disk.rename(log.directory, log.directory.removesuffix(UNFINISHED_SUFFIX))
+        self._disk.leftovers.add(log.directory.removesuffix(UNFINISHED_SUFFIX))
         self._disk.sync_directory(self._data_directory)

@@ -262,6 +262,7 @@ class UnsyncedTail:
         if later_segments is LaterSegments.REFUSE and not is_content:
             raise missing_records(self._identity, self.end_offset, offset, path)
         copy = disk.unused_name(segment_stem(self._identity.directory, offset) + LOG_SUFFIX, SET_ASIDE_SUFFIX)
+        disk.leftovers.add(copy)
         try:
             for start in range(position, end, VERIFY_CHUNK_BYTES):
                 disk.append(copy, [disk.pread(path, min(VERIFY_CHUNK_BYTES, end - start), start)])
@@ -295,7 +296,9 @@ class UnsyncedTail:
         is_kept = has_records and later_segments is not LaterSegments.REMOVE
         for segment in reversed(segments):
             if is_kept:
-                self._disk.rename(segment.log_path, self._disk.unused_name(segment.log_path, SET_ASIDE_SUFFIX))
+                kept_path = self._disk.unused_name(segment.log_path, SET_ASIDE_SUFFIX)
+                self._disk.rename(segment.log_path, kept_path)
+                self._disk.leftovers.add(kept_path)
             for path in segment.paths:
                 self._disk.remove(path)
         # Sync the directory before new records are appended, so that a crash cannot bring these segments back.

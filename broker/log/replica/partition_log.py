@@ -233,7 +233,7 @@ class PartitionLog:
         if not self.is_open:
             return
         self.state = LogState.FAILED
-        self.appender.refuse(f"{reason}; {self} accepts no records until this node is restarted")
+        self.appender.refuse(f"{reason}; {self} accepts no records until this node is restarted or copies it again")
         logger.error("%s", self.refusal)
         if self.on_failed is not None:
             self.on_failed(self, has_lost_files)

@@ -93,6 +93,7 @@ def swap_segment(segments: LogSegments, old: list[Segment]) -> WorkerSteps[str]:
     if first.damage:
         kept_path = segments.disk.unused_name(log_path, DAMAGED_SUFFIX)
         yield from with_space(segments, partial(segments.move_file, first, kept_path))
+        segments.disk.leftovers.add(kept_path)
         yield partial(worker_disk.sync_directory, directory)
     # Rename the old files instead of removing them, because freeing the space of a large file is slow.
     removed = old[1:] if kept_path else old

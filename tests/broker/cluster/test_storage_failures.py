@@ -26,8 +26,9 @@ TABLE = {
     Cause.NEW_COPY: (REPLICA, False, False),
     Cause.SEGMENT_WRITE: (REPLICA, False, False),
     Cause.OFFLINE_LOG: (REPLICA, False, False),
-    Cause.FAILED_LOG: (REPLICA, False, True),
-    Cause.REMOVED_FILES: (REPLICA, False, True),
+    Cause.FAILED_LOG: (REPLICA, False, False),
+    Cause.REMOVED_FILES: (REPLICA, False, False),
+    Cause.NEEDED_LOG: (NOTHING, False, True),
     Cause.REFUSING_DISK: (ALL, False, False),
     Cause.HANGING_DISK: (NOTHING, True, False),
     Cause.FULL_JOURNAL: (ALL, True, False),
@@ -74,7 +75,7 @@ def test_each_cause_has_the_effects_of_its_row(failures, cause):
     assert stops(failures, is_registered=False) == (cause in (Cause.JOURNAL, Cause.METADATA_LOG))
 
 
-@pytest.mark.parametrize(("cause", "wait_ms"), [(Cause.JOURNAL, JOURNAL_STOP_MS), (Cause.FAILED_LOG, LOG_STOP_MS)])
+@pytest.mark.parametrize(("cause", "wait_ms"), [(Cause.JOURNAL, JOURNAL_STOP_MS), (Cause.NEEDED_LOG, LOG_STOP_MS)])
 def test_node_asks_to_stop_when_the_others_have_had_time_to_report(failures, cause, wait_ms):
     fail(failures, cause)
     failures.tick(wait_ms - 1)

@@ -62,7 +62,7 @@ def test_replica_that_cannot_write_joins_only_where_it_is_needed(disks, proposed
         ((ALL, (1,), 1), {"disks": [1]}, False),
         (WHOLE, {"disks": ALL}, False),
         (WHOLE, {"logs": [(1, 0)]}, True),
-        (WHOLE, {"logs": [(1, 0)], "minimum": 3}, False),
+        (WHOLE, {"logs": [(1, 0)], "minimum": 3}, True),
         (WHOLE, {"logs": [(1, 0), (2, 1)], "minimum": 1}, False),
         (WHOLE, {"logs": [(1, 0)], "silent": [3]}, False),
         (((1,), (1,), 1), {"logs": [(1, 0)]}, False),

@@ -9,7 +9,7 @@ from millstream.broker.config.group_configs import PAUSE
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.extensions.admin.safe_to_stop import nodes_that_stop_with, partitions_that_need, why_quorum_needs
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
-from millstream.broker.health.findings import HEALTH_TAG, Finding, Kind, encode_findings, findings_in, worst_first
+from millstream.broker.health.findings import HEALTH_TAG, Finding, Kind, findings_as_tags, findings_in, worst_first
 from millstream.broker.health.quorum import QuorumState, may_run_field, quorum_state, unreadable_field
 from millstream.broker.metadata import (
     NO_LEADER,
@@ -252,7 +252,16 @@ def test_findings_of_a_newer_node_can_be_read():
     newer = b'[{"kind":"new","severity":"critical","problem":"The sky falls","colour":"blue"}]'
 
     assert findings_in([(HEALTH_TAG, newer)]) == [Finding("new", "critical", "The sky falls")]
-    assert findings_in([(HEALTH_TAG, encode_findings([]))]) == []
+    assert findings_in(findings_as_tags([])) == []
+
+
+def test_earlier_releases_do_not_see_an_advisory_kind_that_they_would_take_for_a_problem():
+    findings = [Finding(Kind.DISK_FULL, "critical", "Full"), Finding(Kind.LEFTOVER_FILES, "warning", "Kept")]
+
+    tags = findings_as_tags(findings)
+
+    assert findings_in(tags) == findings
+    assert findings_in([(HEALTH_TAG, dict(tags)[HEALTH_TAG])]) == findings[:1]
     assert findings_in(None) is None
 
 

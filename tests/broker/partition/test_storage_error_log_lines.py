@@ -50,7 +50,7 @@ def test_restart_is_requested_when_a_partial_write_cannot_be_removed(
     append(node, partition)
 
     (line,) = [record.message for record in caplog.records if "accepts no records" in record.message]
-    assert line.endswith("until this node is restarted")
+    assert line.endswith("until this node is restarted or copies it again")
     assert "until its disk accepts one" not in line
 
 

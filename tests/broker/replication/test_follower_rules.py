@@ -172,7 +172,7 @@ def test_replica_that_catches_up_fetches_again_what_its_disk_has_refused(scripte
 
     orders.leader.respond(copied(0, b"a"), high_watermark=9)
 
-    assert (orders.leader.acknowledged, orders.fetch().response.high_watermark) == (0, 0)
+    assert (orders.leader.acknowledged, orders.high_watermark) == (0, 0)
     orders.leader.respond(copied(0, b"a"), high_watermark=9)
     assert (orders.stored(), orders.leader.acknowledged) == ([b"a"], 1)
 
@@ -288,7 +288,7 @@ def test_high_watermark_follows_the_truncation_after_an_unclean_election(orders)
     orders.leader.respond(diverges_at=(0, 0))
     orders.leader.respond(copied(0, b"x", epoch=1))
 
-    assert (orders.stored(), orders.consume()) == ([b"x"], [])
+    assert (orders.stored(), orders.high_watermark) == ([b"x"], 0)
 
 
 def test_epoch_in_which_the_node_led_without_a_record_is_not_part_of_its_history(orders):

@@ -100,9 +100,11 @@ def directory_is_put_back(site):
     disk = single_node(site).disk
     taken = take(disk, DIRECTORY)
     site.world.run_for(CHECKPOINTED_S)
-    finding = yield {Kind.JOURNAL_NOT_TRIMMED}
-    assert "Put them back if possible, and restart" in finding.advice
+    finding = yield {Kind.JOURNAL_NOT_TRIMMED, Kind.LEFTOVER_FILES}
+    assert "put them back" in finding.advice and "restart the node" in finding.advice
     put(disk, DIRECTORY, taken)
+    [saved] = [name for name in disk.list("data") if name.endswith("-stray")]
+    disk.remove_directory(f"data/{saved}")
     site.restart(1)
     assert len(site.broker.records(TOPIC, 0)) == 5
 
@@ -122,13 +124,17 @@ def directory_is_restored(site):
 
 
 def damaged_records_are_given_up(site):
-    single_node(site)
-    flip(site.broker, 2)
+    machine = single_node(site)
+    path = flip(site.broker, 2)
     site.restart(1, {"log.check.interval.ms": "1000"})
     site.world.run_for(CHECKPOINTED_S)
     finding = yield set()
     site.run(re.search("`(.*)`", finding.advice)[1].replace("TOPIC:PARTITION", f"{TOPIC}:0"))
     assert fetch(site.cluster, site.broker, 2).records
+    for _ in ("before a restart", "after it"):
+        site.until(lambda: [each.kind for each in site.findings()] == [Kind.LEFTOVER_FILES])
+        site.restart(1)
+    machine.disk.remove(f"{path}.damaged")
 
 
 def damaged_file_is_restored(site):

@@ -15,6 +15,7 @@ TESTS = Path(__file__).parents[2]
 # A warning must stay for this long without its remedy.
 LASTS_S = 2
 DISKS = "simulation/test_disk_remedies.py"
+COPIES = "broker/node/test_new_copies.py"
 STORES = "simulation/test_tiered_recovery.py"
 CERTIFICATES = "broker/health/test_surfaces.py::test_warnings_about_a_certificate_end_when_it_is_replaced"
 
@@ -52,6 +53,8 @@ REMEDIES = {
     Kind.REPLICAS_FAILED: [f"{DISKS}::test_replicas_failed", disks.replica_can_be_written_again],
     Kind.REPLICAS_DAMAGED: [disks.damaged_records_are_given_up, disks.damaged_file_is_restored],
     Kind.REPLICAS_STALLED: [nodes.follower_reaches_its_leader_again],
+    Kind.COPY_WAITS: [f"{COPIES}::test_copy_waits_for_room_and_deletes_nothing"],
+    Kind.LEFTOVER_FILES: [f"{COPIES}::test_former_directory_stays_in_health_when_the_copy_lacks_one_of_its_records"],
     Kind.ISOLATED: [nodes.ports_of_controllers_are_opened],
     Kind.CERTIFICATE_INVALID: [CERTIFICATES],
     Kind.CERTIFICATE_EXPIRES: [CERTIFICATES],

@@ -94,7 +94,16 @@ class ScriptedNode(ExitStack):
     def is_running(self):
         return self._broker.is_running
 
+    def findings(self):
+        """The text of each health warning, by its kind."""
+        asking = self._broker.process.spawn(self._broker.node._health.findings())
+        self.world.run_until(asking.done, within_s=5)
+        return {each.kind: each.text for each in asking.result()}
+
     # --- the disk ---
+
+    def leave_free(self, size_bytes):
+        self._broker.machine.capacity_bytes = self.disk.names.used_bytes() + size_bytes
 
     @property
     def disk(self):

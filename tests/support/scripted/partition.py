@@ -59,6 +59,11 @@ class ScriptedPartition:
         """The values in the node's log, committed or not."""
         return [record.value for record in self.node.stored(self.topic) if not record.is_control]
 
+    @property
+    def high_watermark(self):
+        """A follower outside the ISR shows it to no consumer."""
+        return self.node._broker.table.find(self.topic, 0).high_watermark
+
     def segment_path(self):
         return f"{DATA_DIRECTORY}/{self.topic}-0/{0:020d}.log"
 

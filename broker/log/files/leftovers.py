@@ -1,0 +1,61 @@
+"""The files and directories that repairs have set aside. They take disk space, but no log reads them.
+
+<topic>-<partition>.<topic id>[-<number>]-failed-stray      the former directory of a failed replica
+<topic>-<partition>.<topic id>[-<number>]-stray             any other directory
+<topic>-<partition>/<offset>.log.damaged or .set-aside      a segment
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+
+from millstream.protocol import TopicIdPartition
+from millstream.wal import Filesystem
+
+FORMER_SUFFIX = "-failed-stray"
+LEFTOVER_FILE_SUFFIXES = (".damaged", ".set-aside")
+_FORMER = re.compile(r".+-([0-9]+)\.([0-9a-f]{32})(-[0-9]+)?" + FORMER_SUFFIX)
+
+
+class Leftovers:
+    """The start adds the paths that it finds, and each repair adds its own. So nothing has to search for them."""
+
+    __slots__ = ("former", "paths")
+
+    def __init__(self) -> None:
+        self.paths: set[str] = set()
+        # The former directories of each replica. Only these are ever deleted without an operator.
+        self.former: dict[TopicIdPartition, set[str]] = {}
+
+    def add(self, path: str) -> None:
+        self.paths.add(path)
+        if key := _replica_of(path):
+            self.former.setdefault(key, set()).add(path)
+
+    def discard(self, path: str) -> None:
+        self.paths.discard(path)
+        if (key := _replica_of(path)) and (others := self.former.pop(key, set()) - {path}):
+            self.former[key] = others
+
+
+def _replica_of(path: str) -> TopicIdPartition | None:
+    found = _FORMER.fullmatch(path)
+    return None if found is None else (bytes.fromhex(found[2]), int(found[1]))
+
+
+def leftover_partition(path: str) -> str:
+    """The name of the partition to which a leftover belonged, such as `orders-0`."""
+    parent, name = path.split("/")[-2:]
+    return parent if name.endswith(LEFTOVER_FILE_SUFFIXES) else re.sub(r"\.[0-9a-f]{32}[^.]*(\.new)?$", "", name)
+
+
+def used_bytes(filesystem: Filesystem, path: str) -> int:
+    """The size of a leftover or of a partition's directory. Files that cannot be measured count as empty."""
+    paths, size_bytes = [path], 0
+    with suppress(OSError):
+        paths = [f"{path}/{name}" for name in filesystem.list(path)]
+    for each in paths:
+        with suppress(OSError):
+            size_bytes += filesystem.size(each)
+    return size_bytes
