@@ -1,6 +1,8 @@
 """Who gets which task of a streams group. The assignor is `sticky`, because moving a task means copying its state.
 
-Active tasks are divided evenly between the members. A task goes to the first of these that has not got its share:
+Active tasks are divided evenly between the members and their processes. Stateful tasks usually do most of the work, so
+they are divided first, and stateless tasks even out the totals. A task goes to the first of these that has not got its
+share:
 
 1. the member that has it, or else one with a standby of it;
 2. a process that reports state of it on its disk, the newest state first (KAFKA-20719). Other tasks make room for it
@@ -18,7 +20,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
-from heapq import heappop, heappush, heapreplace, nlargest
+from heapq import heapify, heappop, heappush, heapreplace, nlargest
 from typing import TypeAlias
 
 from millstream.broker.event_loop.slices import Steps
@@ -107,7 +109,8 @@ def assign_tasks(
     if members:
         tasks = [(subtopology_id, index) for subtopology_id, count in task_counts.items() for index in range(count)]
         yield from balance.find_stored(task_offsets or {})
-        yield from balance.assign_active(tasks)
+        yield from balance.assign_active([task for task in tasks if task[0] in stateful])
+        yield from balance.assign_active([task for task in tasks if task[0] not in stateful])
         yield from balance.assign_standbys(sorted(task for task in tasks if task[0] in stateful), standby_replicas)
     return {worker.member_id: frozenset(worker.tasks) for worker in balance.workers}
 
@@ -129,10 +132,8 @@ class _Balance:
             for each in former:
                 self._holders.setdefault(each, []).append(worker)
         self._processes = list(processes.values())
-        # A heap of (load, index in `_processes`). Loads only grow, so an outdated entry is corrected when it reaches
-        # the top.
-        self._by_load = [(0.0, position) for position in range(len(self._processes))]
-        # Like `_by_load`, with one heap for each place (the values of a process's client tags).
+        # For each place (the values of a process's client tags): a heap of (load, index in `_processes`). Loads only
+        # grow, so an outdated entry is corrected when it reaches the top.
         self._by_place: dict[Place, list[tuple[float, int]]] = {}
         for position, process in enumerate(self._processes):
             self._by_place.setdefault(process.place, []).append((0.0, position))
@@ -140,6 +141,8 @@ class _Balance:
         self._places_of: dict[Task, list[Place]] = {}
         # For each task: the processes with state of it on their disks, and its offset. The newest is first.
         self._stored: dict[Task, dict[_Process, int]] = {}
+        # The tasks of earlier calls of `assign_active`. They do not move again.
+        self._settled: set[Task] = set()
 
     def find_stored(self, task_offsets: Mapping[str, TaskOffsets]) -> Steps[None]:
         for member_id, process in self._process_of.items():
@@ -170,7 +173,8 @@ class _Balance:
     # --- active tasks ------------------------------------------------------------------------------------------------
 
     def assign_active(self, tasks: Sequence[Task]) -> Steps[None]:
-        quota = _Quota(len(tasks), len(self.workers))
+        """Add these tasks, so that the members have equal numbers of active tasks."""
+        quota = _Quota(len(self._settled) + len(tasks), self.workers, self._process_of)
         # The next two passes give each task to the member that runs it now, or else to a member with a copy of its
         # state. Among equal tasks they go by partition number first, so that the subtopologies take turns.
         left = sorted(tasks, key=lambda task: (self._ease_of_moving(task), task[1], task[0]))
@@ -189,10 +193,19 @@ class _Balance:
             left = still_left
         for processes_for in (self._with_newest_state, self._with_state) if self._stored else ():
             left = yield from self._assign_by_state(left, processes_for, quota)
-        for task in sorted(left):
-            process = self._least_loaded(self._by_load, task)
-            assert process is not None, "no process has the task yet"
-            self._give(process.least_busy, ACTIVE, task)
+        yield from self._assign_by_load(sorted(left), quota)
+        self._settled.update(tasks)
+
+    def _assign_by_load(self, tasks: list[Task], quota: _Quota) -> Steps[None]:
+        by_load = [(process.load, position, process) for position, process in enumerate(self._processes)]
+        heapify(by_load)
+        for task in tasks:
+            _, position, process = heappop(by_load)
+            while not quota.allows(worker := process.least_busy):
+                _, position, process = heappop(by_load)
+            self._give(worker, ACTIVE, task)
+            quota.count(worker)
+            heappush(by_load, (process.load, position, process))
             yield
 
     def _ease_of_moving(self, task: Task) -> int:
@@ -238,7 +251,8 @@ class _Balance:
                     self._move_along(arriving, process, worker)
                     quota.count(worker)
                     return True
-                movable.extend((other, process) for each in process.workers for _, other in each.tasks)
+                others = (other for each in process.workers for _, other in each.tasks)
+                movable.extend((other, process) for other in others if other not in self._settled)
             yield
         full.update(arriving)
         return False
@@ -318,13 +332,29 @@ class _Balance:
 
 
 class _Quota:
-    """Limits the active tasks of a member: every member may keep the same number, or one more."""
+    """Limits the active tasks of a member: every member gets the same number, or one extra task.
 
-    def __init__(self, task_count: int, member_count: int) -> None:
-        self._share, self._one_more = divmod(task_count, member_count)
+    The extra tasks are divided between the processes in proportion to their members. Otherwise a process with many
+    threads could keep all of them."""
+
+    def __init__(self, task_count: int, workers: Sequence[_Worker], process_of: Mapping[str, _Process]) -> None:
+        self._process_of = process_of
+        self._share, extra_count = divmod(task_count, len(workers))
+        # The extra tasks that each process can still get. It may round a fraction up while `_roundings` are left.
+        self._extras = {each: extra_count * len(each.workers) / len(workers) for each in process_of.values()}
+        self._roundings = extra_count - sum(map(int, self._extras.values()))
+        for worker in workers:
+            self.count(worker)
 
     def allows(self, worker: _Worker) -> bool:
-        return worker.active_count < self._share + (self._one_more > 0)
+        if worker.active_count != self._share:
+            return worker.active_count < self._share
+        extras = self._extras[self._process_of[worker.member_id]]
+        return extras >= 1 or (extras > 0 and self._roundings > 0)
 
     def count(self, worker: _Worker) -> None:
-        self._one_more -= worker.active_count == self._share + 1
+        """Call this after the member has got a task."""
+        if worker.active_count > self._share:
+            process = self._process_of[worker.member_id]
+            self._roundings -= self._extras[process] < 1
+            self._extras[process] -= 1

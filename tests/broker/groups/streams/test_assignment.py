@@ -184,3 +184,45 @@ def test_no_active_task_lacks_its_state_after_a_restart_with_standbys_that_were_
     assert sorted(index for each in active.values() for index in each) == list(range(count))
     assert all(set(each) <= offsets[name].keys() for name, each in active.items())
     assert max(map(len, active.values())) - min(map(len, active.values())) <= 1
+
+
+# --- stateful tasks beside stateless ones ----------------------------------------------------------------------------
+
+
+def active_by_process(members, found, subtopologies):
+    return Counter(
+        members[name][0] for name in found for role, task in found[name] if role == ACTIVE and task[0] in subtopologies
+    )
+
+
+@pytest.mark.parametrize("threads", [1, 2, 6, 16])
+def test_added_instance_gets_half_of_the_stateful_tasks_when_the_first_reports_all_state(threads):
+    counts, reported = {"0": 6, "1": 6}, {"A0": {("1", index): 9 for index in range(6)}}
+    alone = assigned(new(**{f"A{n}": "p" for n in range(threads)}), counts, stateful="1")
+    members = {name: ("p", own) for name, own in alone.items()} | new(**{f"B{n}": "q" for n in range(threads)})
+
+    found = finish(assign_tasks(members, counts, stateful={"1"}, standby_replicas=0, task_offsets=reported))
+
+    assert active_by_process(members, found, "0") == active_by_process(members, found, "1") == {"p": 3, "q": 3}
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_stateful_tasks_and_totals_are_even_and_then_stay_where_they_are(seed):
+    rng = random.Random(seed)
+    counts, found = {name: rng.randint(1, 9) for name in "012"}, {}
+    everything = [(name, index) for name, count in counts.items() for index in range(count)]
+    for _ in range(4):
+        members = {f"m{n}": (f"p{n % 4}", found.get(f"m{n}", set())) for n in rng.sample(range(16), rng.randint(1, 12))}
+        reported = {name: dict.fromkeys(rng.sample(everything, 3), rng.randint(8, 9)) for name in members}
+        options = {"stateful": {"1", "2"}, "standby_replicas": 0, "task_offsets": reported}
+
+        found = finish(assign_tasks(members, counts, **options))
+
+        for subtopologies in ("12", "012"):
+            numbers = [sum(task[0] in subtopologies for _, task in own) for own in found.values()]
+            assert max(numbers) - min(numbers) <= 1
+        stateful = active_by_process(members, found, "12")
+        for process, threads in Counter(process for process, _ in members.values()).items():
+            assert abs(stateful[process] - stateful.total() * threads / len(members)) < 1
+        unchanged = {name: (members[name][0], own) for name, own in found.items()}
+        assert finish(assign_tasks(unchanged, counts, **options)) == found
