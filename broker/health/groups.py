@@ -98,7 +98,10 @@ def deleted_unread(
     first_offsets: Mapping[TopicPartition, int],
     end_offsets: Mapping[TopicPartition, int],
 ) -> dict[TopicPartition, int]:
-    """The number of offsets that were deleted before the group had committed them, for the partitions that have any."""
+    """The number of offsets that were deleted before the group had committed them, for the partitions that have any.
+
+    Only `positions` that were read after `first_offsets` prove a loss. An application such as Kafka Streams commits
+    records and then deletes them, which can happen between the two requests."""
     return {
         key: first - position
         for key, first in sorted(first_offsets.items())

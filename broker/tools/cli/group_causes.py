@@ -11,7 +11,8 @@ from itertools import islice
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import GroupDescription, existing_partitions
-from millstream.broker.client.offsets import end_offsets, first_offsets
+from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
+from millstream.broker.client.share_groups import share_offsets
 from millstream.broker.client.transactions import describe_transaction, list_transactions, open_transactions
 from millstream.broker.group_history import Recent
 from millstream.broker.health.groups import (
@@ -64,6 +65,8 @@ def explain(
     # The ends come before the stable offsets. Otherwise records in between would seem to be held back.
     ends = end_offsets(client, readable)
     held = held_back(positions, firsts, end_offsets(client, readable, read_committed=True), ends)
+    if deleted := deleted_unread(positions, firsts, ends):
+        deleted = deleted_unread(_current_positions(client, group), firsts, ends)
     facts = GroupFacts(
         state=group.state,
         is_shared=group.protocol_type == SHARE_PROTOCOL,
@@ -73,9 +76,15 @@ def explain(
         held_back=held,
         holders=_holders(client, {key: each.stable_offset for key, each in islice(held.items(), NAMED_MAX)}),
         recent=group.recent or Recent(),
-        deleted=deleted_unread(positions, firsts, ends),
+        deleted=deleted,
     )
     return Explanation(lag_causes(facts), group.recent, bool(lagging))
+
+
+def _current_positions(client: Client, group: GroupDescription) -> Mapping[TopicPartition, int | None]:
+    if group.protocol_type == SHARE_PROTOCOL:
+        return {key: each.start for key, each in share_offsets(client, group.group).items()}
+    return committed_offsets(client, group.group)
 
 
 def _holders(client: Client, stable_offsets: Mapping[TopicPartition, int]) -> dict[TopicPartition, Holder]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
@@ -34,12 +34,13 @@ async def group_causes(
     group: GroupMembers,
     positions: Mapping[TopicPartition, int | None],
     lagging_ends: Mapping[TopicPartition, int],
+    current_positions: Callable[[], Awaitable[Mapping[TopicPartition, int]]],
     notes: list[str],
 ) -> GroupCauses:
     """Find the causes. Adds to `notes` what is missing.
 
     `positions` has the committed offset of each partition of the group, or None. `lagging_ends` has the end offsets of
-    those with a lag."""
+    those with a lag. `current_positions` reads the committed offsets again."""
     topics = {name: visitor.view.topic(name) for name in {name for name, _ in positions}}
     of_leader: dict[int, list[TopicPartition]] = {}
     for key in positions:
@@ -58,6 +59,8 @@ async def group_causes(
 
     await ask_nodes(of_leader, visitor.connect, ask, "The open transactions", notes)
     held = held_back(positions, firsts, stable, lagging_ends)
+    if deleted := deleted_unread(positions, firsts, lagging_ends):
+        deleted = deleted_unread(await current_positions(), firsts, lagging_ends)
     recent = group.recent or Recent()
     facts = GroupFacts(
         state=group.state,
@@ -68,7 +71,7 @@ async def group_causes(
         held_back=held,
         holders=await _holders(visitor, held) if held else {},
         recent=recent,
-        deleted=deleted_unread(positions, firsts, lagging_ends),
+        deleted=deleted,
     )
     return GroupCauses(lag_causes(facts), recent.rebalances, recent.timeouts)
 

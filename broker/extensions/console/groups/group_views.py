@@ -164,7 +164,16 @@ class GroupReader:
         group, members = await self._one(visitor, name, notes)
         positions = {(each.topic, each.partition): each.committed_offset for each in group.partitions}
         ends = {(each.topic, each.partition): each.end_offset or 0 for each in group.partitions if each.lag}
-        return group, GroupList([group], notes), await group_causes(visitor, members, positions, ends, notes)
+
+        async def ask(node_id: int, peer: PeerConnection) -> list[_Found]:
+            return await self._with_offsets(visitor, peer, node_id, {name: members})
+
+        async def current_positions() -> Mapping[TopicPartition, int]:
+            answers = await ask_nodes([group.coordinator], visitor.connect, ask, "The newest offsets", notes)
+            return answers[0][0].offsets.committed if answers else {}
+
+        causes = await group_causes(visitor, members, positions, ends, current_positions, notes)
+        return group, GroupList([group], notes), causes
 
     async def _one(self, visitor: Visitor, name: str, notes: list[str]) -> tuple[GroupView, GroupMembers]:
         visitor.require(DESCRIBE_GROUP, name)

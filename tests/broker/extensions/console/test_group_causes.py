@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -67,6 +68,28 @@ def test_deleted_records_are_named_but_not_a_transaction_far_ahead(cluster, caus
 
     assert kinds == ["records_deleted", "no_members"]
     assert "25 offsets of behind-0" in said
+
+
+@pytest.mark.exhaustive
+def test_no_loss_is_reported_while_an_application_deletes_what_it_has_committed(cluster, causes):
+    def purge(offsets):
+        for offset in offsets:
+            reader.commit(offsets=[TopicPartition("purged", 0, offset)], asynchronous=False)
+            [deletion] = admin.delete_records([TopicPartition("purged", 0, offset)]).values()
+            deletion.result(DEADLINE_S)
+
+    cluster.create_topic("purged", partitions=1, replication_factor=1)
+    cluster.produce("purged", ["paid"] * 50)
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    with closing(consumer(cluster.bootstrap, group_id="purged")) as reader, ThreadPoolExecutor() as pool:
+        purge([1])
+        assert causes("purged")[0] == ["no_members"]
+
+        purging = pool.submit(purge, range(2, 30))
+
+        while not purging.done():
+            assert causes("purged")[0] == ["no_members"]
+        purging.result()
 
 
 def test_member_that_keeps_leaving_is_noticed_while_the_group_is_stable(cluster, causes):
