@@ -21,7 +21,7 @@ import sys
 import uuid
 import warnings
 from collections.abc import Callable, Generator, Iterator, Mapping
-from contextlib import closing
+from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -128,7 +128,7 @@ def millstream(
     if bootstrap:
         if millstream_backup is not None:
             _warn(f"millstream_backup cannot apply, because the cluster at {bootstrap} is already running")
-        with closing(_running_cluster(request.config, bootstrap, millstream_settings)) as client:
+        with _running_cluster(request.config, bootstrap, millstream_settings) as client:
             if millstream_setup is not None:
                 from millstream.broker.tools.testing.running_setup import apply_to_running
 
@@ -204,7 +204,8 @@ def millstream_cluster(
         shutil.rmtree(directory, ignore_errors=True)
 
 
-def _running_cluster(config: pytest.Config, bootstrap: str, settings: Mapping[str, object]) -> ClusterClient:
+@contextmanager
+def _running_cluster(config: pytest.Config, bootstrap: str, settings: Mapping[str, object]) -> Iterator[ClusterClient]:
     from millstream.broker.tools.testing import ClusterClient
     from millstream.broker.tools.testing.surrounding_cluster import SurroundingCluster
 
@@ -213,11 +214,12 @@ def _running_cluster(config: pytest.Config, bootstrap: str, settings: Mapping[st
     if cluster is None:
         if settings:
             _warn(f"millstream_settings cannot apply, because the cluster at {bootstrap} is already running")
-        return ClusterClient(bootstrap, environment.get(REGISTRY_VARIABLE, ""))
-    if overruled := cluster.configure(settings or {}):
-        _warn(f"`millstream cluster run` overrules {', '.join(overruled)} of millstream_settings")
-    cluster.schema_registry = cluster.schema_registry or environment.get(REGISTRY_VARIABLE, "")
-    return cluster
+        with closing(ClusterClient(bootstrap, environment.get(REGISTRY_VARIABLE, ""))) as client:
+            yield client
+        return
+    with cluster.configured(settings or {}, _warn), closing(cluster):
+        cluster.schema_registry = cluster.schema_registry or environment.get(REGISTRY_VARIABLE, "")
+        yield cluster
 
 
 def _options_of_mark(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:

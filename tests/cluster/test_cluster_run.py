@@ -9,6 +9,7 @@ import subprocess
 import sys
 
 import pytest
+from support.processes.application_tests import run_application_tests
 
 # Ends node 2, shows that the other one still serves, and fails.
 SCRIPT = """
@@ -34,6 +35,71 @@ def test_command_can_end_nodes_and_its_exit_status_is_returned(tmp_path) -> None
     kept = re.search(r"kept in (\S+)", outcome.stderr)
     assert kept, outcome.stderr
     shutil.rmtree(kept[1])
+
+
+DEGRADED_TESTS = """
+import os, pytest
+from millstream.broker.tools.testing.surrounding_cluster import _ask_cluster
+
+@pytest.fixture(scope="session")
+def millstream_settings():
+    return {"num.partitions": 2}
+
+def test_degraded(millstream):
+    ask = lambda **request: _ask_cluster(millstream.directory, **request)
+    assert ask(command="describe")["serving"] == [1, 2]
+    # Another worker ends its tests first.
+    ask(command="configure", settings={"num.partitions": "2"}, pid=os.getppid())
+    ask(command="release", pid=os.getppid())
+    assert os.system("millstream topics create during --replication-factor 1") == 0
+"""
+DEGRADED_SCRIPT = """
+set -e
+millstream cluster "$0" 3
+"$@"
+millstream topics create after --replication-factor 1
+millstream topics list
+echo "starts of node 3: $(grep -c 'is for tests' "$MILLSTREAM_CLUSTER/node-3/node.log")"
+"""
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("failure", ["kill", "pause"])
+def test_pytest_leaves_nodes_and_settings_as_it_found_them(failure, tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    (tmp_path / "test_application.py").write_text(DEGRADED_TESTS)
+    around = [sys.executable, "-m", "millstream", "cluster", "run", "-n3", "--", "sh", "-c", DEGRADED_SCRIPT, failure]
+
+    output = run_application_tests(tmp_path, around=around)
+
+    assert re.findall(r"(?m)^(after|during) +(\d)", output) == [("after", "1"), ("during", "2")], output
+    assert "starts of node 3: 1" in output
+    assert ("node 3 gets millstream_settings only at its next start" in output) == (failure == "pause")
+
+
+SETTINGS_THAT_CANNOT_APPLY = """
+import os, pytest
+from millstream import ClusterError
+from millstream.broker.tools.testing.surrounding_cluster import SurroundingCluster
+
+cluster = SurroundingCluster(os.environ["MILLSTREAM_CLUSTER"])
+with pytest.raises(ClusterError, match="did not start"), cluster.configured({"setup.file": "missing.yaml"}, print):
+    pass
+cluster.create_topic("orders", replication_factor=2)
+cluster.kill(2)
+with cluster.configured({"num.partitions": 2}, print):
+    assert cluster._running_nodes() == {1}
+"""
+
+
+@pytest.mark.exhaustive
+def test_nodes_keep_running_when_they_refuse_the_settings_or_have_no_majority(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    around = [sys.executable, "-m", "millstream", "cluster", "run", "-n2", "--"]
+
+    output = subprocess.check_output([*around, sys.executable, "-c", SETTINGS_THAT_CANNOT_APPLY], text=True)
+
+    assert output == "node 1 gets millstream_settings only at its next start, because no majority of the nodes runs\n"
 
 
 def test_unknown_option_is_not_taken_for_the_command():

@@ -21,7 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.tools.cli.cluster_requests import answer_request
+from millstream.broker.tools.cli.cluster_requests import ClusterRequests
 from millstream.broker.tools.cli.cluster_screen import LiveScreen, PlainScreen, Screen
 from millstream.broker.tools.cli.cluster_state import observe
 from millstream.broker.tools.cli.control_socket import CONTROL_SOCKET, control_address
@@ -41,7 +41,7 @@ class Console:
     def __init__(
         self, cluster: LocalCluster, *, reads_terminal: bool, fixed_settings: Mapping[str, str] | None = None
     ) -> None:
-        self._fixed_settings = fixed_settings
+        self._requests = None if fixed_settings is None else ClusterRequests(cluster, fixed_settings)
         self._cluster = cluster
         self._reads_terminal = reads_terminal
         self._screen: Screen = PlainScreen()
@@ -116,9 +116,9 @@ class Console:
     # --- commands ------------------------------------------------------------------------------------------------
 
     def _run_command(self, line: str) -> str:
-        if self._fixed_settings is not None and line.startswith("{"):
+        if self._requests is not None and line.startswith("{"):
             with suppress(json.JSONDecodeError):
-                return json.dumps(answer_request(self._cluster, json.loads(line), self._fixed_settings))
+                return json.dumps(self._requests.answer(json.loads(line)))
         name, _, number = line.strip().partition(" ")
         command = self._commands.get(name)
         if command is None or not number.strip().isdecimal() or int(number) not in self._cluster.node_ids:

@@ -94,6 +94,8 @@ class LocalCluster:
         self._settings = _with_absolute_paths(settings)
         self._running: dict[int, _Process] = {}
         self._paused: set[int] = set()
+        # The value of `_settings` at the last start of each node.
+        self._started_with: dict[int, Mapping[str, str]] = {}
         self._reserved = ReservedPorts(chosen_http_ports(settings, node_count))
         try:
             self.plan = _plan(directory, node_count, first_port, self._reserved)
@@ -176,6 +178,7 @@ class LocalCluster:
             if self._running.get(node_id) is not None and self._running[node_id].poll() is None:
                 raise ClientError(f"node {node_id} is already running")
             self._paused.discard(node_id)
+            self._started_with[node_id] = self._settings
             self._running[node_id] = _Process(self._path(node_id) / "node.properties", self.log_path(node_id))
 
     def stop(self, node_ids: Sequence[int], number: signal.Signals = signal.SIGTERM) -> None:
@@ -190,20 +193,42 @@ class LocalCluster:
             process.wait_until_exited(deadline)
 
     def change_settings(self, settings: Mapping[str, str]) -> None:
-        """Replace the settings, and restart the nodes if they differ. Ports and data stay.
+        """Replace the settings, and restart the serving nodes if they differ. Ports and data stay.
 
-        Raises ConfigError or ClientError. Invalid settings change nothing."""
-        former, self._settings = self._settings, _with_absolute_paths(settings)
-        if self._settings == former:
+        Stopped and paused nodes get the settings at their next start. So do all nodes if no majority serves, because
+        they could not become ready again.
+        Raises ConfigError or ClientError. The cluster then runs with its former settings."""
+        former, wanted = self._settings, _with_absolute_paths(settings)
+        if wanted == former:
             return
         try:
-            self._http_ports.reserve_for(BrokerConfig.from_properties(self._settings_of(self.plan[0])), settings.keys())
+            self._use_settings(wanted)
         except (ClientError, ConfigError):
-            self._settings = former
+            self._use_settings(former)
             raise
-        self.stop(self.node_ids)
+        serving = list(filter(self.is_serving, self.node_ids))
+        has_majority = 2 * len(serving) > len(self.node_ids)
+        restarting = [each for each in self.outdated_nodes() if each in serving] if has_majority else []
+        try:
+            self._restart(restarting)
+        except ClientError:
+            self._use_settings(former)
+            self._restart(restarting)
+            raise
+
+    def _use_settings(self, settings: dict[str, str]) -> None:
+        self._settings = settings
+        self._http_ports.reserve_for(BrokerConfig.from_properties(self._settings_of(self.plan[0])), settings.keys())
+
+    def _restart(self, node_ids: Sequence[int]) -> None:
+        self.stop(node_ids)
         self._write_files()
-        self.start(self.node_ids)
+        self.start(node_ids)
+
+    def outdated_nodes(self) -> list[int]:
+        """The running or paused nodes that were started with other settings than the current ones."""
+        alive = [node_id for node_id, process in self._running.items() if process.poll() is None]
+        return sorted(node_id for node_id in alive if self._started_with[node_id] != self._settings)
 
     def close(self) -> None:
         """Release the ports. They are also released when this process exits."""

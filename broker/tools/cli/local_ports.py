@@ -80,10 +80,13 @@ class HttpPorts:
         self._has_console = has_console
         # The port of each node, by setting.
         self._ports: dict[str, list[int]] = {}
+        # The settings whose servers are on. The ports of the others stay reserved.
+        self._used: set[str] = set()
 
     def reserve_for(self, config: BrokerConfig, chosen: Collection[str]) -> None:
         """Reserve ports for the servers that have none yet. `chosen` are the settings that the user has set."""
         self._config = config
+        self._used = {CONSOLE_PORT} if self._has_console else set()
         node_count, uses_usual_ports = self._node_count, self._uses_usual_ports
         first_ports = {CONSOLE_PORT: config.admin_port, CONTROL_PORT: config.test_control_port}
         if config.schema_registry_enable:
@@ -99,12 +102,13 @@ class HttpPorts:
             self._ports[CONSOLE_PORT] = [self._reserved.reserve_if_free(port) for port in wanted]
 
     def _reserve(self, key: str, wanted: list[int]) -> None:
+        self._used.add(key)
         if key not in self._ports:
             self._ports[key] = [self._reserved.reserve(port, f"give the first node another {key}") for port in wanted]
 
     def settings_of(self, index: int) -> dict[str, str]:
         """The port settings of one node. `index` is the place of the node in the cluster."""
-        return {key: str(ports[index]) for key, ports in self._ports.items()}
+        return {key: str(ports[index]) for key, ports in self._ports.items() if key in self._used}
 
     @property
     def registry_urls(self) -> list[str]:

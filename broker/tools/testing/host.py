@@ -26,7 +26,7 @@ from typing import Any, TextIO
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError
-from millstream.broker.tools.cli.cluster_requests import answer_request
+from millstream.broker.tools.cli.cluster_requests import ClusterRequests
 from millstream.broker.tools.cli.local_cluster import LocalCluster
 
 STDIN, STDOUT, STDERR = 0, 1, 2
@@ -55,6 +55,7 @@ def main() -> None:
     _write(answers, {"id": first["id"], "bootstrap": cluster.bootstrap, "schema_registry": cluster.schema_registry})
     import millstream.broker.node.process  # noqa: F401 - loaded once, before the nodes are forked
 
+    requests = ClusterRequests(cluster, first["settings"])
     is_temporary = first["is_temporary"]
     try:
         while _wait_for_request(parent, first["owner"]) and (line := _read_line().strip()):
@@ -63,7 +64,7 @@ def main() -> None:
                 is_temporary = False
             else:
                 # The next line ends the wait for starting nodes: a timeout has then interrupted the test.
-                answer = answer_request(cluster, request, first["settings"])
+                answer = requests.answer(request)
             _write(answers, {"id": request["id"], **answer})
     except BrokenPipeError:
         pass  # the test was killed while it waited for an answer

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
-from contextlib import suppress
+import os
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Self
 
@@ -31,12 +32,24 @@ class SurroundingCluster(Cluster):
                 return cluster
         return None
 
-    def configure(self, settings: Mapping[str, object]) -> list[str]:
-        """Give the nodes these settings. Returns the names of those that `cluster run --set` overrules."""
+    @contextmanager
+    def configured(self, settings: Mapping[str, object], warn: Callable[[str], None]) -> Iterator[None]:
+        """Give the nodes these settings until the block ends. Stopped and paused nodes stay as they are."""
         texts = {key: setting_text(value) for key, value in settings.items()}
-        found = _ask_cluster(self.directory, command="configure", settings=texts)
+        found = _ask_cluster(self.directory, command="configure", settings=texts, pid=os.getpid())
         self.schema_registry = found["schema_registry"]
-        return list(found["overruled"])
+        if overruled := found["overruled"]:
+            warn(f"`millstream cluster run` overrules {', '.join(overruled)} of millstream_settings")
+        for node in found.get("outdated", ()):  # `cluster run` of 0.8.0 does not report them
+            reason = "no majority of the nodes runs" if node in found["serving"] else "it is paused"
+            warn(f"node {node} gets millstream_settings only at its next start, because {reason}")
+        try:
+            yield
+        finally:
+            try:
+                _ask_cluster(self.directory, command="release", pid=os.getpid())
+            except ClusterError as error:
+                warn(f"the cluster keeps millstream_settings after the tests: {error}")
 
     @property
     def _is_open(self) -> bool:
