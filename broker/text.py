@@ -8,6 +8,7 @@ reverse what follows.
 from __future__ import annotations
 
 import codecs
+import re
 
 # The mark of UTF-32 comes first, because it begins with that of UTF-16.
 _MARKS = {
@@ -17,6 +18,8 @@ _MARKS = {
     codecs.BOM_UTF16_LE: "utf-16-le",
     codecs.BOM_UTF16_BE: "utf-16-be",
 }
+_ESCAPE = re.compile(rb"\\(?:([nrt])|x([0-9a-fA-F]{1,2}))")
+_CHARACTERS = {b"n": b"\n", b"r": b"\r", b"t": b"\t"}
 
 
 def plain_text(text: str) -> str:
@@ -57,6 +60,13 @@ def duration_text(seconds: float) -> str:
 def marked_encoding(data: bytes) -> tuple[str, bytes]:
     """The encoding that the first bytes name, and its byte order mark. UTF-8 without a mark."""
     return next(((encoding, mark) for mark, encoding in _MARKS.items() if data.startswith(mark)), ("utf-8", b""))
+
+
+def unescaped(separator: str) -> str:
+    r"""A separator with the characters for \t, \n, \r and \xNN. Any other backslash stays."""
+    typed = separator.encode("utf-8", "surrogateescape")
+    data = _ESCAPE.sub(lambda found: _CHARACTERS[found[1]] if found[1] else bytes([int(found[2], 16)]), typed)
+    return data.decode("utf-8", "surrogateescape")
 
 
 def with_full_stop(sentence: str) -> str:

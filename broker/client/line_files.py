@@ -7,6 +7,8 @@ is removed, and UTF-16 becomes UTF-8.
 |---|---|
 | blank lines at the end, or between lines of JSON | they are skipped, with a warning |
 | a value of JSON that takes several lines | it is one record, or one for each item of a list, with a warning |
+| comments before or between such values | they are skipped |
+| such a value after other text | each line is a record, with a warning |
 | a row of a .csv or .tsv file with a line break in a quoted cell | it is one record, with a warning |
 
 Each line of standard input is a record, as with Kafka's console producer. So is each line of a file that is read
@@ -44,7 +46,13 @@ ONE_LINE_EACH = (
     "each record needs a line of its own, as `jq -c` writes it; for the records of a list, use `jq -c '.[]'`"
 )
 _LIST_OF_OBJECTS = re.compile(rb"\s*\[\s*\{.*\}\s*,\s*\{")
-_JSON_START = re.compile(r"[^ \t\r\n,\x1a]")
+# Database viewers and shells write comments around the documents that they export.
+_COMMENT = r"/\*(?s:.*?)\*/|(?://|#|--).*"
+# Comments before a list, or before an object with a key. A block of a shell script begins with a brace, too.
+_FIRST_COMMENTS = re.compile(rf"""(?>(?:\s*(?:{_COMMENT}))+)\s*(?=\[|\{{\s*(?:["'/}}]|\w+:))""".encode())
+_BEFORE_VALUE = re.compile(rf"(?>(?:[ \t\r\n,\x1a]+|{_COMMENT})*)(?=.)")
+# A line break after the start of an object, or of a list of objects.
+_JSON_FRAGMENT = re.compile(rb'\n(?:(?<=\{\n)[ \t]*+"[^"\n]++" *:|(?<=\[\n)[ \t]*+\{ *["\n])')
 _INDENTATION = re.compile(r"[\r\n][ \t\r\n]*")
 # Logs begin their lines with a time or a process id in brackets, which is a list of JSON, too.
 _LOG_LINE = re.compile(rb"\[[ 0-9.]+\].")
@@ -115,6 +123,8 @@ def _lines_of(
         records = _warning_of_list(records, file, checks)
     if file is not None and file.lower().endswith((".csv", ".tsv")):
         return _CsvRows(file, checks).joined(records)
+    if file is not None and checks.joins_json:
+        records = _warning_of_fragments(records, file, checks)
     return _warning_of_rows(records, file or "standard input", checks)
 
 
@@ -209,6 +219,21 @@ def _warning_of_list(chunks: Iterator[Chunk], file: str, checks: LineChecks) -> 
         )
 
 
+def _warning_of_fragments(chunks: Iterator[Chunk], file: str, checks: LineChecks) -> Iterator[Chunk]:
+    """Pass the chunks on, and warn of the first value of JSON whose lines have become separate records."""
+    count, last = 0, b""
+    for lines, size in chunks:
+        yield lines, size
+        text = b"\n".join([last, *[line or b"" for line in lines]])
+        if found := _JSON_FRAGMENT.search(text):
+            number = count + text.count(b"\n", 0, found.start())
+            finding = "each line of the indented JSON became a record. To keep it whole, remove the text around it"
+            checks.warn(checks.with_escape(f"{file}, line {number}: {finding}"))
+            break
+        count, last = count + len(lines), text[-1:].strip()
+    yield from chunks
+
+
 def _warning_of_rows(chunks: Iterator[Chunk], source: str, checks: LineChecks) -> Iterator[Chunk]:
     """Pass the chunks on, and warn of the first line that seems to be a part of a CSV row."""
     count = 0
@@ -257,6 +282,9 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, check
     has_comment = False
     blanks: list[bytes] = []
     for lines, size in chunks:
+        if count == 0 and checks.joins_json and _is_commented_json(lines):
+            yield from _indented_json(chain([(lines, size)], chunks), file, 0, checks)
+            return
         found: list[bytes | None] = []
         for index, line in enumerate(lines):
             text = line.strip(b" \t\r\x1a")  # old Windows tools end a file with Ctrl-Z
@@ -288,6 +316,12 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, check
     if skipped or blanks:
         place = f"{file}, line {first_skipped or count - len(blanks) + 1}"
         checks.warn(checks.with_escape(f"{place}: skipped {count_text(skipped + len(blanks), 'blank line')}"))
+
+
+def _is_commented_json(lines: list[bytes]) -> bool:
+    """Whether these lines begin with comments, followed by a value of JSON that takes several lines."""
+    comments = _FIRST_COMMENTS.match(text := b"\n".join(lines))
+    return comments is not None and _json_lines(text[comments.end() :].split(b"\n")) > 1
 
 
 def _json_lines(lines: list[bytes]) -> int:
@@ -356,9 +390,9 @@ def _record_spans(text: str, checks: LineChecks) -> Iterator[tuple[int, int]]:
 def _json_spans(text: str, position: int, end: int) -> Iterator[tuple[int, int]]:
     # Only the positions matter, so objects and numbers are not built.
     decoder = json.JSONDecoder(parse_int=len, parse_float=len, object_pairs_hook=len)
-    while found := _JSON_START.search(text, position, end):
-        position = decoder.raw_decode(text, found.start())[1]
-        yield found.start(), position
+    while gap := _BEFORE_VALUE.match(text, position, end):
+        position = decoder.raw_decode(text, gap.end())[1]
+        yield gap.end(), position
 
 
 def _blocks(file: str | None) -> Iterator[bytes]:

@@ -7,7 +7,7 @@ import codecs
 import json
 from collections.abc import Callable, Sequence
 from enum import StrEnum
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from millstream.broker.client.exact_json import read_number
@@ -16,6 +16,7 @@ from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.client.record_objects import plain_field
 from millstream.broker.config.text_files import parse_json
 from millstream.broker.extensions.schemas.value_framing import Side, framed, schema_header, with_schema_header
+from millstream.broker.text import unescaped
 from millstream.broker.times import looks_like_seconds
 from millstream.protocol.records import Header
 
@@ -85,7 +86,8 @@ def line_parser(
     three arguments do not apply to JSON input. `warn` gets a sentence about what the records lose."""
     if kind is InputFormat.JSON:
         return partial(_parse_record, encoders, partial(_warn_of_unknown, warn, FIELDS | OTHER_FIELDS))
-    separator = None if key_separator is None else key_separator.encode("utf-8", "surrogateescape")
+    typed, meant = (None, None) if key_separator is None else separator_forms(key_separator)
+    warn_once = cache(warn)
     fixed_key = None if key is None else key.encode("utf-8", "surrogateescape")
     is_first = True
 
@@ -94,6 +96,11 @@ def line_parser(
         if is_first:
             is_first = False
             _warn_of_export(warn, line)
+        separator = meant
+        # Earlier releases knew no escapes in a separator. Lines that were made for them keep their keys.
+        if typed != meant and typed and meant and typed in line.partition(meant)[0]:
+            warn_once(f"a line has the characters {key_separator} themselves, and its key ends there")
+            separator = typed
         if separator is not None and separator not in line and not line.strip():
             return None
         is_tombstone = tombstones and not line
@@ -104,6 +111,11 @@ def line_parser(
         return InputRecord(key_bytes, None if tombstones and not value else _encoded(encoders.value, value))
 
     return parse
+
+
+def separator_forms(key_separator: str) -> tuple[bytes, bytes]:
+    r"""The separator as it was typed, and with the characters that escapes such as \t stand for."""
+    return key_separator.encode("utf-8", "surrogateescape"), unescaped(key_separator).encode("utf-8", "surrogateescape")
 
 
 def is_exported(line: bytes) -> bool:

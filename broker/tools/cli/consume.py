@@ -18,6 +18,7 @@ from millstream.broker.client.errors import Unreachable
 from millstream.broker.client.group_consumer import GroupConsumer
 from millstream.broker.client.offsets import ends_before
 from millstream.broker.client.record_objects import Decode, no_schema
+from millstream.broker.text import unescaped
 from millstream.broker.tools.cli.consume_positions import (
     BEGINNING,
     begin,
@@ -26,7 +27,6 @@ from millstream.broker.tools.cli.consume_positions import (
     start_positions,
 )
 from millstream.broker.tools.cli.interrupts import Interrupts
-from millstream.broker.tools.cli.kcat_options import unescaped
 from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing, parse_time_ms
 from millstream.broker.tools.cli.output import progress_bar, say_no_effect
 from millstream.broker.tools.cli.record_formats import Format, Formatter, Template, formatter, parse_format

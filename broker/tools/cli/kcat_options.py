@@ -1,4 +1,4 @@
-"""kcat's command line: its way to write options, and the escapes in its separators."""
+"""kcat's command line: its way to write options."""
 
 from __future__ import annotations
 
@@ -17,15 +17,6 @@ _FLAGS, _WITH_VALUE = "CPLQJZequl", "GtpocKkfsrzHbDXF"
 _WORD = re.compile(f"-(?=.)([{_FLAGS}]*)(?:([{_WITH_VALUE}])(.*))?", re.DOTALL)
 _OUR_FLAGS = ("--json", "--tombstones", "--as-written", "--sync", "--")
 _OUR_FORMATS = ("value", "key-value", "full", "json")
-_ESCAPE = re.compile(rb"\\(?:([nrt])|x([0-9a-fA-F]{1,2}))")
-_CHARACTERS = {b"n": b"\n", b"r": b"\r", b"t": b"\t"}
-
-
-def unescaped(separator: str) -> str:
-    r"""A separator with the characters for \t, \n, \r and \xNN. Any other backslash stays."""
-    typed = separator.encode("utf-8", "surrogateescape")
-    data = _ESCAPE.sub(lambda found: _CHARACTERS[found[1]] if found[1] else bytes([int(found[2], 16)]), typed)
-    return data.decode("utf-8", "surrogateescape")
 
 
 def spelled_out(arguments: Sequence[str]) -> list[str]:

@@ -1,4 +1,4 @@
-"""What `millstream produce` adds to the shared reader: escapes in separators, kcat's rules, and whole files."""
+"""What `millstream produce` adds to the shared reader: kcat's rules, and whole files."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from millstream.broker.extensions.schemas.record_lines import (
     InputRecord,
     LineParser,
     line_parser,
+    separator_forms,
 )
-from millstream.broker.tools.cli.kcat_options import unescaped
 from millstream.broker.tools.cli.output import warn
 
 
@@ -29,24 +29,17 @@ def input_parser(
 ) -> LineParser:
     warn_once = cache(warn)
     parser = partial(line_parser, kind, tombstones=tombstones, encoders=encoders, key=key, warn=warn_once)
-    separator = typed_separator and unescaped(typed_separator)
-    parse = parser(key_separator=separator)
-    if kind is InputFormat.JSON or (separator == typed_separator and not like_kcat):
+    parse = parser(key_separator=typed_separator)
+    if kind is InputFormat.JSON or not like_kcat:
         return parse
-    parse_as_typed, parse_value = parser(key_separator=typed_separator), parser(key_separator=None)
-    meant, typed = [(each or "").encode("utf-8", "surrogateescape") for each in (separator, typed_separator)]
+    parse_value = parser(key_separator=None)
+    typed, meant = separator_forms(typed_separator or "")
 
     def parse_line(line: bytes) -> InputRecord | None:
-        # Up to 0.7.0, a separator had no escapes. Lines that were made for that keep their keys.
-        if typed != meant and typed in line.partition(meant)[0]:
-            warn_once(f"a line has the characters {typed_separator} themselves, and its key ends there")
-            return parse_as_typed(line)
-        if not like_kcat:
-            return parse(line)
         if not line and not (tombstones and key is not None):
             warn_once("-P skips empty lines, as kcat does. `millstream produce` writes them")
             return None
-        record = parse(line) if meant in line else parse_value(line)
+        record = parse(line) if meant in line or typed in line else parse_value(line)
         return record._replace(key=None) if record and tombstones and record.key == b"" else record
 
     return parse_line

@@ -87,6 +87,23 @@ def test_each_value_of_indented_json_is_one_record(saved, name):
     assert values(saved(content)) == LINES.encode().splitlines() * repeats
 
 
+@pytest.mark.parametrize(
+    "comment", ["/* 1 */\n", "/* 1 */ ", "\n/**\n * {\n\n */\r\n\r\n", "// a\n// b\n", "# größe\n", "-- 2 rows\n"]
+)
+def test_comments_around_indented_json_are_skipped(saved, comment):
+    orders = [{"id": "/* 1 */"}, {"id": "http://a#b--"}]
+    file = saved("".join(f"{comment}{json.dumps(each, indent=4)}\n" for each in orders) + comment)
+
+    assert values(file) == payload.read_lines(file.path) == [json.dumps(each).encode() for each in orders]
+    assert "became 2 records" in warnings(file)[0]
+
+
+@pytest.mark.parametrize("text", ["# a\n[part]\n  b=1", "#!/bin/sh\n{\n  date\n}", "/*.log\nb", "# a\n" + LINES])
+def test_comments_without_indented_json_are_records(saved, text):
+    assert values(saved(text)) == text.encode().splitlines()
+    assert not warnings(saved(text))
+
+
 def test_indented_values_keep_their_bytes_and_each_has_its_own_line_number(saved):
     file = saved(b'[\n 1.10, "\xe9\xc3\xa0", {\n "a":\n 1e999\n },\n 4\n]')
 
@@ -112,7 +129,9 @@ REFUSED = {
     "list": (json.dumps(ORDERS, indent=2).replace("2", "two"), "line 1: each record needs a line.*mistake in line 6"),
     "wrapped": ('[{"id": 1},\n {"id": 2}', "line 1: each record needs a line"),
     "comment": ('\n{\n  // the first\n  "id": 1\n}\n', "line 2: each record needs a line"),
-    "heading": ("// orders\n" + json.dumps(ORDERS, indent=2), "line 2: each record needs a line"),
+    "heading": ("// orders\n" + LINES + json.dumps(ORDERS, indent=2), "line 4: each record needs a line"),
+    "viewer": ('/* 1 */\n{\n  "_id": ObjectId("7")\n}\n', "line 1: each record needs a line.*mistake in line 3"),
+    "open comment": ("/* 1 */\n[\n 1\n]\n/* 2\n[\n 2\n]", "mistake in line 5"),
     "later": (LINES + json.dumps(ORDERS[0], indent=2)[:-1], "line 3: each record needs a line"),
     "gzip": (gzip.compress(b"a"), "gzip"),
     "bzip2": (bz2.compress(b"a"), "bzip2"),
@@ -141,6 +160,11 @@ def test_refused_file_is_read_when_it_is_meant_as_written(saved, name):
     assert values(file) == payload.read_lines(file.path, True) == lines
 
 
+@pytest.mark.parametrize("text", ["tea\t3", "tea\\t3"], ids=["tab", "the characters themselves"])
+def test_key_separator_can_have_escapes(saved, text):
+    assert values(replace(saved(text), key_separator="\\t")) == [b"3"]
+
+
 def warnings(file):
     return [each.removeprefix(f"{file.path}, ") for each in read_records(file, NO_SCHEMAS, 1, {}).warnings]
 
@@ -152,6 +176,8 @@ def warnings(file):
         ("r.json", "{}\n\n\n{}\n\n", 2, "line 2: skipped 3 blank lines"),
         ("r.json", json.dumps(ORDERS, indent=2), 2, "line 1: the indented JSON became 2 records"),
         ("r.txt", "a\n\nb\n \n", 3, "line 4: skipped 1 blank line"),
+        ("r.json", "Result:\n" + json.dumps(ORDERS, indent=2), 9, "line 2: each line of the indented JSON"),
+        ("r.txt", 'a\nb\norder = {\n  "id": 1}', 4, "line 3: each line of the indented JSON"),
         ("r.CSV", 'a\n1,"b\nc"\n2,"d\ne"', 3, "line 2: a quoted cell has a line break"),
         ("r.csv", '1,"a\n2,b\n', 2, "line 1: a quoted cell is not closed"),
         ("r.csv", '1,"a\n2,"b\n', 2, "line 1: a quoted cell is not closed"),
