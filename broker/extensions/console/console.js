@@ -21,6 +21,12 @@ for (const field of document.querySelectorAll("input[pattern][title]")) {
   field.addEventListener("invalid", () => field.validity.patternMismatch && field.setCustomValidity(field.title));
 }
 
+// PowerShell and Excel write UTF-16 with a byte order mark. The mark of UTF-32 begins with the same two bytes.
+const encodingOf = ([first, second, third, fourth]) => {
+  if (first === 0xfe && second === 0xff) return "utf-16be";
+  return first === 0xff && second === 0xfe && (third !== 0 || fourth !== 0) ? "utf-16le" : "utf-8";
+};
+
 // Messages can come from a file.
 for (const chooser of document.querySelectorAll("input[type=file]")) {
   chooser.closest("label").hidden = false;
@@ -29,11 +35,12 @@ for (const chooser of document.querySelectorAll("input[type=file]")) {
     chooser.setCustomValidity(file?.size > Number(chooser.dataset.max) ? chooser.title : "");
     if (!file || !chooser.reportValidity()) return;
     try {
-      const text = new TextDecoder("utf-8", { fatal: true }).decode(await file.arrayBuffer());
+      const bytes = new Uint8Array(await file.arrayBuffer());
+      const text = new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes);
       chooser.form.elements[chooser.dataset.fills].value = text;
       chooser.form.elements.file_name.value = file.name;
     } catch {
-      chooser.setCustomValidity("This file is not UTF-8 text. Save it in this encoding.");
+      chooser.setCustomValidity("This file is neither UTF-8 nor UTF-16 text. Save it as UTF-8.");
       chooser.reportValidity();
     }
   });
@@ -42,15 +49,14 @@ for (const chooser of document.querySelectorAll("input[type=file]")) {
 const note = (role, className, textContent) =>
   Object.assign(document.createElement("p"), { role, className, textContent });
 
-// Some changes, such as new offsets of a connector, cannot be seen on the page.
-if (sessionStorage.getItem("changed")) {
-  sessionStorage.removeItem("changed");
-  document.querySelector("main").prepend(note("status", "fine", "The change was made."));
+// Some changes, such as new offsets of a connector, cannot be seen on the page. Warnings belong to a change that
+// succeeded, so they must not look like a refusal, which people would repeat.
+const warnings = JSON.parse(sessionStorage.getItem("warnings") ?? "[]").map((each) => note("status", "notice", each));
+if (warnings.length || sessionStorage.getItem("changed")) {
+  const section = (warnings.length && document.getElementById("messages")) || document.querySelector("main");
+  section.prepend(note("status", "fine", "The change was made."), ...warnings);
 }
-
-for (const warning of JSON.parse(sessionStorage.getItem("warnings") ?? "[]")) {
-  (document.getElementById("messages") ?? document.querySelector("main")).prepend(note("alert", "problem", warning));
-}
+sessionStorage.removeItem("changed");
 sessionStorage.removeItem("warnings");
 
 // A refused change is explained in its form, which keeps what one has typed.

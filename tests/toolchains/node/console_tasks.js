@@ -215,14 +215,19 @@ const tasks = {
   },
   async "send many messages at once"() {
     await open(topic, "/send");
-    await send("Send many messages at once", { Lines: "a:1\nb", "Text between key and value": ":" }, "Send all");
+    await send("Send many messages at once", { Lines: "a\t1\nb", "Text between key and value": "\\t" }, "Send all");
     await refused("Line 2: it has no key separator");
-    const file = { name: "more.csv", mimeType: "text/csv", buffer: Buffer.from('a:from a file\n\nb:2,"x\ny"\n') };
+    const marked = (text) => Buffer.from(`\ufeff${text}`, "utf16le");
+    for (const [text, encode] of Object.entries({ "größe": Buffer.from, "茶": (each) => marked(each).swap16() })) {
+      await page.getByLabel("From a file").setInputFiles({ name: "a.txt", mimeType: "text/plain", buffer: encode(text) });
+      await page.waitForFunction((wanted) => document.querySelector("[name=lines]").value === wanted, text);
+    }
+    const file = { name: "more.csv", mimeType: "text/csv", buffer: marked('a\tfrom a file\n\nb\t2,"x\ny"\n') };
     await page.getByLabel("From a file").setInputFiles(file);
     await press(page, "Send all");
     await page.waitForURL(`**/${topic}#messages`);
     await see("from a file");
-    await see("a quoted cell has a line break");
+    await page.locator("#messages > .fine + .notice", { hasText: "a quoted cell has a line break" }).waitFor();
   },
   async "send binary data"() {
     await open(topic, "/send");

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, nullcontext, suppress
@@ -14,6 +15,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.line_files import InvalidLine, LineChecks, numbered_lines_of
 from millstream.broker.client.producer import InvalidRecord, Producer
 from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import action, labelled, select, text_field
@@ -27,7 +29,8 @@ from millstream.broker.extensions.schemas.record_lines import (
 )
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import WRITE_TOPIC
+from millstream.broker.security import DESCRIBE_TOPIC, WRITE_TOPIC
+from millstream.broker.text import marked_encoding
 from millstream.protocol.errors import KafkaError
 
 CLIENT_TIMEOUT_S = 10.0
@@ -45,6 +48,7 @@ FORMATS = {
 
 Warn = Callable[[str], None]
 Lines = list[tuple[int, bytes]]
+Records = list[tuple[int, InputRecord]]
 
 
 class LineSender:
@@ -68,17 +72,21 @@ class LineSender:
         if kind is InputFormat.JSON and form.get("key_separator"):
             reason = 'nothing was sent. JSON lines have a field "key", so leave the text between key and value empty'
             raise HttpError(HTTPStatus.BAD_REQUEST, reason)
-        # Browsers send line breaks as CR LF.
-        text = form.get("lines", "").replace("\r\n", "\n").encode("utf-8", "surrogateescape")
+        text = form.get("lines", "").encode("utf-8", "surrogateescape")
+        if marked_encoding(text)[0] == "utf-8":  # in UTF-16, the same two bytes can be a letter
+            text = text.replace(b"\r\n", b"\n")  # browsers send line breaks as CR LF
         if len(text) > FILE_BYTES_MAX:
             reason = f"nothing was sent, because the lines have more than {FILE_BYTES_MAX:,} bytes"
             raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"{reason}. Use {_command(topic.name)}")
         async with self._senders:
-            records = await on_own_thread(lambda: _records(text, form, encoders, len(topic.partitions), warn))
+            records, source = await on_own_thread(lambda: _records(text, form, encoders, len(topic.partitions), warn))
+            if source is not None:
+                may_move = not form.get("format") and not _has_same_partitions(visitor, source, topic)
+                records = await on_own_thread(lambda: _placed(records, topic, warn, may_move=may_move))
             with closing(visitor.blocking_client(CLIENT_TIMEOUT_S)) as client:
                 await on_own_thread(lambda: self._send(client, topic, records, warn))
 
-    def _send(self, client: Client, topic: TopicImage, records: list[tuple[int, InputRecord]], warn: Warn) -> None:
+    def _send(self, client: Client, topic: TopicImage, records: Records, warn: Warn) -> None:
         written_count, refused = 0, {}
         try:
             producer = Producer(client, topic.name, warn=warn)
@@ -97,7 +105,8 @@ class LineSender:
 
 def _records(
     text: bytes, form: Mapping[str, str], encoders: Encoders, partitions: int, warn: Warn
-) -> list[tuple[int, InputRecord]]:
+) -> tuple[Records, str | None]:
+    """The messages. If they are imported as a download, also the name of the topic that they come from."""
     is_as_written, separator = form.get("as_written") == "true", form.get("key_separator") or None
     if text.isspace():
         lines = []
@@ -106,20 +115,33 @@ def _records(
     else:
         lines = [each for each in _checked_lines(text, form, encoders, warn) if each[1]]
     parser = partial(line_parser, key_separator=separator, tombstones=False, encoders=encoders, warn=warn)
-    if not (form.get("format") or separator or is_as_written) and lines and all(is_exported(line) for _, line in lines):
+    source = _source_of(lines)
+    if source is not None and not (form.get("format") or separator or is_as_written):
         # A download that needs a schema, and got none, becomes values with a warning. Only the form sends an empty
         # format, and its user can still choose the schema.
         with nullcontext() if "format" in form else suppress(HttpError):
             records = _read(lines, parser(InputFormat.JSON), PARTITIONS_MAX)
             warn("the lines are a download, so the messages have its keys, headers and times")
-            if all((record.partition or 0) < partitions for _, record in records):
-                return records
-            warn("the download has more partitions than this topic, so the keys have chosen the partitions")
-            return [
-                (number, InputRecord(record.key, record.value, record.headers, None, record.timestamp))
-                for number, record in records
-            ]
-    return _read(lines, parser(InputFormat(form.get("format") or InputFormat.VALUE)), partitions)
+            return records, source
+    kind = InputFormat(form.get("format") or InputFormat.VALUE)
+    return _read(lines, parser(kind), partitions), source if kind is InputFormat.JSON else None
+
+
+def _source_of(lines: Lines) -> str | None:
+    if lines and all(is_exported(line) for _, line in lines):
+        return str(json.loads(lines[0][1].decode(errors="replace"))["topic"])
+    return None
+
+
+def _has_same_partitions(visitor: Visitor, name: str, target: TopicImage) -> bool:
+    """A download with the target's own name proves nothing, because it often comes from another cluster."""
+    source = visitor.view.topic(name) if name != target.name and visitor.may(DESCRIBE_TOPIC, name) else None
+    return source is not None and len(source.partitions) == len(target.partitions)
+
+
+def _placed(records: Records, topic: TopicImage, warn: Warn, *, may_move: bool) -> Records:
+    found = placed([record for _, record in records], len(topic.partitions), warn, may_move=may_move)
+    return list(zip([number for number, _ in records], found, strict=True))
 
 
 def _checked_lines(text: bytes, form: Mapping[str, str], encoders: Encoders, warn: Warn) -> Lines:
@@ -139,7 +161,7 @@ def _checked_lines(text: bytes, form: Mapping[str, str], encoders: Encoders, war
         return list(numbered_lines_of(text, file, None))
 
 
-def _read(lines: Lines, parse: LineParser, partitions: int) -> list[tuple[int, InputRecord]]:
+def _read(lines: Lines, parse: LineParser, partitions: int) -> Records:
     """The messages with the numbers of their lines. Raises HttpError if one is wrong."""
     records = []
     for number, line in lines:
@@ -198,7 +220,7 @@ def lines_form(topic: str, key_format: Html, value_format: Html) -> Html:
             hidden=True,
         ),
         labelled("Each line is", select("format", [(str(each), text) for each, text in FORMATS.items()], "")),
-        labelled("Text between key and value", text_field("key_separator", placeholder="no keys")),
+        labelled("Text between key and value", text_field("key_separator", placeholder="no keys; \\t is a tab")),
         element("input", type="hidden", name="file_name"),
         element(
             "label",

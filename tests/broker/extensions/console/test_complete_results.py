@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import random
+import zlib
 from urllib.request import urlopen
 
 import pytest
 
 from millstream.broker.extensions.console.cluster.cluster_views import TOPICS_MAX, _first_ones
+from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.extensions.console.messages.messages import BYTES_MAX, SEARCH_PARTITIONS_MAX
 from millstream.broker.extensions.console.messages.positions import parse_positions, positions_text
+from millstream.broker.extensions.schemas.record_lines import InputRecord
 from millstream.broker.network.http_connection import HEADER_BYTES_MAX
+from millstream.protocol.partitioner import partition_of
 
 
 @pytest.mark.slow
@@ -50,6 +54,57 @@ def test_download_of_a_search_has_all_partitions_and_is_imported_with_its_keys(c
 
     assert len(console.view(f"/topics/{topic}?find=refund&count=200")["messages"]) == 52
     assert [int(each.key) for each in cluster.records(f"{topic}-copy")] == list(range(52))
+
+
+@pytest.mark.slow
+def test_import_accepts_comments_utf_16_and_an_escaped_tab(cluster, console, topic):
+    cluster.create_topic(topic)
+
+    console.change(f"/topics/{topic}/lines", lines='\r\n/* 1 */\r\n{\r\n  "a": 1\r\n}')
+    console.change(f"/topics/{topic}/lines", lines="\ufefftea\t\u0d0a\r\n".encode("utf-16-be"), key_separator="\\t")
+
+    found = [(each.key, each.value.decode()) for each in cluster.records(topic)]
+    assert found == [(None, '{"a": 1}'), (b"tea", "\u0d0a")]
+
+
+KEYS = [b"customer-%d" % number for number in range(40)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("source_count", "kind", "moves"), [(1, "", True), (1, "json", False), (3, "", False)])
+def test_import_moves_keys_unless_the_format_or_an_equal_source_keeps_them(
+    cluster, console, topic, source_count, kind, moves
+):
+    cluster.create_topic(f"{topic}-source", partitions=source_count)
+    cluster.create_topic(topic, partitions=3)
+    lines = b"\n".join(b'{"partition": 0, "key": "%b", "value": "a"}' % key for key in KEYS)
+    assert not console.warnings(f"/topics/{topic}-source/lines", lines=lines, format="json")
+    download = console.page(f"/topics/{topic}-source/download?count=40")
+
+    said = console.warnings(f"/topics/{topic}/lines", lines=download, format=kind)
+
+    found = {each.key: each.partition for each in cluster.records(topic)}
+    assert found == {key: partition_of(key, 3) if moves else 0 for key in KEYS}
+    assert ("keys have chosen" if moves else "kept their partition numbers") in said
+
+
+@pytest.mark.parametrize("partitioner", [partition_of, lambda key, count: zlib.crc32(key) % count], ids=["Java", "C"])
+@pytest.mark.parametrize(("before", "after"), [(2, 6), (6, 2), (6, 6), (50, 100), (500, 500)])
+def test_imported_keys_go_where_their_producer_writes_them_next(partitioner, before, after):
+    records, said = [InputRecord(key, b"", partition=partitioner(key, before)) for key in KEYS], []
+
+    found = placed(records, after, said.append, may_move=True)
+
+    assert [each.partition for each in found] == [partitioner(key, after) for key in KEYS]
+    assert len(said) == (before != after)
+
+
+@pytest.mark.parametrize(("keys", "count", "warnings"), [(KEYS, 2, 0), (KEYS, 6, 1), ([None] * 4, 6, 0)])
+def test_import_keeps_partitions_that_no_usual_partitioner_has_chosen(keys, count, warnings):
+    records, said = [InputRecord(key, b"", partition=index % 2) for index, key in enumerate(keys)], []
+
+    assert placed(records, count, said.append, may_move=True) == records
+    assert len(said) == warnings
 
 
 @pytest.mark.slow
