@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from millstream.broker.event_loop.load_limit import LoadLimit
 from millstream.broker.hosts import host_and_port
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, json_response
+from millstream.broker.platform.program_files import PROGRAM_CHANGED, has_program_changed
 
 if TYPE_CHECKING:
     import ssl
@@ -131,7 +132,11 @@ class HttpServer:
             return self._error(error)
         except Exception:
             logger.exception("%s %s failed", request.method, request.path)
-            return self._error(HttpError(HTTPStatus.INTERNAL_SERVER_ERROR, "internal error; the log has the details"))
+        reason = "internal error; the log has the details"
+        if await asyncio.to_thread(has_program_changed):
+            reason += f". {PROGRAM_CHANGED}: restart this node, or the whole local cluster"
+            logger.warning("%s: restart this node", PROGRAM_CHANGED)
+        return self._error(HttpError(HTTPStatus.INTERNAL_SERVER_ERROR, reason))
 
     def _error(self, error: HttpError) -> HttpResponse:
         return json_response(self._error_content(error.status, str(error)), error.status, error.headers)

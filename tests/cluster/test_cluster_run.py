@@ -7,9 +7,12 @@ import re
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from support.processes.application_tests import run_application_tests
+
+from millstream.compiled import folder_of_subpackages
 
 # Ends node 2, shows that the other one still serves, and fails.
 SCRIPT = """
@@ -100,6 +103,52 @@ def test_nodes_keep_running_when_they_refuse_the_settings_or_have_no_majority(tm
     output = subprocess.check_output([*around, sys.executable, "-c", SETTINGS_THAT_CANNOT_APPLY], text=True)
 
     assert output == "node 1 gets millstream_settings only at its next start, because no majority of the nodes runs\n"
+
+
+UPDATE_WHILE_RUNNING = """
+import os, pathlib, re, urllib.error, urllib.request
+from millstream.broker.tools.cli.control_socket import send_command
+
+def restart():
+    send_command(directory, "kill 1")
+    print(send_command(directory, "start 1"))
+
+def visit():
+    url = re.search("metrics are at (.+)", (directory / "node-1/node.log").read_text())[1]
+    try:
+        print(urllib.request.urlopen(url).status)
+    except urllib.error.HTTPError as error:
+        print(error.read().decode().strip())
+
+directory = pathlib.Path(os.environ["MILLSTREAM_CLUSTER"])
+restart()
+with open("millstream/broker/text.py", "a") as loaded:
+    print("NEW = 1", file=loaded)
+with open("millstream/broker/extensions/console/__init__.py", "a") as not_loaded:
+    print("from millstream.broker.text import NEW", file=not_loaded)
+visit()
+restart()
+visit()
+"""
+
+
+@pytest.mark.exhaustive
+def test_console_and_start_of_a_node_ask_for_a_restart_when_the_program_was_updated(tmp_path, monkeypatch):
+    packages, copy = ("broker", "protocol", "raft", "wal"), tmp_path / "millstream"
+    shutil.copytree(sys.modules["millstream"].__path__[0], copy, ignore=shutil.ignore_patterns(*packages))
+    for name in packages:
+        shutil.copytree(Path(folder_of_subpackages(), name), copy / name)
+    for variable in ("TMPDIR", "PYTHONPATH"):
+        monkeypatch.setenv(variable, str(tmp_path))
+    around = [sys.executable, "-m", "millstream", "cluster", "run", "--set", "admin.port=0", "--"]
+
+    output = subprocess.check_output([*around, sys.executable, "-c", UPDATE_WHILE_RUNNING], cwd=tmp_path, text=True)
+
+    start_before, console_before, start_after, console_after = output.splitlines()
+    assert start_before == "node 1 is ready"
+    assert re.search("files have changed .* restart this node", console_before)
+    assert re.match("node 1 is ready.*files have changed .* restart it", start_after)
+    assert console_after == "200"
 
 
 def test_unknown_option_is_not_taken_for_the_command():

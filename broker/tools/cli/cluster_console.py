@@ -21,6 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from millstream.broker.client.errors import ClientError
+from millstream.broker.platform.program_files import PROGRAM_CHANGED, has_program_changed
 from millstream.broker.tools.cli.cluster_requests import ClusterRequests
 from millstream.broker.tools.cli.cluster_screen import LiveScreen, PlainScreen, Screen
 from millstream.broker.tools.cli.cluster_state import observe
@@ -125,9 +126,12 @@ class Console:
             nodes = ", ".join(map(str, self._cluster.node_ids))
             return f"error: invalid command {line.strip()!r}; the commands are {HELP}, and N is one of {nodes}"
         try:
-            return command(int(number))
+            result = command(int(number))
         except ClientError as error:
-            return f"error: {error}"
+            result = f"error: {error}"
+        if name == "start" and has_program_changed():
+            return f"{result}. {PROGRAM_CHANGED}: stop the whole cluster with Ctrl-C, and restart it"
+        return result
 
     def _kill(self, node_id: int) -> str:
         self._cluster.stop([node_id], signal.SIGKILL)

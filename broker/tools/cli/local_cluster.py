@@ -6,8 +6,9 @@
     DIRECTORY/node-1/node.log            log output
 
 The nodes are forked from this process, so the program is loaded only once. On macOS, each loads it again, because the
-system's libraries may crash in a forked process. Each node shuts down when its parent exits, for whatever reason: it
-then reads the end of file from a pipe that the parent held open.
+system's libraries may crash in a forked process. So does a node that restarts after Millstream's files have changed,
+because it would mix old and new modules. Each node shuts down when its parent exits, for whatever reason: it then reads
+the end of file from a pipe that the parent held open.
 
 This process keeps every port of the cluster reserved (local_ports.py).
 """
@@ -33,6 +34,7 @@ from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.config.node_settings import SETUP_FILE
 from millstream.broker.config.properties import escape_value, read_properties_file
 from millstream.broker.platform.data_directory import write_private
+from millstream.broker.platform.program_files import has_program_changed
 from millstream.broker.tools.cli.local_ports import HttpPorts, ReservedPorts, chosen_http_ports
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import counted, os_error_text
@@ -174,12 +176,15 @@ class LocalCluster:
 
     def launch(self, node_ids: Sequence[int]) -> None:
         """Start nodes without waiting. They become ready when a majority of all nodes runs."""
+        loads_program = sys.platform == "darwin" or (bool(self._started_with) and has_program_changed())
         for node_id in node_ids:
             if self._running.get(node_id) is not None and self._running[node_id].poll() is None:
                 raise ClientError(f"node {node_id} is already running")
             self._paused.discard(node_id)
             self._started_with[node_id] = self._settings
-            self._running[node_id] = _Process(self._path(node_id) / "node.properties", self.log_path(node_id))
+            self._running[node_id] = _Process(
+                self._path(node_id) / "node.properties", self.log_path(node_id), loads_program=loads_program
+            )
 
     def stop(self, node_ids: Sequence[int], number: signal.Signals = signal.SIGTERM) -> None:
         """Send a signal to nodes and wait until their processes have exited."""
@@ -328,7 +333,7 @@ def _plan(directory: Path, node_count: int, first_port: int, reserved: ReservedP
 class _Process:
     """A forked process that runs one node."""
 
-    def __init__(self, properties: Path, log_path: Path) -> None:
+    def __init__(self, properties: Path, log_path: Path, *, loads_program: bool) -> None:
         config = BrokerConfig.from_properties(read_properties_file(str(properties)))
         ready_reader, ready_writer = os.pipe()
         # The parent holds the write end open for as long as it lives.
@@ -337,7 +342,7 @@ class _Process:
         if self.pid == 0:
             os.close(ready_reader)
             os.close(self._parent_writer)
-            _run(properties, config, log_path, ready_writer, parent_reader)
+            _run(properties, config, log_path, ready_writer, parent_reader, loads_program=loads_program)
         os.close(ready_writer)
         os.close(parent_reader)
         # The pipe on which the node reports READY or REFUSED. It reaches its end if the process exits first.
@@ -371,7 +376,15 @@ class _Process:
         os.close(self._parent_writer)
 
 
-def _run(properties: Path, config: BrokerConfig, log_path: Path, ready_writer: int, parent_reader: int) -> None:
+def _run(
+    properties: Path,
+    config: BrokerConfig,
+    log_path: Path,
+    ready_writer: int,
+    parent_reader: int,
+    *,
+    loads_program: bool,
+) -> None:
     """Run the node in the child process. Never returns."""
     try:
         # A session of its own: Ctrl-C on the terminal reaches only the parent, which then stops the nodes.
@@ -382,9 +395,9 @@ def _run(properties: Path, config: BrokerConfig, log_path: Path, ready_writer: i
             os.dup2(source, target)
         signal.set_wakeup_fd(-1)  # inherited from the parent, like the file descriptors
         _close_all_except(ready_writer, parent_reader)
-        if sys.platform == "darwin":
-            _load_program_again(properties, ready_writer, parent_reader)
         _resume_when_parent_exits()
+        if loads_program:
+            _load_program_again(properties, ready_writer, parent_reader)
         _serve(config, ready_writer, parent_reader)
     finally:
         os._exit(1)

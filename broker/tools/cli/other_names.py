@@ -57,6 +57,7 @@ _INSTEAD: Mapping[tuple[str, ...], str] = {
     ("topics", "add-partitions"): "topics alter orders --partitions 12, with the new total number",
     ("topics", "trim-prefix"): "records delete orders --to-offset 5000",
     ("groups", "seek"): "groups reset-offsets billing --topic orders --to-earliest --execute",
+    ("cluster", "status"): "cluster health, or millstream cluster describe for a list of the brokers",
     ("start",): "serve, or millstream cluster start for three nodes",
     ("kafka-server-start",): "serve --config server.properties",
     ("kafka-dump-log",): "log dump data/orders-0/00000000000000000000.log",

@@ -178,6 +178,7 @@ def test_commands_of_other_tools_are_known(typed: str, command: str) -> None:
         ("topics trim-prefix orders -o 5", "millstream records delete orders --to-offset"),
         ("group seek billing --to start", "millstream groups reset-offsets"),
         ("start", "millstream serve"),
+        ("cluster status", "millstream cluster health"),
         ("users set alice --password x", "standard input"),
         ("topics --alter --topic t --config a=1", "millstream configs alter topic"),
         ("records delete orders --partition 0", "orders:0"),
