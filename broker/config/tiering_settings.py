@@ -119,7 +119,8 @@ def check_tiering(values: Mapping[str, Any], settings: Mapping[str, str]) -> Non
     if values["remote_log_storage_system_enable"] and not settings.get(STORE_URL, "").strip():
         raise ConfigError(
             f"remote.log.storage.system.enable=true needs {STORE_URL}: the address of an object store, such as "
-            "s3://bucket/folder, gs://bucket/folder, az://account/container/folder or file:///folder",
+            "s3://bucket/folder, gs://bucket/folder, file:///folder, or az://container/folder with "
+            "rsm.config.account_name",
             key=STORE_URL,
         )
 

@@ -18,8 +18,10 @@ from millstream.broker.metadata import (
     EMPTY_REMOTE_LOG,
     TIERED_STORAGE_MIN_LEVEL,
     ConfigRecord,
+    LeaderEpochRecord,
     MetadataImage,
     MetadataRecord,
+    PartitionRecord,
     RemoteChange,
     RemoteLog,
     RemoteLogRecord,
@@ -31,10 +33,15 @@ from millstream.broker.metadata import (
     is_own,
     is_recovered,
     new_owner_records,
+    recovered_end_offset,
     recovered_record,
 )
 from millstream.broker.metadata.features import METADATA_VERSION
 from millstream.protocol.errors import ErrorCode, KafkaError
+
+# Limits for the numbers that a leader reads from the names of objects.
+RECOVERED_EPOCH_MAX = 2**30
+RECOVERED_PARTITIONS_MAX = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +55,7 @@ class RemoteLogChange:
     change: RemoteChange
     segment: RemoteSegment | None = None  # Only if `change.has_segment`.
     segment_ids: tuple[bytes, ...] = ()  # Only for FINISH_COPY, ABANDON_COPIES, START_DELETION and FINISH_DELETION.
-    offset: int = -1  # Only for MOVE_START and TRIM.
+    offset: int = -1  # Only for MOVE_START, TRIM, RAISE_EPOCH and ADD_PARTITIONS.
 
 
 Decision = Callable[[RemoteLog, RemoteLogChange], list[MetadataRecord]]
@@ -65,6 +72,8 @@ def decide_remote_log(image: MetadataImage, request: RemoteLogChange) -> list[Me
     if request.change is RemoteChange.FORGET_TOPIC:
         return _forget_topic(image, request.topic_id)
     _check_leader(image, request)
+    if request.change in (RemoteChange.RAISE_EPOCH, RemoteChange.ADD_PARTITIONS):
+        return _complete_recovered_topic(image, request)
     log = image.remote_logs.get((request.topic_id, request.partition), EMPTY_REMOTE_LOG)
     records = _DECISIONS[request.change](log, request)
     if request.change is RemoteChange.DISCARD and is_recovered(image, request.topic_id):
@@ -90,6 +99,20 @@ def _check_leader(image: MetadataImage, request: RemoteLogChange) -> None:
             f"broker {request.broker_id} does not lead {topic.name}-{request.partition} in epoch "
             f"{request.leader_epoch}",
         )
+
+
+def _complete_recovered_topic(image: MetadataImage, request: RemoteLogChange) -> list[MetadataRecord]:
+    """Decide on RAISE_EPOCH and ADD_PARTITIONS. Like all recovered partitions, the new ones have one replica."""
+    topic_id, leader, wanted = request.topic_id, request.broker_id, request.offset
+    is_epoch = request.change is RemoteChange.RAISE_EPOCH
+    if recovered_end_offset(image, topic_id, request.partition) is None:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, "the topic was not recovered")
+    if wanted > (RECOVERED_EPOCH_MAX if is_epoch else RECOVERED_PARTITIONS_MAX):
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"{wanted} is too high for {request.change.name}")
+    if is_epoch:
+        return [LeaderEpochRecord(topic_id, request.partition, wanted)] if wanted > request.leader_epoch else []
+    count = len(image.topics_by_id[topic_id].partitions)
+    return [PartitionRecord(topic_id, index, [leader], [leader], leader) for index in range(count, wanted)]
 
 
 def _start_segment_upload(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:

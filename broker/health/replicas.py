@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -155,6 +155,21 @@ def hanging_transaction_findings(node_id: int, first_offsets: Mapping[Partition,
             {each: f"from offset {offset}" for each, offset in first_offsets.items()},
         )
         yield replace(finding, command="millstream transactions find-hanging --max-transaction-timeout 0")
+
+
+def unknown_findings(node_id: int, names: Sequence[str]) -> Iterator[Finding]:
+    """`names` are partitions on the disk that metadata from a backup, or of another cluster, does not assign here."""
+    if names:
+        yield Finding(
+            Kind.REPLICAS_UNKNOWN,
+            Severity.WARNING,
+            f"Node {node_id} has partitions on its disk that the metadata does not assign to it",
+            "Their directories may be the only copy of their records. Restore newer metadata, reassign the partitions "
+            'to this node, or follow "Topics are missing" in the manual\'s page on disaster recovery.',
+            node_id,
+            tuple(some_partitions(names, LISTED_MAX)),
+            len(names),
+        )
 
 
 def _finding(

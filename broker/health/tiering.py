@@ -8,35 +8,55 @@ from millstream.broker.config.tiering_settings import DELETE_INHERITED
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.health.replicas import LISTED_MAX
 from millstream.broker.metadata import some_partitions
-from millstream.broker.partition import TieredStorage
+from millstream.broker.partition import Partition, StoreWork, TieredStorage
 
-_ADVICE = "Its log has the reason. Check the store, and the address and keys in rsm.config.*."
-_MISSING = "Its log names their offsets. Put the objects back, or give up the records with `millstream records delete`."
-_UNKNOWN = "Another cluster, such as this one's original, may need them. Only if none does, remove those in its log."
-_INHERITED = "This cluster was restored or copied. Only if its original is gone for good, hand the objects over:"
+_ADVICE = "Its log has the whole error. Check the store, and the address and keys in rsm.config.*."
+_NEEDS = "Expired objects stay. Its log has the whole error. Check the store, and that the key may {} objects."
+_GIVE_UP = "Only if they are lost for good, use `millstream records delete`, which also deletes all earlier records."
+_NOT_FOUND = f"Uploads wait. Check rsm.config.url, mount its directory, or put the objects back. {_GIVE_UP}"
+_MISSING = f"Its log names their offsets. Put the objects back. {_GIVE_UP}"
+_UNKNOWN = "Its log names them. Keep them: they may be the only copy of records of this cluster or another one."
+_INHERITED = (
+    "This cluster was restored, copied or moved. Only if no other cluster uses these objects, such as its original or "
+    "a clone, hand them over:"
+)
 _HAND_OVER = f"millstream configs alter broker --set {DELETE_INHERITED}=true"
+
+_FAILURES = {
+    StoreWork.FIND: (Kind.REMOTE_UPLOADS_FAIL, "finds none of the cluster's segments in", _NOT_FOUND),
+    StoreWork.WRITE: (Kind.REMOTE_UPLOADS_FAIL, "cannot upload segments to", _ADVICE),
+    StoreWork.READ_BACK: (Kind.REMOTE_UPLOADS_FAIL, "cannot read its uploads back from", _ADVICE),
+    StoreWork.READ: (Kind.REMOTE_READS_FAIL, "cannot read old records from", _ADVICE),
+    StoreWork.LIST: (Kind.REMOTE_LISTINGS_FAIL, "cannot list objects in", _NEEDS.format("list")),
+    StoreWork.DELETE: (Kind.REMOTE_DELETIONS_FAIL, "cannot delete objects from", _NEEDS.format("delete")),
+}
 
 
 def tiering_findings(node_id: int, tiering: TieredStorage | None) -> Iterator[Finding]:
     if tiering is None:
         return
+    for failure in tiering.failures():
+        kind, problem, advice = _FAILURES[failure.work]
+        cause = f"Cause: {failure.cause}. " if failure.cause else ""
+        yield _finding(node_id, kind, problem, cause + advice, failure.partitions)
     for kind, problem, advice, partitions in (
-        (Kind.REMOTE_READS_FAIL, "cannot read old records from", _ADVICE, tiering.failed_reads()),
-        (Kind.REMOTE_UPLOADS_FAIL, "cannot upload segments to", _ADVICE, tiering.failed_uploads()),
-        (Kind.REMOTE_UPLOADS_FAIL, "cannot read its uploads back from", _ADVICE, tiering.unreadable_uploads()),
         (Kind.REMOTE_OBJECTS_MISSING, "misses segments in", _MISSING, tiering.missing_objects()),
         (Kind.REMOTE_OBJECTS_UNKNOWN, "leaves unknown objects in", _UNKNOWN, list(tiering.unknown_objects())),
         (Kind.REMOTE_OBJECTS_INHERITED, "deletes no inherited objects from", _INHERITED, tiering.inherited_objects()),
     ):
         if partitions:
-            names = [str(each) for each in sorted(partitions, key=lambda each: (each.topic, each.index))]
-            yield Finding(
-                kind,
-                Severity.CRITICAL if kind is Kind.REMOTE_READS_FAIL else Severity.WARNING,
-                f"Node {node_id} {problem} the object store",
-                advice,
-                node_id,
-                tuple(some_partitions(names, LISTED_MAX)),
-                len(names),
-                command=_HAND_OVER if kind is Kind.REMOTE_OBJECTS_INHERITED else "",
-            )
+            yield _finding(node_id, kind, problem, advice, partitions)
+
+
+def _finding(node_id: int, kind: Kind, problem: str, advice: str, partitions: list[Partition]) -> Finding:
+    names = [str(each) for each in sorted(partitions, key=lambda each: (each.topic, each.index))]
+    return Finding(
+        kind,
+        Severity.CRITICAL if kind is Kind.REMOTE_READS_FAIL else Severity.WARNING,
+        f"Node {node_id} {problem} the object store",
+        advice,
+        node_id,
+        tuple(some_partitions(names, LISTED_MAX)),
+        len(names),
+        command=_HAND_OVER if kind is Kind.REMOTE_OBJECTS_INHERITED else "",
+    )

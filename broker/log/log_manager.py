@@ -506,7 +506,7 @@ class LogManager:
         if unassigned:
             logger.warning(
                 "%d partitions in %s are unknown to this cluster, for example %s. Its metadata may be too old, or of "
-                "another cluster, so they stay as they are: restore newer metadata, or move their directories away",
+                "another cluster, so they stay as they are. They may be the only copy: see `millstream cluster health`",
                 len(unassigned),
                 self.data_directory,
                 unassigned[0],

@@ -85,6 +85,8 @@ from millstream.broker.metadata.object_owners import (
     owner_of,
     place_of,
     place_record,
+    recovered_end_offset,
+    recovered_end_record,
     recovered_record,
 )
 from millstream.broker.metadata.publisher import MetadataPublisher
@@ -127,6 +129,7 @@ from millstream.broker.metadata.records import (
 )
 from millstream.broker.metadata.remote_logs import (
     EMPTY_REMOTE_LOG,
+    NO_OWNER,
     RemoteChange,
     RemoteLog,
     RemoteSegment,
@@ -190,6 +193,7 @@ __all__ = [
     "NEWEST_LEVEL",
     "NODE_SETTINGS",
     "NO_LEADER",
+    "NO_OWNER",
     "OBJECT_OWNER",
     "OF_TOPIC",
     "RESOURCE_BROKER",
@@ -293,6 +297,8 @@ __all__ = [
     "place_of",
     "place_record",
     "providing_node",
+    "recovered_end_offset",
+    "recovered_end_record",
     "recovered_record",
     "require_supported",
     "scram_record",

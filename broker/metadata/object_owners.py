@@ -12,6 +12,7 @@ it needs no metadata.version:
 | `owner` | the number of a copy. An original has none, and derives it from its cluster id |
 | a node id | the `Place` of that controller, as JSON |
 | `recovered.TOPIC_ID` | the store may have first segments of this topic that are not listed |
+| `end.TOPIC_ID.PARTITION` | the end offset that `millstream recover` found. The store may have later records |
 """
 
 from __future__ import annotations
@@ -39,8 +40,11 @@ class Place(msgspec.Struct, frozen=True):
     address: str
 
     def is_copy_of(self, former: Place) -> bool:
-        """Copied files have other inodes. A snapshot keeps them, but needs its own location and address to run."""
-        is_elsewhere = self.location != former.location and self.address != former.address
+        """Copied files have other inodes. A snapshot keeps them, but runs at other addresses.
+
+        A node that only gains or loses listeners in the same location has not moved."""
+        now, before = set(self.address.split(",")), set(former.address.split(","))
+        is_elsewhere = now != before and not (self.location == former.location and (now < before or before < now))
         return self.directory_id == former.directory_id and (self.inode != former.inode or is_elsewhere)
 
 
@@ -62,7 +66,7 @@ def new_owner_records(image: MetadataImage, random_bytes: bytes) -> list[ConfigR
     """The records that make a cluster a copy. A hand-over to its original does not count for it."""
     return [
         ConfigRecord(*OBJECT_OWNER, _OWNER, str(_number(random_bytes))),
-        *[ConfigRecord(*OBJECT_OWNER, key, None) for key in _stored(image) if key.isdecimal()],
+        *[ConfigRecord(*OBJECT_OWNER, key, None) for key in _stored(image) if key.isdecimal() or key[:4] == "end."],
         *map(recovered_record, _topics_awaiting_uploads(image)),
         *[
             ConfigRecord(*resource, DELETE_INHERITED, None)
@@ -87,6 +91,16 @@ def is_recovered(image: MetadataImage, topic_id: bytes) -> bool:
 
 def recovered_record(topic_id: bytes) -> ConfigRecord:
     return ConfigRecord(*OBJECT_OWNER, f"recovered.{topic_id.hex()}", "true")
+
+
+def recovered_end_offset(image: MetadataImage, topic_id: bytes, partition: int) -> int | None:
+    """None unless `millstream recover` has created the topic. 0 for a partition that it did not find."""
+    first, own = (_stored(image).get(recovered_end_record(topic_id, each, 0).key) for each in (0, partition))
+    return int(own or 0) if first and is_recovered(image, topic_id) else None
+
+
+def recovered_end_record(topic_id: bytes, partition: int, end_offset: int) -> ConfigRecord:
+    return ConfigRecord(*OBJECT_OWNER, f"end.{topic_id.hex()}.{partition}", str(end_offset))
 
 
 def _topics_awaiting_uploads(image: MetadataImage) -> Iterator[bytes]:

@@ -51,6 +51,8 @@ class RemoteChange(IntEnum):
     REPORT_PLACE = 9
     REPORT_NEWER = 10
     TAKE_BACK = 11
+    RAISE_EPOCH = 12
+    ADD_PARTITIONS = 13
 
     @property
     def has_segment(self) -> bool:
@@ -132,11 +134,15 @@ class RemoteLog(msgspec.Struct, frozen=True):
         return self.segments[bisect_right(self.segments, offset, key=lambda segment: segment.start_offset) - 1]
 
     def is_continued_by(self, found: RemoteSegment) -> bool:
-        """Whether a segment in the store is unknown, and follows the known ones.
+        """Whether a segment in the store is unknown, and not older than all known ones.
 
-        One without an owner may be any cluster's, so it must follow directly."""
-        ends = (self.end_offset, *[each.end_offset for each in self.copying])
-        follows = found.base_offset in ends if found.owner == NO_OWNER else found.base_offset >= self.end_offset
+        It can lie among them, because a clone and its original both go on uploading. A segment without an owner may be
+        any cluster's, so it must directly follow the known ones without an owner."""
+        if found.owner == NO_OWNER:
+            ends = [each.end_offset for each in self.attempts if each.owner == NO_OWNER]
+            follows = bool(ends) and found.base_offset in (max(ends), self.end_offset)
+        else:
+            follows = found.base_offset >= min([self.end_offset, *[each.base_offset for each in self.attempts]])
         return follows and self.state_of(found.segment_id) is None
 
     def state_of(self, segment_id: bytes) -> RemoteState | None:

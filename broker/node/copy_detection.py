@@ -82,33 +82,32 @@ class CopyDetection:
         image, node_id = self._controller.image, self._config.node_id
         records = []
         if has_used_tiering(image) and (self._is_restored or self._is_copy(image)):
-            logger.warning(
-                "this cluster was restored or copied, so it leaves its inherited objects in the object store"
-            )
+            logger.warning("this cluster was restored, copied or moved, so it deletes no inherited objects")
             records = new_owner_records(image, self._core.new_uuid())
         if records or self._is_unrecorded(image):
             with suppress(KafkaError):  # this node commits nothing else either, and the next controller compares
                 self._controller.proposals.submit([*records, place_record(node_id, self._place)])
 
     def _is_copy(self, image: MetadataImage) -> bool:
-        """Releases up to 0.7.0 record no place. A copy of their files is newer than their uploads, at a new address."""
+        """Releases up to 0.7.0 record no place. Their addresses decide, or else files that are newer than uploads."""
         config = self._config
         if (former := place_of(image, config.node_id)) is not None:
             return self._place.is_copy_of(former)
-        if self._has_former_address(image):
-            return False
         uploads_ms = [log.segments[-1].copied_ms for log in image.remote_logs.values() if log.segments]
-        files_ms = self._core.platform.changed_ms(f"{config.data_directory}/meta.properties")
-        return bool(uploads_ms) and files_ms > max(uploads_ms)
+        if not uploads_ms or (has_moved := self._has_moved(image)) is False:
+            return False
+        return has_moved or self._core.platform.changed_ms(f"{config.data_directory}/meta.properties") > max(uploads_ms)
 
-    def _has_former_address(self, image: MetadataImage) -> bool:
-        """False if nothing tells: with port 0, and for a lone dedicated controller, whose address is not stored."""
+    def _has_moved(self, image: MetadataImage) -> bool | None:
+        """None if nothing tells: with port 0, and for a lone dedicated controller, whose address is not stored."""
         config = self._config
         if (registered := image.brokers.get(config.node_id)) is not None:
-            return any((each.host, each.port) in registered.endpoints.values() for each in config.advertised_listeners)
+            now = {(each.host, each.port) for each in config.advertised_listeners if each.port}
+            before = set(registered.endpoints.values())
+            return not (now <= before or before <= now) if now else None
         former = self._core.publisher.image.members.get(config.node_id)  # `image` has the present address already
-        voter = member_addresses(config).get(config.node_id, ())
-        return former in (voter, *[(each.host, each.port) for each in config.advertised_controller_listeners])
+        own = [(each.host, each.port) for each in config.advertised_controller_listeners]
+        return former not in (member_addresses(config).get(config.node_id), *own) if former and former[1] else None
 
     def _is_unrecorded(self, image: MetadataImage) -> bool:
         is_needed = self._config.remote_log_storage_system_enable or has_used_tiering(image)

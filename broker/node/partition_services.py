@@ -12,7 +12,7 @@ from millstream.broker import replication
 from millstream.broker.durability import Committer, IntervalCommitter, PageCache, durability_of
 from millstream.broker.event_loop.background import BackgroundTasks, WorkerQueue
 from millstream.broker.health.findings import Finding
-from millstream.broker.health.replicas import damage_findings, stalled_findings
+from millstream.broker.health.replicas import damage_findings, stalled_findings, unknown_findings
 from millstream.broker.health.tiering import tiering_findings
 from millstream.broker.log import LogConfigs
 from millstream.broker.node.core import NodeCore
@@ -137,6 +137,10 @@ class PartitionServices:
         yield from damage_findings(self.table.node_id, self.log_checks.problems())
         yield from stalled_findings(self.table.node_id, self.replication.stalled)
         yield from tiering_findings(self.table.node_id, self.tiering)
+        if (logs := self._storage.logs).unassigned:
+            on_disk = {*map(str, logs.logs.values()), *(f"{topic}-{index}" for topic, index in logs.offline)}
+            unused = on_disk.intersection(logs.unassigned).difference(map(str, self.table))
+            yield from unknown_findings(self.table.node_id, sorted(unused))
 
     def start_replication(self, background: BackgroundTasks) -> None:
         """Copy records to other brokers, and to the object store if there is one."""

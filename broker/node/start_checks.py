@@ -234,10 +234,11 @@ def _lost_metadata(found: DataDirectory, *, has_others: bool) -> str:
     path, count = found.path, len(found.partitions)
     missing = METADATA if found.cluster_id else f"{METADATA} and meta.properties"
     has = f"has {count} partitions (such as {found.partitions[0]})" if count else "is that of a controller"
-    ways = [f"restore {missing} from a backup", "choose another data directory for this node (log.dirs)"]
+    ways = ["choose another data directory for this node (log.dirs)"]
     if has_others:
         first = "remove meta.properties" if found.cluster_id else "start the other controllers"
         ways.append(f"{first}, so that this node joins its running cluster with its partitions")
+    ways.append(f"restore {missing} from a backup, which lacks newer topics")
     if count:
         ways.append(f"run `millstream recover --data {path}` to begin a new cluster with the partitions")
     return f"{path} {has}, but its metadata log is missing. Nothing was changed. You can {', or '.join(ways)}"

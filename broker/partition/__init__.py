@@ -22,7 +22,13 @@ from millstream.broker.partition.large_batches import LargeBatches
 from millstream.broker.partition.leader import IsrState, LeaderRole, Proposal
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
 from millstream.broker.partition.partition import Partition
-from millstream.broker.partition.remote_records import RemoteBatches, RemoteRecords, TieredStorage
+from millstream.broker.partition.remote_records import (
+    RemoteBatches,
+    RemoteRecords,
+    StoreFailure,
+    StoreWork,
+    TieredStorage,
+)
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.table import PartitionTable
 from millstream.broker.partition.truncation import require_accepted, restart_at, truncate_to_leader
@@ -46,6 +52,8 @@ __all__ = [
     "RemoteBatches",
     "RemoteRecords",
     "ReplicaFiles",
+    "StoreFailure",
+    "StoreWork",
     "TieredStorage",
     "TruncationQueue",
     "WholeLog",

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import Protocol
 
 from millstream.broker.event_loop.background import BackgroundTasks
@@ -56,6 +58,24 @@ class RemoteRecords(Protocol):
         ...
 
 
+class StoreWork(Enum):
+    FIND = auto()  # finding any of the cluster's objects after a start
+    WRITE = auto()
+    READ_BACK = auto()  # reading uploads before their local segments are deleted
+    READ = auto()
+    LIST = auto()
+    DELETE = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class StoreFailure:
+    """Work that keeps failing. `partitions` is empty if only deleted topics are affected. `cause` may be empty."""
+
+    work: StoreWork
+    partitions: list[Partition]
+    cause: str
+
+
 class TieredStorage(Protocol):
     """Maintains the remote logs of the partitions that this node leads."""
 
@@ -66,17 +86,7 @@ class TieredStorage(Protocol):
 
     async def stop(self) -> None: ...
 
-    def failed_uploads(self) -> list[Partition]:
-        """The partitions whose segments the object store keeps refusing."""
-        ...
-
-    def failed_reads(self) -> list[Partition]:
-        """The partitions whose remote records clients keep asking for in vain."""
-        ...
-
-    def unreadable_uploads(self) -> list[Partition]:
-        """The partitions that keep their local segments, because the remote ones cannot be read back."""
-        ...
+    def failures(self) -> Iterator[StoreFailure]: ...
 
     def missing_objects(self) -> list[Partition]: ...
 

@@ -110,7 +110,7 @@ groups:
         labels: {severity: warning}
         annotations: *finding
       - alert: KafkaObjectStoreFails
-        expr: max by (namespace, job, node, problem, advice) (millstream_problems{kind=~"remote_uploads_fail|remote_reads_fail"})
+        expr: max by (namespace, job, node, problem, advice) (millstream_problems{kind=~"remote_.*_fail"})
         for: 2m
         labels: {severity: warning}
         annotations: *finding

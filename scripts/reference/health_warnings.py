@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from millstream.broker.health.findings import ADVISORY, Kind
 from reference.markdown import GENERATED, table
 
+STORE_REMEDY = "Correct [the cause](../guides/tiered-storage.md#failures) that the warning or the node's log names."
+
 DISKS = "../operations/disk-failure.md"
 SCALING = "../operations/scaling.md"
 
@@ -147,17 +149,28 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "A mirror has stopped copying some partitions.",
         "[`millstream mirrors status`](mirrors.md#states) says why, and what to do.",
     ),
-    Kind.REMOTE_UPLOADS_FAIL: ("Tiered segments stay on the disk, which fills up.", "The node's log has the reason."),
-    Kind.REMOTE_OBJECTS_MISSING: ("The object store has lost segments.", "Put them back, or delete their records."),
+    Kind.REPLICAS_UNKNOWN: (
+        "The node has partitions on its disk that the metadata does not assign to it. The metadata is from a backup, "
+        "or of another cluster.",
+        "Keep their directories, and [bring the topics back](../operations/disaster-recovery.md#topics-are-missing).",
+    ),
+    Kind.REMOTE_UPLOADS_FAIL: ("Tiered segments stay on the disk, which fills up.", STORE_REMEDY),
+    Kind.REMOTE_READS_FAIL: ("Consumers of tiered records wait.", STORE_REMEDY),
+    Kind.REMOTE_LISTINGS_FAIL: ("The node cannot list objects, so it deletes none. The store grows.", STORE_REMEDY),
+    Kind.REMOTE_DELETIONS_FAIL: ("Expired objects stay, so the object store grows.", STORE_REMEDY),
+    Kind.REMOTE_OBJECTS_MISSING: (
+        "The object store has lost segments.",
+        "Put the objects back. [Giving them up](../guides/tiered-storage.md#an-object-is-lost) also deletes all "
+        "intact records before them.",
+    ),
     Kind.REMOTE_OBJECTS_UNKNOWN: (
         "A partition's folder has objects that the metadata does not name. The cluster counts as healthy.",
-        "See [copies of a cluster](../guides/tiered-storage.md#copies-of-a-cluster).",
+        "Keep them: they [may be the only copy](../guides/tiered-storage.md#unknown-objects) of their records.",
     ),
     Kind.REMOTE_OBJECTS_INHERITED: (
-        "A restored or copied cluster deletes no objects of its original. It counts as healthy.",
-        "[Hand them over](../guides/tiered-storage.md#copies-of-a-cluster) if the original is gone.",
+        "A restored, copied or moved cluster does not delete its earlier objects. It counts as healthy.",
+        "[Hand them over](../guides/tiered-storage.md#hand-the-objects-over) if no other cluster uses them.",
     ),
-    Kind.REMOTE_READS_FAIL: ("Consumers of tiered records wait.", "The node's log has the reason."),
     Kind.SHARE_GROUPS_PAUSED: ("These share groups get no records.", "`millstream groups resume NAME`"),
     Kind.SHARE_LOCKS_EXPIRED: (
         "Workers of a share group did not acknowledge in time, so records may be processed twice.",

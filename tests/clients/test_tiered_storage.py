@@ -124,7 +124,7 @@ def test_clients_read_all_records_also_after_the_broker_was_killed(
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("listeners", [{}, {"listeners": "PLAINTEXT://127.0.0.1:0"}], ids=["new port", "port 0"])
+@pytest.mark.parametrize("listeners", [{}, {"listeners": "PLAINTEXT://127.0.0.1:0"}], ids=["fixed port", "port 0"])
 def test_objects_of_an_earlier_release_belong_to_its_files_and_not_to_their_copy(
     start_broker, topic, folder, tmp_path, listeners
 ):
@@ -147,7 +147,7 @@ def test_objects_of_an_earlier_release_belong_to_its_files_and_not_to_their_copy
     wait_until(lambda: "of a deleted topic" in copy.log_text(), "the copy has cleaned up")
     assert uploaded.exists()
 
-    original = start_broker(settings, name="original")  # on a new port, too
+    original = start_broker({"listeners": f"PLAINTEXT://{former.bootstrap}"} | settings, name="original")
     assert run(["topics", "delete", topic, "-b", original.bootstrap]) == 0
     wait_until(lambda: not uploaded.exists(), "the original has deleted its object")
 
@@ -210,3 +210,47 @@ def test_recovered_topic_takes_its_remote_records_back(start_broker, topic, tmp_
 
     records = read_partition(broker.bootstrap, topic, isolation_level="read_committed")
     assert [record.value() for record in records] == committed
+
+
+@pytest.mark.exhaustive
+def test_recovery_on_an_incomplete_node_takes_back_what_other_nodes_uploaded(start_broker, topic, folder, tmp_path):
+    """The node is behind in the partitions 0 and 2, and lacks 1 and 3. Partition 2 gets a new record too early."""
+    fast = {"remote.log.manager.task.interval.ms": "100", "log.retention.check.interval.ms": "100"}
+    broker = start_broker({"remote.log.storage.system.enable": "true", **folder, **fast})
+    data = broker.data_directory
+
+    def write(value, partitions=range(4)):
+        deliver(producer(broker.bootstrap), topic, [{"value": value, "partition": each} for each in partitions])
+
+    def alter(setting):
+        assert run(["configs", "alter", "topic", topic, "--set", setting, "-b", broker.bootstrap]) == 0
+
+    create_topic(broker.bootstrap, topic, 4, configs={"remote.storage.enable": "true"})
+    write(b"a")
+    broker.stop()
+    shutil.copytree(data, tmp_path / "behind", ignore=shutil.ignore_patterns("metadata", f"{topic}-[13]"))
+    broker.start()
+    write(b"b")
+    alter("local.retention.ms=1")
+    wait_until(lambda: len(list((tmp_path / "store").rglob("*.log"))) == 4, "the records are uploaded")
+    broker.stop()
+    shutil.rmtree(data)
+    (tmp_path / "behind").rename(data)
+
+    assert run(["recover", "--data", str(data)]) == 0
+    broker.start()
+    write(b"early", [2])
+    alter("remote.storage.enable=true")
+    wait_until(lambda: broker.log_text().count("back from the object store") == 3, "the segments are taken back")
+    write(b"c")
+    broker.kill()
+    broker.start()
+
+    found = [read_partition(broker.bootstrap, topic, each) for each in range(4)]
+    assert [b" ".join(record.value() for record in each) for each in found] == [
+        b"a b c",
+        b"a b c",
+        b"a early c",
+        b"a b c",
+    ]
+    assert all(each[1].leader_epoch() < each[2].leader_epoch() for each in (found[0], found[1], found[3]))

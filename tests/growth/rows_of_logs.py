@@ -157,7 +157,6 @@ def check_deleted_topics(size, meter):
     with tiered_node() as tiered:
         run, tiering = tiered.node.metadata.run, tiered.tiering
         run(tiered._propose([RemoteLogRecord(b"%016d" % number, 0, 0, 1) for number in range(size)]))
-        run(tiering._examine_store())
         with meter.counting():
             run(tiering._deleted_topics.remove())
         assert len(tiering._deleted_topics._empty_checks) == size

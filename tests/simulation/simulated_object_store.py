@@ -124,7 +124,7 @@ class ObjectStoreClient:
                 except ObjectStoreError as error:
                     result = error
             if not (is_carried_out and is_answered) or name in store.refused:
-                result = ObjectStoreError("the connection was closed")
+                result = ObjectStoreError("the connection was closed", f"no response to {name}")
             store.world.after(rng.choice(WAY_S), self._process.loop.call_soon, settle, result)
 
         def settle(result: Any) -> None:

@@ -238,7 +238,7 @@ def test_cloned_machine_counts_as_a_copy_when_the_store_is_newer(caplog):
 
 
 @pytest.mark.parametrize("is_clone", [True, False])
-def test_node_changes_no_object_until_the_store_can_be_listed(is_clone):
+def test_node_uploads_but_deletes_no_object_until_the_store_can_be_listed(is_clone):
     cluster = start(nodes=1, replicas=1)
     store = cluster.world.object_store
     write_and_upload(cluster, 0, 3)
@@ -249,31 +249,73 @@ def test_node_changes_no_object_until_the_store_can_be_listed(is_clone):
     restore(cluster, disks if is_clone else snapshot(cluster), "original")
     before = set(store.objects)
     run(cluster, delete_records(cluster, 1))
-    write(cluster, 5, 9)
-    cluster.world.run_for(5)
-    assert set(store.objects) == before
-    wait_for_finding(cluster, Kind.REMOTE_UPLOADS_FAIL)
+    write_and_upload(cluster, 5, 9)
+    wait_for_finding(cluster, Kind.REMOTE_LISTINGS_FAIL)
+    assert set(store.objects) > before
 
     store.refused = set()
     write_and_upload(cluster, 9, 10)
     if is_clone:
-        assert first in store.objects and Kind.REMOTE_OBJECTS_INHERITED in findings(cluster)
+        wait_for_finding(cluster, Kind.REMOTE_OBJECTS_INHERITED)
+        assert before < set(store.objects)
     else:
         until(cluster, "the object is deleted", lambda: first not in store.objects)
     cluster.world.close()
 
 
-def test_node_uploads_and_deletes_although_the_store_refuses_a_listing_for_good():
+def test_node_uploads_after_a_start_although_listings_and_deletions_hang():
     cluster = start(nodes=1, replicas=1)
     write_and_upload(cluster, 0, 3)
-    store, first = cluster.world.object_store, min(logs_in_store(cluster))
-    store.objects[f"{first.rpartition('/')[0]}//notes"] = b""
+    cluster.world.object_store.unanswered = {"list", "delete"}
 
     restore(cluster, snapshot(cluster), "original")
     run(cluster, delete_records(cluster, 1))
 
     write_and_upload(cluster, 3, 5)
-    until(cluster, "the object is deleted", lambda: first not in store.objects)
+    assert copies(leader_of(cluster)).end_offset == 4
+    cluster.world.close()
+
+
+@pytest.mark.parametrize(
+    ("operation", "kind"),
+    [
+        ("put", Kind.REMOTE_UPLOADS_FAIL),
+        ("get_range", Kind.REMOTE_UPLOADS_FAIL),
+        ("list", Kind.REMOTE_LISTINGS_FAIL),
+        ("delete", Kind.REMOTE_DELETIONS_FAIL),
+    ],
+)
+def test_health_names_a_refused_operation_until_the_work_resumes(operation, kind):
+    cluster = start(nodes=1, replicas=1)
+    node, store = leader_of(cluster), cluster.world.object_store
+    write_and_upload(cluster, 0, 2)
+    store.refused = {operation}
+    run(cluster, delete_records(cluster, 1))
+    write(cluster, 2, 7)
+
+    wait_for_finding(cluster, kind)
+    [finding] = node.node._partition_services.findings()
+    assert finding.partitions == (f"{TOPIC}-0",) and f"Cause: no response to {operation}." in finding.advice
+
+    store.refused = set()
+    until(cluster, "segments move to the store", lambda: copies(node).end_offset == 6 and local_start(node) > 2)
+    until(cluster, "objects are deleted", lambda: store_has_only_copies(cluster) and not findings(cluster))
+    assert keys(node) == numbers(1, 7)
+    cluster.world.close()
+
+
+def test_health_names_topics_that_are_newer_than_the_metadata():
+    cluster = start(nodes=1, replicas=1)
+    node, old = leader_of(cluster), snapshot(cluster)
+    run(cluster, admin_create_topic(cluster.bootstrap[0], "newer", 1, 1, {}))
+    cluster.world.run_for(2)
+    newer = snapshot(cluster)
+
+    for backup, expected in ((old, [(Kind.REPLICAS_UNKNOWN, ("newer-0",))]), (newer, [])):
+        disks = snapshot(cluster)
+        disks[node].directory(DATA_DIRECTORY).visible["metadata"] = backup[node].directory(f"{DATA_DIRECTORY}/metadata")
+        restore(cluster, disks, "original")
+        assert [(each.kind, each.partitions) for each in node.node._partition_services.findings()] == expected
     cluster.world.close()
 
 

@@ -221,8 +221,9 @@ def test_store_that_refuses_to_delete_a_topic_is_logged_once(caplog: pytest.LogC
     world.object_store.refused = {"delete"}
     run(cluster, delete_topic(cluster))
     world.run_for(10)
-    messages = [record for record in caplog.records if "objects of a deleted topic" in record.getMessage()]
+    messages = [record for record in caplog.records if "delete the objects of a deleted topic" in record.getMessage()]
     assert len(messages) == 1
+    assert findings(cluster) == {Kind.REMOTE_DELETIONS_FAIL}
 
     world.object_store.refused = set()
     world.poll_until(lambda: not leader.image.remote_logs, within_s=60, what="the topic is forgotten")

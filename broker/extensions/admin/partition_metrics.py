@@ -161,6 +161,12 @@ def tiering_families(tiering: Tiering, partitions: Iterable[Partition]) -> Itera
         ("remotecopybytes_total", "Bytes copied to the object store.", counts.bytes),
         ("remotecopyrequests_total", "Segments that this node began to copy to the object store.", counts.attempts),
         ("remotecopyerrors_total", "Copies to the object store that failed.", counts.errors),
+        ("remotedeleterequests_total", "Attempts to delete from the object store.", tiering.deletions.attempts),
+        (
+            "remotedeleteerrors_total",
+            "Deletions from the object store that failed. A deleted topic has its id as the label.",
+            tiering.deletions.errors,
+        ),
     ):
         yield from family(
             _PREFIX + name, description, [(labels(topic=topic), count) for topic, count in by_topic.items()]

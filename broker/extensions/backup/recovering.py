@@ -49,6 +49,7 @@ from millstream.broker.metadata import (
     TopicRecord,
     is_internal,
     new_owner_records,
+    recovered_end_record,
     recovered_record,
 )
 from millstream.broker.metadata_log import (
@@ -287,13 +288,22 @@ def _new_metadata(
         internal = internal_topic(topic, BrokerConfig.from_properties({}), EMPTY_IMAGE)
         configs = KEEP_EVERYTHING if internal is None else internal.configs
         records += [ConfigRecord(RESOURCE_TOPIC, topic, key, value) for key, value in configs.items()]
-    if shortened := sorted({found.topic_id for found in partitions if found.may_have_remote_records}):
-        records += [*new_owner_records(EMPTY_IMAGE, cluster_id.encode()), *map(recovered_record, shortened)]
+    records += [*new_owner_records(EMPTY_IMAGE, cluster_id.encode()), *_remote_search_records(partitions)]
     next_producer_id = max(found.producer_id for found in partitions) + 1 + PRODUCER_IDS_SKIPPED
     records.append(ProducerIdsRecord(node_id, 0, next_producer_id))
     delta = MetadataDelta(EMPTY_IMAGE)
     delta.replay_all(records)
     return delta.complete(1)
+
+
+def _remote_search_records(partitions: Sequence[FoundPartition]) -> Iterator[ConfigRecord]:
+    """Any topic may have been tiered, even if this node has all records of its own partitions."""
+    ends = {(found.topic_id, found.index): found.end_offset for found in partitions if not is_internal(found.topic)}
+    for topic_id in sorted({topic_id for topic_id, _ in ends}):
+        ends.setdefault((topic_id, 0), 0)
+        yield recovered_record(topic_id)
+    for key, end_offset in ends.items():
+        yield recovered_end_record(*key, end_offset)
 
 
 def _write(data: str, image: MetadataImage, properties: MetaProperties) -> None:

@@ -6,5 +6,6 @@ metadata of the cluster lists them: see `metadata/remote_logs.py` and `controlle
 A partition's local log does not know about its remote segments. Readers use local files where they exist. Below the
 start of the local log, they use the remote segments. `partition/whole_log.py` sees both.
 
-Read `tiering.py` first. Then read `maintenance.py` and `uploader.py` for uploads, or `remote_reader.py` for fetches.
+Read `tiering.py` first. Then read `maintenance.py` and `uploader.py` for uploads, `cleanup.py` and `ownership.py` for
+deletions, `lost_segments.py` for recovery, or `remote_reader.py` for fetches.
 """

@@ -3,16 +3,24 @@
 Reads and uploads use separate stores for the same bucket, because they need different timeouts. A read fails when the
 server sends nothing for a while. An upload cannot have that timeout: the server answers only at its end, which takes
 long on a slow link.
+
+A setting outranks an environment variable of obstore, and both outrank the defaults of this module.
 """
 
 from __future__ import annotations
 
+import logging
+import os
 from collections.abc import Mapping
 from datetime import timedelta
 from typing import Any
 
 from millstream.broker.config import ConfigError
 
+logger = logging.getLogger(__name__)
+
+# How the names of obstore's environment variables begin, by the class of the store.
+_VARIABLE_PREFIXES = {"S3Store": "AWS_", "GCSStore": "GOOGLE_", "AzureStore": "AZURE_"}
 # The options of obstore's HTTP client. All other options go to the storage provider. They must be kept apart, because
 # obstore ends the process if it gets one of these as a provider option.
 CLIENT_OPTIONS = frozenset(
@@ -56,13 +64,14 @@ UPLOAD_RETRIES = {"max_retries": 10, "retry_timeout": timedelta(seconds=REQUEST_
 
 def open_stores(obstore: Any, url: str, options: Mapping[str, str]) -> tuple[Any, Any]:
     """Returns two stores for the same bucket: one for reads, and one for uploads. Raises ConfigError."""
-    limits = {"timeout": f"{REQUEST_S_MAX}s"}
     _check_addresses(obstore, url, options)
     try:
-        uploads = _open(obstore, url, {**limits, **options}, UPLOAD_RETRIES)
+        plain = _open(obstore, url, options, READ_RETRIES)
         if url.startswith("memory:"):
-            return uploads, uploads
-        return _open(obstore, url, {"read_timeout": f"{SILENCE_S}s", **limits, **options}, READ_RETRIES), uploads
+            return plain, plain
+        complete = _complete(obstore, url, options, _VARIABLE_PREFIXES[type(plain).__name__])
+        reads = _open(obstore, url, {"read_timeout": f"{SILENCE_S}s", **complete}, READ_RETRIES)
+        return reads, _open(obstore, url, complete, UPLOAD_RETRIES)
     except _LibraryError as error:
         name = _wrong_option(obstore, url, options, str(error))
         if name is not None:
@@ -79,11 +88,32 @@ class _LibraryError(Exception):
     """obstore could not open a store. The message is the first line of obstore's error."""
 
 
+def _complete(obstore: Any, url: str, options: Mapping[str, str], prefix: str) -> dict[str, str]:
+    """Add the defaults of this module, and the environment's options of the HTTP client.
+
+    obstore ignores all variables of its HTTP client as soon as it gets one such option."""
+    variables = {
+        name.removeprefix(prefix).lower(): text for name, text in os.environ.items() if name.startswith(prefix)
+    }
+    chosen = variables | {name.lower().removeprefix(prefix.lower()): text for name, text in options.items()}
+    added = {"timeout": f"{REQUEST_S_MAX}s"}
+    if any(_is_address(name) and text.startswith("http://") for name, text in chosen.items()):
+        added["allow_http"] = "true"
+    if prefix == "AWS_" and "disable_bulk_delete" not in chosen:
+        added["disable_bulk_delete"] = "true"  # else even one key is a bulk request, which some servers lack
+    for name in sorted(variables.keys() & CLIENT_OPTIONS - options.keys()):
+        try:
+            _open(obstore, url, {**options, name: variables[name]}, READ_RETRIES)
+        except _LibraryError:  # it may be meant for another program
+            logger.warning("the object store ignores the variable %s%s: its value is invalid", prefix, name.upper())
+        else:
+            added[name] = variables[name]
+    return {**added, **options}
+
+
 def _open(obstore: Any, url: str, options: Mapping[str, str], retries: Mapping[str, Any]) -> Any:
     client = {name: text for name, text in options.items() if name in CLIENT_OPTIONS}
     provider = {name: text for name, text in options.items() if name not in CLIENT_OPTIONS}
-    if any(_is_address(name) and text.startswith("http://") for name, text in provider.items()):
-        client.setdefault("allow_http", "true")
     try:
         if url.startswith("memory:"):
             return obstore.store.from_url(url, **provider)
@@ -137,5 +167,5 @@ def _wrong_option(obstore: Any, url: str, options: Mapping[str, str], problem: s
     return None
 
 
-def first_line(error: BaseException) -> str:
+def first_line(error: BaseException | str) -> str:
     return str(error).strip().partition("\n")[0].rstrip(".")

@@ -39,6 +39,13 @@ _REASON = re.compile(r"<(?:Code|Message)>([^<\n]{1,300})")
 _NO_BUCKET = re.compile("NoSuchBucket|ContainerNotFound")
 # The library has no types for the errors of a listing. A status 4xx lasts, except for timeouts and throttling.
 _REFUSED = re.compile(r"status code: (?:4(?!08|29)\d\d|501) (?!.*RequestTimeout)|object with invalid path")
+_STATUS = re.compile(r"(?<=status code: )\d{3}[\w ]*|(?<=\(code: )\w+|object with invalid path")
+# Why no response arrived is only in the library's dump of its error, after this text.
+_TRANSPORT = "reqwest::Error"
+# The parts of that dump that explain something: quoted messages, and the names of errors other than mere wrappers.
+_TRANSPORT_WORDS = re.compile(r'"([^"\n]{1,200})"|\b(?!ConnectError|UnixTime)((?:[A-Z][a-z]+){2,}|Expired|Revoked)\b')
+# The user, the password and the query of a URL.
+_URL_SECRETS = re.compile(r"(?<=://)[^/\s]*@|\?[\w.-]+=\S*")
 
 
 class CloudStore:
@@ -115,20 +122,25 @@ class CloudStore:
         try:
             yield
         except self._errors as error:
-            reason = _reason(error)
+            reason, cause = _explain(error)
             if _NO_BUCKET.search(reason):
-                raise ObjectStoreError(f"the bucket of rsm.config.url does not exist: {reason}") from error
+                cause = "the bucket of rsm.config.url does not exist"
+                raise ObjectStoreError(f"{cause}: {reason}", cause) from None
             if may_be_missing and isinstance(error, (self._obstore.exceptions.NotFoundError, FileNotFoundError)):
-                raise ObjectMissing(f"{key} does not exist") from error
-            if _REFUSED.search(reason):
-                raise ObjectsRefused(f"{key}: {reason}") from error
-            raise ObjectStoreError(f"{key}: {reason}") from error
+                raise ObjectMissing(f"{key} does not exist") from None
+            kind = ObjectsRefused if _REFUSED.search(reason) else ObjectStoreError
+            raise kind(f"{key}: {reason}", cause) from None  # the library's error can contain secrets
 
 
-def _reason(error: BaseException) -> str:
-    """The library's message in one line, with the code and the message of the provider."""
-    given = _REASON.findall(str(error).partition("Debug source:")[0])[:2]
-    return ": ".join([first_line(error).partition("<")[0].rstrip(": \ufeff"), *given])
+def _explain(error: BaseException) -> tuple[str, str]:
+    """Returns the library's error as one line without secrets, and its `ObjectStoreError.cause`."""
+    message, _, dump = _URL_SECRETS.sub("", str(error)).partition("Debug source:")
+    summary = first_line(message).partition("<")[0].rstrip(": \ufeff")
+    given = _REASON.findall(message)[:2]
+    # A dumped URL has its query in a field of its own.
+    dump = re.sub(r"(?s)\burl: .*?\bsource:", "", dump.partition(_TRANSPORT)[2])
+    transport = list(dict.fromkeys(text or name for text, name in _TRANSPORT_WORDS.findall(dump)))
+    return ": ".join([summary, *given, *transport]), ": ".join([*_STATUS.findall(summary), *given[:1], *transport])
 
 
 async def _chain(first: bytes, second: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from math import inf
 from typing import Generic, TypeVar
 
+from millstream.broker.extensions.tiering.object_store import ObjectStoreError
+
 Key = TypeVar("Key", bound=Hashable)
 
 # A failure needs attention if it is repeated after this long.
@@ -23,6 +25,7 @@ class Failure:
 
     kind: type[Exception]
     message: str
+    cause: str
     first_s: float
     last_s: float
     wanted_s: float
@@ -38,6 +41,14 @@ class Failures(Generic[Key]):
 
     def __bool__(self) -> bool:
         return bool(self._failures)
+
+    def __contains__(self, key: Key) -> bool:
+        return key in self._failures
+
+    @property
+    def cause(self) -> str:
+        """The `ObjectStoreError.cause` of the key that has been failing for the longest time."""
+        return next((each.cause for each in self._failures.values()), "")
 
     def pausing(self, key: Key, now_s: float) -> Failure | None:
         """The failure because of which `key` must not be tried now."""
@@ -61,7 +72,8 @@ class Failures(Generic[Key]):
 
     def failed(self, key: Key, error: Exception, now_s: float) -> None:
         first_s = self._failures[key].first_s if key in self._failures else now_s
-        self._failures[key] = Failure(type(error), str(error), first_s, now_s, now_s)
+        cause = error.cause if isinstance(error, ObjectStoreError) else "an object is damaged"
+        self._failures[key] = Failure(type(error), str(error), cause, first_s, now_s, now_s)
 
     def succeeded(self, key: Key, now_s: float) -> None:
         """If this key had failed, all others may be tried at once."""

@@ -151,4 +151,4 @@ def _translated(key: str) -> Iterator[None]:
         raise ObjectMissing(f"{key} does not exist") from error
     except OSError as error:
         kind = ObjectsRefused if isinstance(error, PermissionError) else ObjectStoreError
-        raise kind(f"{key}: {error.strerror or error}") from error
+        raise kind(f"{key}: {error.strerror or error}", error.strerror or "") from error

@@ -11,8 +11,6 @@ from dataclasses import dataclass
 from millstream.broker.extensions.tiering.object_store import (
     INDEXES,
     LOG,
-    ObjectStore,
-    partition_prefix,
     segment_of_key,
 )
 from millstream.broker.metadata import RemoteLog, RemoteSegment
@@ -42,7 +40,3 @@ class Inventory:
             [segment for segment_id, segment in whole.items() if segment_id not in known],
             [segment for segment in log.readable if segment.segment_id not in whole],
         )
-
-
-async def list_partition(store: ObjectStore, topic_id: bytes, partition: int) -> list[str]:
-    return await store.list(partition_prefix(topic_id, partition))

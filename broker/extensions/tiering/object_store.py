@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Sequence
-from contextlib import suppress
 from typing import Protocol
 
 import msgspec
@@ -17,11 +16,20 @@ from millstream.wal import CorruptionError
 
 
 class ObjectStoreError(Exception):
-    """The object store did not do what was requested. The same call may succeed later."""
+    """The object store did not do what was requested. The same call may succeed later.
+
+    `cause` is for health warnings. Unlike the message, it has no names of objects and no durations."""
+
+    def __init__(self, message: str = "", cause: str = "") -> None:
+        super().__init__(message)
+        self.cause = cause
 
 
 class ObjectMissing(ObjectStoreError):
     """The requested object does not exist, for example because it was deleted after the caller learned its key."""
+
+    def __init__(self, message: str = "", cause: str = "an object does not exist") -> None:
+        super().__init__(message, cause)
 
 
 class ObjectsRefused(ObjectStoreError):
@@ -72,15 +80,6 @@ async def get_object(store: ObjectStore, key: str) -> bytes:
     if size is None:
         raise ObjectMissing(f"{key} does not exist")
     return await get_complete_range(store, key, 0, size) if size else b""
-
-
-async def write_probe(store: ObjectStore, key: str) -> bool:
-    """Write a tiny object, or raise ObjectStoreError. Returns whether it could be deleted again."""
-    await store.put(key, one_part(b"probe"))
-    with suppress(ObjectStoreError):
-        await store.delete([key])
-        return True
-    return False
 
 
 async def one_part(data: bytes) -> AsyncIterator[bytes]:

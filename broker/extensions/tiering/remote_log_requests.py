@@ -11,6 +11,7 @@
 | DISCARD | delete all remote segments; the local records stay |
 | FORGET_TOPIC | the topic was deleted, and has no objects any more |
 | TAKE_BACK | the store has this segment, which the metadata had lost |
+| RAISE_EPOCH, ADD_PARTITIONS | after `recover`, the uploads need the leader epoch or partition count in `offset` |
 | REPORT_NEWER | the store has a later segment of a partition, which the metadata does not know |
 | REPORT_PLACE | where a controller runs; `node/copy_detection.py` sends it |
 """

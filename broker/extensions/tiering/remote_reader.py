@@ -81,6 +81,10 @@ class RemoteReader:
         """The topic ids and partitions whose reads keep failing."""
         return set(map(partition_of_key, self._objects.unreadable()))
 
+    @property
+    def failure_cause(self) -> str:
+        return self._objects.failure_cause
+
     def covers(self, partition: Partition, offset: int) -> bool:
         """Whether the record at `offset` must be read from object storage: this disk does not have it any more."""
         return offset < partition.log.log_start_offset and self._log_of(partition).find(offset) is not None
@@ -246,6 +250,12 @@ class RemoteReader:
             return None
         with self._errors_for_clients(partition, offset - 1):
             return await RemoteHistory(log, self._objects, partial(self._segment_objects, partition)).up_to(segment)
+
+    async def state_after(self, partition: Partition, segment: RemoteSegment) -> EarlierRecords:
+        """Like `earlier_records`, for the end of a whole segment that the metadata does not list yet."""
+        with self._errors_for_clients(partition, segment.end_offset - 1):
+            history = RemoteHistory(RemoteLog(), self._objects, partial(self._segment_objects, partition))
+            return await history.up_to(segment)
 
     # --- errors --------------------------------------------------------------------------------------------------
 

@@ -132,6 +132,10 @@ class SegmentObjectReader:
         self._damage.keep_only(_is_wanted)
         return sorted({*self._failures.lasting(), *[path for path, _ in self._damage.lasting()]})
 
+    @property
+    def failure_cause(self) -> str:
+        return self._failures.cause or self._damage.cause
+
     async def indexes(self, remote: SegmentObjects) -> RemoteIndexes:
         return await self._indexes.get(remote)
 

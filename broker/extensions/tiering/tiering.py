@@ -1,30 +1,31 @@
 """Tiered storage of one broker: maintains the remote logs of the partitions that it leads, and reads remote segments.
 
-A periodic check starts a task for each partition that needs work. Object storage may be slow or down, so partitions do
-not wait for each other. The number of tasks that work at the same time is limited.
+A periodic check starts up to two tasks for each partition: one uploads, the other lists and deletes. Object storage may
+be slow or down, so tasks do not wait for each other. The number of tasks that work at the same time is limited.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
-from heapq import nlargest
 from random import Random
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.load_limit import LoadLimit
+from millstream.broker.extensions.tiering.cleanup import Operation, RemoteLogCleanup
 from millstream.broker.extensions.tiering.deleted_topics import DeletedTopics
 from millstream.broker.extensions.tiering.failures import Failures
-from millstream.broker.extensions.tiering.lost_segments import has_gap
+from millstream.broker.extensions.tiering.lost_segments import LostSegments, has_gap
 from millstream.broker.extensions.tiering.maintenance import RemoteLogMaintenance
-from millstream.broker.extensions.tiering.object_store import LOG, ObjectStore, ObjectStoreError, object_key
+from millstream.broker.extensions.tiering.object_store import ObjectStore, ObjectStoreError
 from millstream.broker.extensions.tiering.outdated_leaders import OutdatedLeaders
 from millstream.broker.extensions.tiering.ownership import Ownership
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.extensions.tiering.remote_reader import RemoteReader
+from millstream.broker.extensions.tiering.store_check import StoreCheck
 from millstream.broker.extensions.tiering.uploader import PAUSE_CHECKS_MAX, Uploader, is_tiered
 from millstream.broker.metadata import (
     EMPTY_REMOTE_LOG,
@@ -35,12 +36,10 @@ from millstream.broker.metadata import (
     MetadataPublisher,
     RemoteChange,
     RemoteLog,
-    RemoteSegment,
     finalized,
-    is_own,
     is_recovered,
 )
-from millstream.broker.partition import Partition, PartitionTable, WholeLog
+from millstream.broker.partition import Partition, PartitionTable, StoreFailure, StoreWork, WholeLog
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.protocol.errors import KafkaError
@@ -50,9 +49,6 @@ logger = logging.getLogger(__name__)
 
 # Partitions checked before the event loop serves requests again.
 PARTITIONS_PER_STEP = 50
-# How many remote segments are looked up at start-up to check that the store is the right one. Finding one is enough.
-REMOTE_SEGMENTS_SOUGHT = 3
-REMOTE_SEGMENTS_ARE_MISSING = "copies are missing"
 # For how many periodic checks consumers wait for segments that the metadata has lost: by default, one hour.
 HELD_START_CHECKS_MAX = 120
 
@@ -86,17 +82,25 @@ class Tiering:
         self.counts = self._uploader.counts
         self.reader = RemoteReader(store, config=config, remote_log_of=self.remote_log_of, memory=memory)
         self._limit = LoadLimit(lambda: config().remote_log_manager_copier_thread_pool_size)
-        self._deleted_topics = DeletedTopics(store, requests, ownership, node_id=node_id, publisher=publisher)
+        self._cleanup_limit = LoadLimit(lambda: config().remote_log_manager_copier_thread_pool_size)
+        self._listings, self.deletions = Operation("list", clock), Operation("delete", clock)
+        self._deleted_topics = DeletedTopics(
+            store,
+            requests,
+            ownership,
+            listings=self._listings,
+            deletions=self.deletions,
+            node_id=node_id,
+            publisher=publisher,
+        )
+        self._store_check = StoreCheck(store, publisher=publisher, partitions=partitions, clock=clock)
         # The partitions that this broker leads, and their running tasks.
         self._led: dict[Partition, RemoteLogMaintenance] = {}
-        self._tasks: dict[Partition, asyncio.Task[None]] = {}
+        self._tasks: dict[tuple[Partition, LoadLimit], asyncio.Task[None]] = {}
         # The partitions with a `held_start_offset`, and the monotonic time at which it ends at the latest.
         self._held_until_ms: dict[Partition, int] = {}
         # The error that `_work` logged last, or "". It is not logged again, so an outage of the store is logged once.
         self._problem = ""
-        # Whether the store was seen to have the remote segments that the metadata list. Until then, nothing is uploaded
-        # or deleted locally, because the store may be a folder that is not mounted.
-        self._has_remote_segments = False
         self._outdated = OutdatedLeaders(
             self.reader, publisher=publisher, partitions=partitions, whole_log_of=self._whole_log_of
         )
@@ -155,23 +159,31 @@ class Tiering:
         await self._requests.send(Leadership(partition, partition.leader_epoch), RemoteChange.MOVE_START, offset=offset)
         return True
 
-    def failed_uploads(self) -> list[Partition]:
-        if not self._ownership.is_known and self._problem:
-            return list(filter(_uploads, self._partitions))
-        return list(filter(_uploads, self._uploader.failures.lasting()))
-
-    def failed_reads(self) -> list[Partition]:
+    def failures(self) -> Iterator[StoreFailure]:
+        check = self._store_check
+        if check.found_nothing or check.cause is not None:
+            waiting = [each for each in self._partitions if _uploads(each) and not check.allows(each)]
+            if waiting:
+                yield StoreFailure(
+                    StoreWork.FIND if check.cause is None else StoreWork.READ_BACK, waiting, check.cause or ""
+                )
         found = [self._partitions.find_by_id(*key) for key in self.reader.unreadable()]
-        return [partition for partition in {*found, *self._outdated.blocked} if partition is not None]
-
-    def unreadable_uploads(self) -> list[Partition]:
-        return list(filter(_uploads, self._read_failures.lasting()))
+        if unreadable := [each for each in {*found, *self._outdated.blocked} if each is not None]:
+            yield StoreFailure(StoreWork.READ, unreadable, self.reader.failure_cause)
+        for work, failures in ((StoreWork.WRITE, self._uploader.failures), (StoreWork.READ_BACK, self._read_failures)):
+            if failing := list(filter(_uploads, failures.lasting())):
+                yield StoreFailure(work, failing, failures.cause)
+        for work, operation in ((StoreWork.LIST, self._listings), (StoreWork.DELETE, self.deletions)):
+            if subjects := operation.failures.lasting():
+                yield StoreFailure(
+                    work, [each for each in subjects if not isinstance(each, bytes)], operation.failures.cause
+                )
 
     def missing_objects(self) -> list[Partition]:
-        return [partition for partition, led in self._led.items() if led.lacks_objects]
+        return [partition for partition, led in self._led.items() if led.cleanup.lacks_objects]
 
     def unknown_objects(self) -> dict[Partition, int]:
-        return {partition: led.unknown_count for partition, led in self._led.items() if led.unknown_count}
+        return {each: led.cleanup.unknown_count for each, led in self._led.items() if led.cleanup.unknown_count}
 
     def inherited_objects(self) -> list[Partition]:
         return [partition for partition in self._led if self._ownership.has_inherited(self.remote_log_of(partition))]
@@ -199,7 +211,7 @@ class Tiering:
         led = self._led.get(partition)
         if (
             partition.is_leader
-            and not (led and led.has_sought_lost_segments)
+            and not (led and led.lost.is_done)
             and self._clock.monotonic_ms() < self._held_until_ms[partition]
             and has_gap(partition, remote_log, is_recovered=is_recovered(self._publisher.image, partition.topic_id))
         ):
@@ -216,8 +228,10 @@ class Tiering:
         for partition in list(self._held_until_ms):
             self._hold_start(partition, self.remote_log_of(partition))
             partition.readers.changed()
-        if not self._ownership.is_known:
-            await self._examine_store()
+        if not self._store_check.has_passed:
+            await self._store_check.run()
+        for operation in (self._listings, self.deletions):
+            operation.failures.keep_only(lambda each, _: isinstance(each, bytes) or self._is_maintained(each))
         self._read_failures.keep_only(lambda partition, _: _uploads(partition))
         self._uploader.failures.keep_only(lambda partition, _: _uploads(partition))
         for count, partition in enumerate(list(self._partitions)):
@@ -226,87 +240,67 @@ class Tiering:
                 # Delete local records below the remote log's start offset. This is repeated at each check, because it
                 # does nothing on a follower whose high watermark is still below that offset.
                 partition.delete_below(remote_log.log_start_offset)
-                if self._ownership.is_known and partition.is_leader and partition not in self._tasks:
-                    await self._begin(partition)
+                if self._store_check.allows(partition) and partition.is_leader:
+                    led = self._maintenance_of(partition)
+                    await self._begin(led.cleanup, self._cleanup_limit)
+                    await self._begin(led, self._limit)
             if count % PARTITIONS_PER_STEP == PARTITIONS_PER_STEP - 1:
                 await asyncio.sleep(0)
 
+    def _is_maintained(self, partition: Partition) -> bool:
+        has_remote_log = self.remote_log_of(partition) is not EMPTY_REMOTE_LOG
+        return partition.is_leader and (has_remote_log or partition.log.config.remote_storage_enable)
+
     async def _clean_up(self) -> None:
-        await self._deleted_topics.remove()
+        if self._store_check.has_passed:
+            await self._deleted_topics.remove()
         with suppress(ObjectStoreError):  # the next run tries again
             await self._uploader.delete_late_writes(self._publisher.image.remote_logs)
 
-    async def _examine_store(self) -> None:
-        """Find out whether the store is the right one, and who owns its objects. The next check repeats a failure."""
-        try:
-            self._has_remote_segments = self._has_remote_segments or await self._find_remote_segments()
-            if self._has_remote_segments:
-                with suppress(KafkaError):
-                    await self._ownership.compare_with_store()
-        except ObjectStoreError as error:
-            if not self._problem:
-                self._problem = type(error).__name__
-                logger.error(
-                    "no segment is copied, or deleted from this disk, until the object store responds: %s", error
-                )
+    def _maintenance_of(self, partition: Partition) -> RemoteLogMaintenance:
+        if (led := self._led.get(partition)) is not None and led.leadership.is_current:
+            return led
+        leadership = Leadership(partition, partition.leader_epoch)
+        interval_ms = self._config().remote_log_manager_task_interval_ms
+        cleanup = RemoteLogCleanup(
+            leadership,
+            store=self._store,
+            requests=self._requests,
+            ownership=self._ownership,
+            listings=self._listings,
+            deletions=self.deletions,
+            remote_log=lambda: self.remote_log_of(partition),
+            clock=self._clock,
+            check_interval_ms=interval_ms,
+        )
+        if is_recovered(self._publisher.image, partition.topic_id):
+            cleanup.request_inventory()
+        led = self._led[partition] = RemoteLogMaintenance(
+            leadership,
+            store=self._store,
+            requests=self._requests,
+            uploader=self._uploader,
+            remote_log=lambda: self.remote_log_of(partition),
+            ownership=self._ownership,
+            read_failures=self._read_failures,
+            lost=LostSegments(leadership, self._store, self._requests, self._ownership, self.reader, self._publisher),
+            cleanup=cleanup,
+            clock=self._clock,
+            check_interval_ms=interval_ms,
+        )
+        return led
 
-    async def _find_remote_segments(self) -> bool:
-        image = self._publisher.image
-        logs = [each for each in image.remote_logs.items() if each[1].segments and each[0][0] in image.topics_by_id]
-        logs = [(key, log) for key, log in logs if not self._has_expired_in_original(key[0], log.segments[-1])]
-        # The latest uploads, because the original of a copy may have deleted older ones.
-        newest = nlargest(REMOTE_SEGMENTS_SOUGHT, logs, key=lambda each: each[1].segments[-1].copied_ms)
-        sought = [object_key(*key, remote_log.segments[-1], LOG) for key, remote_log in newest]
-        for key in sought:
-            if await self._store.head(key) is not None:
-                return True
-        for (topic_id, index), remote_log in newest:
-            if await self._ownership.later_uploads(topic_id, index, remote_log):
-                return True
-        if sought and self._problem != REMOTE_SEGMENTS_ARE_MISSING:
-            self._problem = REMOTE_SEGMENTS_ARE_MISSING
-            logger.error(
-                "the object store has none of the copies that the cluster made, for example %s. So no segment is "
-                "copied, or deleted from this disk. Check rsm.config.url, and whether the folder is mounted. If the "
-                "copies are lost for good, delete their records with kafka-delete-records",
-                sought[0],
-            )
-        return not sought
+    async def _begin(self, led: RemoteLogMaintenance | RemoteLogCleanup, limit: LoadLimit) -> None:
+        key = led.leadership.partition, limit
+        if key not in self._tasks and await led.next_step() is not None:
+            self._tasks[key] = asyncio.create_task(self._work(led, limit), name=f"tiering-{key[0]}")
+            self._tasks[key].add_done_callback(lambda _: self._tasks.pop(key, None))
 
-    def _has_expired_in_original(self, topic_id: bytes, segment: RemoteSegment) -> bool:
-        """Whether the owner of an inherited segment may have deleted it for its age, so that its absence is no sign."""
-        image = self._publisher.image
-        if is_own(image, segment.owner):
-            return False
-        config = self._partitions.log_config_of(image.topics_by_id[topic_id].name)
-        return config.delete and 0 <= config.retention_ms < self._clock.expiry_ms() - segment.age_timestamp
-
-    async def _begin(self, partition: Partition) -> None:
-        led = self._led.get(partition)
-        if led is None or not led.leadership.is_current:
-            led = self._led[partition] = RemoteLogMaintenance(
-                Leadership(partition, partition.leader_epoch),
-                store=self._store,
-                requests=self._requests,
-                uploader=self._uploader,
-                remote_log=lambda: self.remote_log_of(partition),
-                ownership=self._ownership,
-                read_failures=self._read_failures,
-                is_recovered=lambda: is_recovered(self._publisher.image, partition.topic_id),
-                clock=self._clock,
-                check_interval_ms=self._config().remote_log_manager_task_interval_ms,
-            )
-        if await led.next_step() is None or partition in self._tasks:
-            return
-        task = asyncio.get_running_loop().create_task(self._work(led), name=f"copy-{partition}")
-        self._tasks[partition] = task
-        task.add_done_callback(lambda _: self._tasks.pop(partition, None))
-
-    async def _work(self, led: RemoteLogMaintenance) -> None:
-        """Run the uploads and deletions that are due for one partition. After an error, the next `check` retries."""
+    async def _work(self, led: RemoteLogMaintenance | RemoteLogCleanup, limit: LoadLimit) -> None:
+        """Run the steps that are due for one partition. After an error, the next `check` retries."""
         try:
             while True:
-                async with self._limit:
+                async with limit:
                     step = await led.next_step()
                     if step is None:
                         break
@@ -325,9 +319,9 @@ class Tiering:
         except Exception:
             logger.exception("the copies of %s are not maintained until the next check", led.leadership.partition)
         else:
-            if self._problem and not self._uploader.failures:
+            if self._problem and limit is self._limit and not self._uploader.failures:
                 self._problem = ""
-                logger.warning("the object store accepts changes again")
+                logger.warning("the object store accepts uploads again")
 
 
 def _uploads(partition: Partition) -> bool:

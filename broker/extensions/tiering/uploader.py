@@ -40,7 +40,6 @@ from millstream.broker.extensions.tiering.object_store import (
     object_keys,
     one_part,
     probe_key,
-    write_probe,
 )
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.log import LogConfig, OpenSegment, SegmentSource, awaited, check_segment, closed_segments
@@ -56,6 +55,7 @@ from millstream.broker.metadata import (
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
+from millstream.protocol.errors import ErrorCode, KafkaError
 
 logger = logging.getLogger(__name__)
 
@@ -121,13 +121,13 @@ class Uploader:
     def is_pausing(self, partition: Partition) -> bool:
         return self.failures.pausing(partition, self._now_s()) is not None
 
-    async def probe(self, leadership: Leadership) -> bool:
-        """Like `write_probe`. A failure counts as one of an upload."""
+    async def probe(self, leadership: Leadership) -> None:
+        """Write a tiny object. Raises ObjectStoreError, which counts as a failure of an upload."""
         partition = leadership.partition
         key = probe_key(partition.topic_id, partition.index, self._owner(), self._rng.randbytes(16))
         self.failures.began(partition, self._now_s())
         try:
-            return await write_probe(self._store, key)
+            await self._store.put(key, one_part(b"probe"))
         except ObjectStoreError as error:
             self.counts.attempts[partition.topic] += 1
             self._failed(partition, error)
@@ -239,6 +239,9 @@ class Uploader:
         topic, topic_id = leadership.partition.topic, leadership.partition.topic_id
         partition = leadership.partition.index
         await self._store.put(object_key(topic_id, partition, segment, INDEXES), one_part(await _indexes(opened)))
+        if not leadership.is_current:
+            # The next leader may have forgotten this attempt. With both objects, it would look like a clone's upload.
+            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         await self._store.put(object_key(topic_id, partition, segment, LOG), self._read(topic, opened))
 
     async def _read(self, topic: str, opened: OpenSegment) -> AsyncIterator[bytes]:

@@ -245,7 +245,7 @@ def recover(
 ) -> None:
     """Begin a new cluster with the partitions in a data directory whose metadata is lost.
 
-    Use it only if there is no backup of the directory `metadata`, and no other node has the metadata. The records, and
+    Use it only if no other node has the metadata, and no backup of `metadata` has all your topics. The records, and
     the offsets of groups, are kept. Settings of topics, permissions, quotas and users are lost. Topics keep their
     records without limit until you set their retention again. Records in an object store return when you set
     remote.storage.enable=true again.
@@ -287,11 +287,12 @@ def _say_remote_records(recovered: Recovered) -> None:
             f"{found.topic}-{found.index} has no records before offset {found.start_offset} on this disk. With tiered "
             f"storage, they are in the folder {found.topic_id.hex()}/{found.index} of the object store."
         )
-    if shortened:
-        say(
-            "Remote records are left alone. To take them back, start the node with its object store, and set "
-            "remote.storage.enable=true on their topics before you set a retention."
-        )
+    say(
+        "With tiered storage, records in the object store can return, also those of other nodes. Start the node with "
+        "its store, and set remote.storage.enable=true on their topics before clients connect and before you set a "
+        "retention."
+    )
+    say("Keep the directories of other nodes: they may have topics and partitions that this node lacks.")
 
 
 def _recovered_as_object(recovered: Recovered) -> dict[str, object]:

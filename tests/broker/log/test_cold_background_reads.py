@@ -16,6 +16,7 @@ from support.tiering.memory_store import MemoryStore
 
 from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.tiering.failures import Failures
+from millstream.broker.extensions.tiering.lost_segments import LostSegments
 from millstream.broker.extensions.tiering.maintenance import RemoteLogMaintenance
 from millstream.broker.extensions.tiering.ownership import Ownership
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership
@@ -103,8 +104,9 @@ def test_cleaner_reads_the_age_of_segments(node, housekeeping) -> None:
 def test_upload_is_chosen_with_the_timestamp_of_its_segment(node, lag_ms) -> None:
     node.log.update_config(LogConfig(remote_storage_enable=True, remote_copy_lag_ms=lag_ms))
     clock = node.services.clock
+    leadership = Leadership(node.partition, node.partition.leader_epoch)
     maintenance = RemoteLogMaintenance(
-        Leadership(node.partition, node.partition.leader_epoch),
+        leadership,
         store=node.store,
         requests=None,
         uploader=Uploader(
@@ -114,7 +116,8 @@ def test_upload_is_chosen_with_the_timestamp_of_its_segment(node, lag_ms) -> Non
             node.store, None, publisher=node.metadata.publisher, config=lambda: node.metadata.config, clock=clock
         ),
         read_failures=Failures(1),
-        is_recovered=lambda: False,
+        lost=LostSegments(leadership, node.store, None, None, None, node.metadata.publisher),
+        cleanup=None,
         remote_log=lambda: EMPTY_REMOTE_LOG,
         clock=clock,
         check_interval_ms=1,

@@ -69,6 +69,9 @@ REMEDIES = {
     ],
     Kind.REMOTE_UPLOADS_FAIL: [data.store_accepts_uploads_again],
     Kind.REMOTE_READS_FAIL: [data.store_answers_reads_again],
+    Kind.REMOTE_LISTINGS_FAIL: [f"{STORES}::test_health_names_a_refused_operation_until_the_work_resumes"],
+    Kind.REMOTE_DELETIONS_FAIL: [f"{STORES}::test_health_names_a_refused_operation_until_the_work_resumes"],
+    Kind.REPLICAS_UNKNOWN: [f"{STORES}::test_health_names_topics_that_are_newer_than_the_metadata"],
     Kind.REMOTE_OBJECTS_MISSING: [f"{STORES}::test_health_reports_a_lost_object_until_its_records_are_deleted"],
     Kind.REMOTE_OBJECTS_UNKNOWN: [
         "simulation/test_tiered_storage.py::test_unknown_objects_are_reported_and_stay_and_hold_up_no_deletion"

@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import certifi
+import obstore
 import pytest
 from support.network.canned_http import answer, serving
 
 from millstream.broker.config import ConfigError
-from millstream.broker.extensions.tiering.cloud_options import CLIENT_OPTIONS, READ_RETRIES, UPLOAD_PART_BYTES
+from millstream.broker.extensions.tiering.cloud_options import (
+    CLIENT_OPTIONS,
+    READ_RETRIES,
+    UPLOAD_PART_BYTES,
+    open_stores,
+)
 from millstream.broker.extensions.tiering.cloud_store import CloudStore, open_object_store
 from millstream.broker.extensions.tiering.object_store import (
     ObjectMissing,
@@ -196,3 +203,46 @@ def test_only_objects_of_brokers_count_as_segments(tmp_path):
 
     keys = asyncio.run(open_object_store(tmp_path.as_uri(), {}).list("ab" * 16))
     assert sorted(filter(segment_of_key, keys)) == [log, f"{log}.tmp"]
+
+
+KEYS = S3 | {"access_key_id": "a", "secret_access_key": "b"}
+
+
+@pytest.mark.parametrize(
+    ("options", "variables", "method"),
+    [
+        ({}, {}, "DELETE"),
+        ({"aws_disable_bulk_delete": "false"}, {}, "POST"),
+        ({}, {"AWS_DISABLE_BULK_DELETE": "false"}, "POST"),
+    ],
+)
+def test_objects_are_deleted_singly_unless_the_user_wants_bulk_requests(options, variables, method, monkeypatch):
+    for name, text in variables.items():
+        monkeypatch.setenv(name, text)
+    with serving(answer(b"", "403 Forbidden")) as server, pytest.raises(ObjectsRefused) as raised:
+        asyncio.run(CloudStore("s3://records", KEYS | options | {"endpoint": server.url}).delete(["a"]))
+    assert (server.requests[0].command, raised.value.cause) == (method, "403 Forbidden")
+
+
+def test_settings_outrank_variables_and_valid_variables_outrank_defaults(monkeypatch):
+    for name, text in {
+        "TIMEOUT": "7s",
+        "READ_TIMEOUT": "never",
+        "USER_AGENT": "variable",
+        "ALLOW_HTTP": "false",
+    }.items():
+        monkeypatch.setenv(f"AWS_{name}", text)
+    with serving() as server:
+        reads, _ = open_stores(obstore, "s3://records", KEYS | {"endpoint": server.url, "user_agent": "setting"})
+    expected = {"timeout": "7s", "read_timeout": "30s", "user_agent": "setting", "allow_http": "false"}
+    assert expected.items() <= reads.client_options.items()
+
+
+def test_error_without_a_response_has_its_cause_and_no_secret(monkeypatch):
+    monkeypatch.setitem(READ_RETRIES, "max_retries", 0)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        store = CloudStore("s3://records", KEYS | {"endpoint": f"http://me:secret@127.0.0.1:{closed.getsockname()[1]}"})
+        with pytest.raises(ObjectStoreError, match="Connection refused") as raised:
+            asyncio.run(store.list("a"))
+    assert "Connection refused" in raised.value.cause and "secret" not in str(raised.value)

@@ -4,34 +4,23 @@ from __future__ import annotations
 
 import re
 import shutil
-from contextlib import suppress
-from functools import partial
 
 import msgspec
 import pytest
-from simulation.simulated_clock import SimulatedClock
-from simulation.world import World
-from support.tiering.memory_store import MemoryStore
-from support.tiering.tiered_node import tiered_node
 
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.extensions.tiering.lost_segments import chain_of, is_ambiguous
 from millstream.broker.extensions.tiering.object_store import (
     LOG,
-    ObjectsRefused,
-    ObjectStoreError,
     object_key,
     segment_of_key,
 )
-from millstream.broker.extensions.tiering.ownership import LIST_ATTEMPTS, LIST_WAIT_MS_MAX, Ownership
 from millstream.broker.metadata import (
     EMPTY_IMAGE,
     MetadataDelta,
     Place,
     RemoteLog,
     RemoteSegment,
-    RemoteSegmentRecord,
-    RemoteState,
     is_own,
     new_owner_records,
     writer_of,
@@ -72,7 +61,7 @@ def test_object_of_an_earlier_release_keeps_its_name_and_belongs_only_to_the_ori
         ("inode", True),
         ("location address", True),
         ("location", False),
-        ("address", False),
+        ("address", True),
         ("directory_id inode", False),
     ],
 )
@@ -125,94 +114,15 @@ def test_segment_with_other_boundaries_competes_unless_it_only_continues(other, 
     assert is_ambiguous(found, RemoteLog()) is expected
 
 
-CHECKS_MAX = LIST_WAIT_MS_MAX // 30_000  # the default of remote.log.manager.task.interval.ms
-ONLY_LISTINGS_FAIL = {"list": ObjectStoreError}
-OUTAGE = dict.fromkeys(["list", "head", "put"], ObjectStoreError)
-EXPIRED_KEY = dict.fromkeys(["list", "head", "put"], ObjectsRefused)
-
-
-class FailingStore(MemoryStore):
-    """An object store whose methods raise their entry in `errors`. It recovers after `failures_max` failures."""
-
-    def __init__(self, failures_max=float("inf")):
-        super().__init__()
-        self.errors, self.failures_max, self.succeeded = {}, failures_max, set()
-        for name in OUTAGE:
-            setattr(self, name, partial(self._call, name, getattr(self, name)))
-
-    async def _call(self, name, method, *arguments):
-        if name in self.errors and self.failures_max:
-            self.failures_max -= 1
-            raise self.errors[name]
-        self.succeeded.add(name)
-        return await method(*arguments)
-
-
-def failed_checks(store, errors_of_checks):
-    """Returns how many comparisons with the store fail before one ends. None if all fail."""
-    with tiered_node() as tiered:
-        metadata, clock = tiered.node.metadata, SimulatedClock(World(1))
-        ownership = Ownership(store, None, publisher=metadata.publisher, config=lambda: metadata.config, clock=clock)
-        for count, errors in enumerate(errors_of_checks):
-            store.errors = errors
-            with suppress(ObjectStoreError):
-                metadata.run(ownership.compare_with_store())
-            if ownership.is_known:
-                return count
-    return None
+@pytest.mark.parametrize(("epoch", "expected"), [(2, False), (1, True), (5, True)])
+def test_leaders_of_two_releases_have_one_history_if_their_epochs_follow_each_other(epoch, expected):
+    found = [segment(0, 10, writer=1), segment(0, 20, writer_of(7, epoch)), segment(20, 30, writer=3)]
+    assert is_ambiguous(found, RemoteLog()) is expected
 
 
 @pytest.mark.parametrize(
-    ("errors", "expected"),
-    [
-        ({"list": ObjectsRefused}, 0),
-        # S3 does not tell a key that may not list that an object was removed.
-        (dict.fromkeys(["list", "head"], ObjectsRefused), 0),
-        (dict.fromkeys(["list", "put"], ObjectsRefused), 0),
-        (ONLY_LISTINGS_FAIL, CHECKS_MAX),
-        (OUTAGE | {"list": ObjectsRefused}, None),
-        (OUTAGE, None),
-        (EXPIRED_KEY, None),
-    ],
+    ("address", "is_copy"),
+    [("a:1", False), ("localhost:2,a:1", False), ("a:1,localhost:2,a:3", False), ("b:1,localhost:2", True)],
 )
-def test_comparison_ends_without_a_listing_only_if_the_store_accepts_other_requests(errors, expected, caplog):
-    store = FailingStore()
-
-    assert failed_checks(store, [errors] * 2 * CHECKS_MAX) == expected
-    assert ("cannot be listed" in caplog.text) == (expected is not None)
-    assert not store.objects
-
-
-def test_key_that_cannot_list_works_after_the_objects_of_a_deleted_topic_were_removed_by_hand():
-    class Unlisted(MemoryStore):
-        async def list(self, prefix):
-            raise ObjectsRefused
-
-        async def head(self, key):
-            if key not in tiered.store.objects:
-                raise ObjectsRefused  # S3 does not tell such a key that an object is missing
-            return await tiered.store.head(key)
-
-    newest = msgspec.structs.replace(segment(0, 5), copied_ms=2**62)
-    with tiered_node() as tiered:
-        metadata, clock = tiered.node.metadata, tiered.node.services.clock
-        metadata.run(tiered._propose([RemoteSegmentRecord(b"a deleted topic.", 0, newest, RemoteState.COPIED)]))
-        ownership = Ownership(
-            Unlisted(), None, publisher=metadata.publisher, config=lambda: metadata.config, clock=clock
-        )
-        metadata.run(ownership.compare_with_store())
-
-    assert ownership.is_known
-
-
-def test_outage_does_not_shorten_the_wait_for_a_listing():
-    errors = [ONLY_LISTINGS_FAIL] + [OUTAGE] * CHECKS_MAX + [ONLY_LISTINGS_FAIL] * CHECKS_MAX
-    assert failed_checks(FailingStore(), errors) == 2 * CHECKS_MAX
-
-
-@pytest.mark.parametrize("failures", range(1, LIST_ATTEMPTS + 3))
-def test_store_is_listed_if_its_key_is_renewed_during_the_comparison(failures):
-    store = FailingStore(failures)
-
-    assert failed_checks(store, [EXPIRED_KEY] * 2) is not None
-    assert "list" in store.succeeded
+def test_added_or_removed_listener_is_no_move(address, is_copy):
+    assert Place("id", "inode", "/", address).is_copy_of(Place("id", "inode", "/", "a:1,localhost:2")) is is_copy
