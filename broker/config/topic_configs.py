@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from millstream.broker.config.alterations import Changes, outcome_of
-from millstream.broker.config.broker_config import BROKER_DEFINITIONS, BrokerConfig
+from millstream.broker.config.broker_config import BROKER_DEFINITIONS, BrokerConfig, default_text
 from millstream.broker.config.definition import ConfigError, Definition, Value, by_name, unknown_name
 from millstream.broker.config.tiering_settings import check_tiered_topic
 from millstream.protocol.config_numbers import ConfigType
@@ -186,8 +186,15 @@ def topic_value(config: BrokerConfig, overrides: Mapping[str, str], name: str) -
     if definition.synonym:
         value: Value = getattr(config, BROKER_DEFINITIONS[definition.synonym].attribute)
         return value
-    assert definition.default is not None, f"{name} has no default"
-    return definition.read(definition.default)
+    return topic_default(name)
+
+
+def topic_default(name: str) -> Value:
+    """The value of a topic setting if neither the topic nor the broker sets it."""
+    definition = TOPIC_DEFINITIONS[name]
+    text = default_text(definition.synonym) if definition.default is None else definition.default
+    assert text is not None, f"{name} has no default"
+    return definition.read(text)
 
 
 def _check_tiering(config: BrokerConfig | None, configs: Mapping[str, str], existing: Mapping[str, str]) -> None:

@@ -1,4 +1,4 @@
-"""Typed topic configs of a partition log, with Kafka's defaults.
+"""Typed topic configs of a partition log.
 
 Which package implements which topic config (all of Kafka's, so that none is silently ignored):
 
@@ -21,66 +21,84 @@ Which package implements which topic config (all of Kafka's, so that none is sil
 | errors.deadletterqueue.group.enable | share_partitions (dead letters) |
 | message.format.version, message.downconversion.enable | accepted without effect by config, with a warning |
 
-Values are already parsed and validated. `broker.config` defines their types and ranges.
+Values are already parsed and validated. `broker.config` defines their types, ranges and defaults.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, fields
-from functools import cached_property
+from dataclasses import dataclass, field, fields
+from functools import cache, cached_property
 from typing import Any
 
 from millstream.broker.config import BrokerConfig, effective_topic_configs
 from millstream.broker.config.log_settings import RECORD_BYTES_MAX
 from millstream.broker.config.tiering_settings import AS_TOTAL
+from millstream.broker.config.topic_configs import topic_default
 from millstream.protocol.records import PLAIN_BATCH_BYTES_MAX, Compression
 
 LONG_MAX = 2**63 - 1
+
+_ALWAYS, _NEVER = object(), object()
+
+
+def _setting(name: str, *, fast_path: object = _NEVER) -> Any:
+    """A field of `LogConfig`, with the default of the topic setting `name`.
+
+    The fast path (`append_plain`) skips segments/validation.py, so each setting must allow it with `fast_path`:
+    - `_ALWAYS`, if the setting neither validates nor changes batches, or if the fast path implements it too;
+    - otherwise, the value with which the setting accepts every batch unchanged.
+
+    A field that does not say so turns the fast path off."""
+    return field(default=topic_default(name), metadata={"fast_path": fast_path})
 
 
 @dataclass(frozen=True)
 class LogConfig:
     """One field for each topic config that the log reads. Names have `_` instead of `.`."""
 
-    segment_bytes: int = 1073741824
-    segment_ms: int = 604800000
-    segment_jitter_ms: int = 0
-    segment_index_bytes: int = 10485760
-    index_interval_bytes: int = 4096
-    retention_bytes: int = -1
-    retention_ms: int = 604800000
-    file_delete_delay_ms: int = 60000
-    flush_messages: int = LONG_MAX
-    flush_ms: int = LONG_MAX
-    max_message_bytes: int = 1048588
-    max_decompressed_message_bytes: int = RECORD_BYTES_MAX
-    delete_retention_ms: int = 86400000
-    min_compaction_lag_ms: int = 0
-    max_compaction_lag_ms: int = LONG_MAX
-    min_cleanable_dirty_ratio: float = 0.5
-    cleanup_policy: tuple[str, ...] = ("delete",)
-    compression_type: str = "producer"
-    compression_gzip_level: int = -1
-    compression_lz4_level: int = 9
-    compression_zstd_level: int = 3
-    message_timestamp_type: str = "CreateTime"
-    message_timestamp_before_max_ms: int = LONG_MAX
-    message_timestamp_after_max_ms: int = 3600000
-    min_insync_replicas: int = 1
-    remote_storage_enable: bool = False
-    remote_log_copy_disable: bool = False
-    remote_copy_lag_ms: int = 0
-    remote_copy_lag_bytes: int = -1
-    local_retention_ms: int = -2
-    local_retention_bytes: int = -2
-    leader_replication_throttled_replicas: tuple[str, ...] = ()
-    follower_replication_throttled_replicas: tuple[str, ...] = ()
+    segment_bytes: int = _setting("segment.bytes", fast_path=_ALWAYS)
+    segment_ms: int = _setting("segment.ms", fast_path=_ALWAYS)
+    segment_jitter_ms: int = _setting("segment.jitter.ms", fast_path=_ALWAYS)
+    segment_index_bytes: int = _setting("segment.index.bytes", fast_path=_ALWAYS)
+    index_interval_bytes: int = _setting("index.interval.bytes", fast_path=_ALWAYS)
+    retention_bytes: int = _setting("retention.bytes", fast_path=_ALWAYS)
+    retention_ms: int = _setting("retention.ms", fast_path=_ALWAYS)
+    file_delete_delay_ms: int = _setting("file.delete.delay.ms", fast_path=_ALWAYS)
+    flush_messages: int = _setting("flush.messages", fast_path=_ALWAYS)
+    flush_ms: int = _setting("flush.ms", fast_path=_ALWAYS)
+    max_message_bytes: int = _setting("max.message.bytes", fast_path=_ALWAYS)
+    max_decompressed_message_bytes: int = _setting("max.decompressed.message.bytes", fast_path=RECORD_BYTES_MAX)
+    delete_retention_ms: int = _setting("delete.retention.ms", fast_path=_ALWAYS)
+    min_compaction_lag_ms: int = _setting("min.compaction.lag.ms", fast_path=_ALWAYS)
+    max_compaction_lag_ms: int = _setting("max.compaction.lag.ms", fast_path=_ALWAYS)
+    min_cleanable_dirty_ratio: float = _setting("min.cleanable.dirty.ratio", fast_path=_ALWAYS)
+    cleanup_policy: tuple[str, ...] = _setting("cleanup.policy", fast_path=_ALWAYS)
+    compression_type: str = _setting("compression.type", fast_path="producer")
+    compression_gzip_level: int = _setting("compression.gzip.level", fast_path=_ALWAYS)
+    compression_lz4_level: int = _setting("compression.lz4.level", fast_path=_ALWAYS)
+    compression_zstd_level: int = _setting("compression.zstd.level", fast_path=_ALWAYS)
+    message_timestamp_type: str = _setting("message.timestamp.type", fast_path="CreateTime")
+    message_timestamp_before_max_ms: int = _setting("message.timestamp.before.max.ms", fast_path=LONG_MAX)
+    message_timestamp_after_max_ms: int = _setting("message.timestamp.after.max.ms", fast_path=_ALWAYS)
+    min_insync_replicas: int = _setting("min.insync.replicas", fast_path=_ALWAYS)
+    remote_storage_enable: bool = _setting("remote.storage.enable", fast_path=_ALWAYS)
+    remote_log_copy_disable: bool = _setting("remote.log.copy.disable", fast_path=_ALWAYS)
+    remote_copy_lag_ms: int = _setting("remote.copy.lag.ms", fast_path=_ALWAYS)
+    remote_copy_lag_bytes: int = _setting("remote.copy.lag.bytes", fast_path=_ALWAYS)
+    local_retention_ms: int = _setting("local.retention.ms", fast_path=_ALWAYS)
+    local_retention_bytes: int = _setting("local.retention.bytes", fast_path=_ALWAYS)
+    leader_replication_throttled_replicas: tuple[str, ...] = _setting(
+        "leader.replication.throttled.replicas", fast_path=_ALWAYS
+    )
+    follower_replication_throttled_replicas: tuple[str, ...] = _setting(
+        "follower.replication.throttled.replicas", fast_path=_ALWAYS
+    )
 
     @classmethod
     def from_topic_configs(cls, configs: Mapping[str, Any]) -> LogConfig:
         """Create from the values of all topic configs, by their Kafka names. The log uses some of them."""
-        return cls(**{field.name: configs[field.name.replace("_", ".")] for field in fields(cls)})
+        return cls(**{each.name: configs[each.name.replace("_", ".")] for each in fields(cls)})
 
     def throttles(self, partition: int, node_id: int) -> list[bool]:
         """Whether the replication throttles cover this replica: that of a leader, and that of a follower."""
@@ -141,12 +159,8 @@ class LogConfig:
         """The size of the largest batch that the fast path (`append_plain`) may store unchanged.
 
         0 if the topic configs require more checks of every batch."""
-        if (
-            self.log_append_time
-            or self.max_decompressed_message_bytes != RECORD_BYTES_MAX
-            or self.target_compression is not None
-            or self.message_timestamp_before_max_ms != LONG_MAX
-        ):
+        config_class: type = type(self)
+        if any(getattr(self, name) != value for name, value in _fast_path_values(config_class)):
             return 0
         return min(self.max_message_bytes, self.segment_bytes, PLAIN_BATCH_BYTES_MAX)
 
@@ -183,3 +197,10 @@ class LogConfigs:
         made = LogConfig.from_topic_configs(effective_topic_configs(config, overrides))
         self._latest = (config, overrides, made)
         return made
+
+
+@cache
+def _fast_path_values(config_class: type[LogConfig]) -> list[tuple[str, object]]:
+    """The fields that can turn the fast path off, each with the only value that leaves it on."""
+    values = [(each.name, each.metadata.get("fast_path", _NEVER)) for each in fields(config_class)]
+    return [(name, value) for name, value in values if value is not _ALWAYS]

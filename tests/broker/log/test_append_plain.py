@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from contextlib import nullcontext
+from dataclasses import dataclass
 
 import pytest
 from hypothesis import given, settings
@@ -208,3 +209,23 @@ def test_indexes_do_not_depend_on_how_many_batches_are_written_together(sent, in
         assert ours.time_index.load() == theirs.time_index.load()
         assert (ours.max_timestamp, ours.size_bytes) == (theirs.max_timestamp, theirs.size_bytes)
         assert ours.offset_of_max_timestamp == theirs.offset_of_max_timestamp
+
+
+@dataclass(frozen=True)
+class ConfigWithNewSetting(LogConfig):
+    require_headers: bool = False
+
+
+@pytest.mark.parametrize(
+    ("config", "offset"),
+    [
+        (ConfigWithNewSetting(require_headers=True), NOT_PLAIN),
+        (ConfigWithNewSetting(), NOT_PLAIN),  # its default could validate, too
+        (LogConfig(retention_ms=5, min_insync_replicas=2, flush_messages=1, compression_zstd_level=9), 1),
+    ],
+)
+def test_fast_path_appends_only_when_every_setting_allows_it(config, offset):
+    on_disk = LogOnDisk(config)
+    append_generally(on_disk, batch(b"first"))
+
+    assert append_plain(on_disk, batch(b"second")) == offset

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from millstream.broker.config import BrokerConfig, load_config
-from millstream.broker.log import LogConfigs
+from millstream.broker.log import LogConfig, LogConfigs
 
 
 class Cluster:
@@ -19,6 +19,14 @@ class Cluster:
 
 def broker_config(*settings: str) -> BrokerConfig:
     return load_config(config_file=None, environ={}, settings=settings)
+
+
+def test_defaults_are_those_of_a_topic_without_settings() -> None:
+    assert LogConfig() == Cluster().log_configs.of("orders")
+
+
+def test_default_settings_allow_the_fast_path() -> None:
+    assert LogConfig().plain_batch_bytes_max > 0, "does a new field of LogConfig lack `fast_path=`?"
 
 
 def test_topics_share_a_config_when_their_settings_are_equal() -> None:
