@@ -1,16 +1,23 @@
-"""The session and context of a request, and responses that are completed later."""
+"""The session and context of a request, and the results of handlers."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Coroutine, Hashable, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar
 
 import msgspec
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import Detached, Encoder
+
+if TYPE_CHECKING:
+    from millstream.protocol.messages import sasl
+
+# A response message.
+M = TypeVar("M")
+T = TypeVar("T")
 
 # The principal of clients that have neither logged in nor sent a certificate.
 ANONYMOUS = "User:ANONYMOUS"
@@ -21,9 +28,9 @@ LIBRDKAFKA = ("librdkafka", "confluent-kafka")
 class Relogin(Protocol):
     """Serves the requests with which a client logs in again."""
 
-    def handshake(self, request: Any, /) -> object: ...
+    def handshake(self, request: sasl.SaslHandshakeRequest, /) -> sasl.SaslHandshakeResponse: ...
 
-    async def authenticate(self, request: Any, /) -> object: ...
+    async def authenticate(self, request: sasl.SaslAuthenticateRequest, /) -> sasl.SaslAuthenticateResponse: ...
 
 
 class RevocableLogin(Protocol):
@@ -136,7 +143,7 @@ class PartlyEncoded:
         raise NotImplementedError
 
 
-class Deferred:
+class Deferred(Generic[M]):
     """A response that is completed later. Cheaper than a future: it needs no task and no event-loop iteration.
 
     A handler returns it. The code that completes the work calls `resolve` once, on the event loop's thread.
@@ -152,7 +159,7 @@ class Deferred:
         self._response: object = None
         self.resolved = False
 
-    def resolve(self, response: object) -> None:
+    def resolve(self, response: M | CloseConnection | None) -> None:
         """Deliver `response`: a message, None if the client expects no response (acks=0), or a CloseConnection."""
         assert not self.resolved, "a request was answered twice"
         self.resolved = True
@@ -185,17 +192,24 @@ class Deferred:
             self._deliver = deliver
 
 
-class CoordinatorResponse(Deferred):
+class CoordinatorResponse(Deferred[M], Generic[T, M]):
     """The response to a request that a coordinator decides. `build` makes it from the reply, or from a KafkaError."""
 
     __slots__ = ("_build",)
 
     overlapping_keys = ()
 
-    def __init__(self, build: Callable[[Any], object]) -> None:
+    def __init__(self, build: Callable[[T], M]) -> None:
         super().__init__()
         self._build = build
 
-    def reply(self, outcome: object) -> None:
+    def reply(self, outcome: T) -> None:
         if not self.resolved:  # a rule that has failed with a bug is answered again when its coordinator closes
             self.resolve(self._build(outcome))
+
+
+# A response that is known now, is completed later, or is the result of a coroutine.
+Answer: TypeAlias = M | Deferred[M] | Coroutine[Any, Any, M | Deferred[M]]
+# All that a handler may return for the response `M`, as described at `network.Api`. A handler that always returns
+# the same form declares only that form.
+HandlerResult: TypeAlias = M | Deferred[M] | Coroutine[Any, Any, Answer[M]] | Steps[M]

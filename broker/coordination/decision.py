@@ -24,18 +24,27 @@ If the append fails, nothing was written, and `then` and `committed` do not run.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 
 import msgspec
+
+from millstream.protocol.errors import ErrorCode, KafkaError
 
 # Identifies a timer within one partition's coordinator. The first element is the kind of timer. Further elements say
 # what it belongs to, such as a transactional id.
 TimerKey: TypeAlias = tuple[str, ...]
-# A request that waits for its response. Opaque to rules: they store it and pass it back to `Decision.reply`.
-# The runtime calls it with the response or a KafkaError. That may be within a commit, so it must not run a rule.
-Reply: TypeAlias = Any
 
 R = TypeVar("R")
+T = TypeVar("T")
+T_contra = TypeVar("T_contra", contravariant=True)
+
+
+class Reply(Protocol[T_contra]):
+    """A request that waits for its response. Rules do not call it: they store it, or pass it to `Decision.reply`.
+
+    The runtime calls it with the response or a KafkaError. That may be within a commit, so it must not run a rule."""
+
+    def __call__(self, outcome: T_contra | KafkaError, /) -> None: ...
 
 
 class TransactionalProducer(NamedTuple):
@@ -62,14 +71,14 @@ class Decision(msgspec.Struct, Generic[R], eq=False):
     may_be_split: bool = False
     # Write the records as a part of this producer's transaction.
     producer: TransactionalProducer | None = None
-    replies: list[tuple[Reply, object]] = []
+    replies: list[tuple[Reply[Any], object]] = []
     timers: list[tuple[TimerKey, int | None]] = []
     then: Callable[[Decision[R]], None] | None = None
     committed: Callable[[Decision[R]], None] | None = None
     # Called with the error code for the client if the append fails.
-    refused: Callable[[Decision[R], Any], None] | None = None
+    refused: Callable[[Decision[R], ErrorCode], None] | None = None
 
-    def reply(self, to: Reply, response: object) -> None:
+    def reply(self, to: Reply[T], response: T | KafkaError) -> None:
         """Reply with a response message, or with a KafkaError, which is then raised at the caller of `ask`."""
         self.replies.append((to, response))
 

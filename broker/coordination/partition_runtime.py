@@ -38,6 +38,7 @@ from millstream.protocol.records import ControlType, end_transaction_marker
 logger = logging.getLogger(__name__)
 
 R = TypeVar("R")
+T = TypeVar("T")
 S = TypeVar("S", bound="Shard[Any]")
 
 
@@ -131,7 +132,7 @@ class PartitionRuntime(Generic[S, R]):
         self._loading: asyncio.Future[int] | None = None
         # All requests without a response yet. They wait for a commit, or for a later event such as a rebalance.
         # The former have their monotonic deadline, and are in its order.
-        self._unanswered: dict[Reply, int | None] = {}
+        self._unanswered: dict[Reply[Any], int | None] = {}
         # Stays set after a commit, so that one timer serves thousands of requests.
         self._commit_timer: asyncio.TimerHandle | None = None
         self._appended_end = self._watched_end = 0
@@ -197,7 +198,7 @@ class PartitionRuntime(Generic[S, R]):
 
     # --- running rules -----------------------------------------------------------------------------------------
 
-    def submit(self, rule: Callable[[S, Decision[R], Reply], None], reply: Reply) -> None:
+    def submit(self, rule: Callable[[S, Decision[R], Reply[T]], None], reply: Reply[T]) -> None:
         """Run `rule` now. The partition must be loaded. `reply` gets the response, or a KafkaError.
 
         A rule may raise KafkaError to reject the request, but only before it changes anything."""
@@ -212,7 +213,7 @@ class PartitionRuntime(Generic[S, R]):
             self._run(following)
 
     def end_transaction(
-        self, producer: TransactionalProducer, control_type: ControlType, coordinator_epoch: int, reply: Reply
+        self, producer: TransactionalProducer, control_type: ControlType, coordinator_epoch: int, reply: Reply[None]
     ) -> None:
         """Append a transaction marker to the loaded partition. `reply` gets None after the commit, or a KafkaError."""
         self._unanswered[reply] = None
@@ -322,7 +323,7 @@ class PartitionRuntime(Generic[S, R]):
 
     # --- replying ----------------------------------------------------------------------------------------------
 
-    def _reply(self, to: Reply, response: object) -> None:
+    def _reply(self, to: Reply[Any], response: object) -> None:
         if self._appended_end <= self.partition.high_watermark:
             self._deliver(to, response)
         elif to in self._unanswered:
@@ -346,7 +347,7 @@ class PartitionRuntime(Generic[S, R]):
         for to in expired:
             self._deliver(to, None, ErrorCode.REQUEST_TIMED_OUT)
 
-    def _deliver(self, to: Reply, response: object, code: ErrorCode = NO_ERROR) -> None:
+    def _deliver(self, to: Reply[Any], response: object, code: ErrorCode = NO_ERROR) -> None:
         """Answer a request, unless it has been answered. `code` says how its wait for the commit has ended."""
         if code:
             response = KafkaError(_coordinator_error(code), _WHY_UNCOMMITTED.get(code, _STOPPED))

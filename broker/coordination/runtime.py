@@ -33,6 +33,8 @@ R = TypeVar("R")
 S = TypeVar("S", bound="Shard[Any]")
 # The extra data that `submit_with` passes to a rule, such as a computed assignment.
 D = TypeVar("D")
+# The response of a rule.
+T = TypeVar("T")
 
 
 class CoordinatorRuntime(Generic[S, R]):
@@ -117,7 +119,7 @@ class CoordinatorRuntime(Generic[S, R]):
 
     # --- running rules -----------------------------------------------------------------------------------------
 
-    def submit(self, index: int, rule: Callable[[S, Decision[R], Reply], None], reply: Reply) -> None:
+    def submit(self, index: int, rule: Callable[[S, Decision[R], Reply[T]], None], reply: Reply[T]) -> None:
         """Run `rule` now, and call `reply` with its response when everything that it depends on is committed.
 
         Otherwise `reply` gets a KafkaError: NOT_COORDINATOR if this node does not lead the partition,
@@ -133,9 +135,9 @@ class CoordinatorRuntime(Generic[S, R]):
         self,
         index: int,
         data: D,
-        rule: Callable[[D, S, Decision[R], Reply], None],
+        rule: Callable[[D, S, Decision[R], Reply[T | DataNeeded]], None],
         obtain: Callable[[D, Any], Awaitable[D]],
-        reply: Reply,
+        reply: Reply[T],
         attempt: int = 1,
     ) -> None:
         """Like `submit`, for a rule that may need data which it cannot get itself, such as data from another node.
@@ -154,7 +156,7 @@ class CoordinatorRuntime(Generic[S, R]):
                 logger.exception("a request to the coordinator of partition %d failed", index)
                 reply(KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR))
 
-        def replied(response: object) -> None:
+        def replied(response: T | DataNeeded | KafkaError) -> None:
             if not isinstance(response, DataNeeded):
                 reply(response)
             elif attempt < ATTEMPTS_MAX:
@@ -164,22 +166,24 @@ class CoordinatorRuntime(Generic[S, R]):
 
         self.submit(index, partial(rule, data), replied)
 
-    async def reply_of(self, submit: Callable[[Reply], None]) -> Any:
+    async def reply_of(self, submit: Callable[[Reply[T]], None]) -> T:
         """Call `submit` when the event loop has time, and wait for the reply. Raises it if it is a KafkaError."""
         response = await (await self.slices.run_short(partial(self._future_of, submit)))
         if isinstance(response, KafkaError):
             raise response.copy()
         return response
 
-    async def ask(self, index: int, rule: Callable[[S, Decision[R], Reply], None]) -> Any:
+    async def ask(self, index: int, rule: Callable[[S, Decision[R], Reply[T]], None]) -> T:
         """Like `submit`, but returns the response or raises the KafkaError."""
         return await self.reply_of(partial(self.submit, index, rule))
 
-    def ask_nowait(self, index: int, rule: Callable[[S, Decision[R], Reply], None]) -> asyncio.Future[Any]:
+    def ask_nowait(
+        self, index: int, rule: Callable[[S, Decision[R], Reply[T]], None]
+    ) -> asyncio.Future[T | KafkaError]:
         """Like `submit`. The result of the future is the response, or the KafkaError as a value."""
         return self._future_of(partial(self.submit, index, rule))
 
-    def _future_of(self, submit: Callable[[Reply], None]) -> asyncio.Future[Any]:
+    def _future_of(self, submit: Callable[[Reply[T]], None]) -> asyncio.Future[T | KafkaError]:
         future = self._loop.create_future()
         # The future is already done if the request was cancelled, for example because its client disconnected.
         submit(lambda response: None if future.done() else future.set_result(response))

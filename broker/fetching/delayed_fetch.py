@@ -18,9 +18,10 @@ from millstream.broker.event_loop.alarm import Alarm
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION
-from millstream.broker.fetching.session import FetchSession, FetchTarget
+from millstream.broker.fetching.session import EncodedFetch, FetchSession, FetchTarget
 from millstream.broker.partition import Partition
 from millstream.broker.request import CloseConnection, Deferred
+from millstream.protocol.messages.fetch import FetchResponse
 
 T = TypeVar("T")
 
@@ -30,6 +31,8 @@ logger = logging.getLogger(__name__)
 LEADERS_GATHERED_S = 0.005
 # A fetch that needs more steps continues in slices. A partition with news takes up to three.
 STEPS_AT_ONCE = 300
+
+_Outcome = FetchResponse | EncodedFetch | CloseConnection | None
 
 
 class WaitingFetches:
@@ -78,7 +81,7 @@ class Fetch(Protocol):
     def may_have_enough(self, target: FetchTarget, partition: Partition) -> bool: ...
 
 
-class FetchWait(Deferred):
+class FetchWait(Deferred[FetchResponse | EncodedFetch]):
     """A fetch that found less than `min_bytes`, or whose `first_read` is still to be done."""
 
     __slots__ = ("_alarm", "_fetch", "_fetches", "_is_first_read", "_is_woken", "_may_wait", "_reading")
@@ -91,7 +94,7 @@ class FetchWait(Deferred):
         self._fetches = fetches
         self._is_woken = self._is_first_read = first_read is not None
         self._may_wait = True
-        self._reading: asyncio.Future[object] | None = None
+        self._reading: asyncio.Future[_Outcome] | None = None
         session = fetch.session
         self._alarm = session.lend_alarm() or Alarm(fetches.loop)
         self._alarm.set(max_wait_ms / 1000, self._expire)
@@ -139,13 +142,13 @@ class FetchWait(Deferred):
         else:
             self._has_read(result)
 
-    def _has_read_in_slices(self, reading: asyncio.Future[object]) -> None:
+    def _has_read_in_slices(self, reading: asyncio.Future[_Outcome]) -> None:
         self._reading = None
         if not self.resolved:
             error = reading.exception()
             self._has_read(reading.result() if error is None else _failed(error))
 
-    def _has_read(self, response: object) -> None:
+    def _has_read(self, response: _Outcome) -> None:
         if response is not None:
             self._end(response)
         elif self._may_wait:
@@ -168,7 +171,7 @@ class FetchWait(Deferred):
                 self._reading.cancel()
             self._end(None)
 
-    def _end(self, response: object) -> None:
+    def _end(self, response: _Outcome) -> None:
         session = self._fetch.session
         session.keep_alarm(self._alarm)
         session.news.stop_notifying(self._on_news)

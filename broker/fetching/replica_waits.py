@@ -23,7 +23,7 @@ class ReplicaWaits(deque["_Wait"]):
         # One timer for all fetches, because few of them wait until their deadline.
         self._timer = EarliestTimer(loop, self._end_expired)
 
-    def add(self, max_wait_ms: int) -> Deferred:
+    def add(self, max_wait_ms: int) -> Deferred[FetchResponse]:
         if len(self) >= WAITING_MAX:
             self._end_oldest()
         wait = _Wait(self, self._loop.time() + max_wait_ms / 1000)
@@ -47,7 +47,7 @@ class ReplicaWaits(deque["_Wait"]):
             self._end_oldest()
 
 
-class _Wait(Deferred):
+class _Wait(Deferred[FetchResponse]):
     __slots__ = ("_waits", "deadline_s")
 
     def __init__(self, waits: ReplicaWaits, deadline_s: float) -> None:

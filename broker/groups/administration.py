@@ -204,7 +204,9 @@ def _normalized(filters: Sequence[str]) -> Steps[frozenset[str]]:
 # --- rules -----------------------------------------------------------------------------------------------------------
 
 
-def _describe(group_ids: Sequence[str], shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+def _describe(
+    group_ids: Sequence[str], shard: GroupShard, decision: GroupDecision, reply: Reply[list[DescribedGroup]]
+) -> None:
     """Reply with the descriptions of classic groups. Groups with another protocol are unknown, as in Kafka."""
     groups = {group_id: shard.groups.get(group_id) for group_id in group_ids}
     described = [
@@ -213,7 +215,9 @@ def _describe(group_ids: Sequence[str], shard: GroupShard, decision: GroupDecisi
     decision.reply(reply, described)
 
 
-def _history(group_id: str, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+def _history(
+    group_id: str, shard: GroupShard, decision: GroupDecision, reply: Reply[tuple[Recent, Set[str]] | None]
+) -> None:
     group = shard.groups.get(group_id)
     if group is None:
         decision.reply(reply, None)
@@ -223,7 +227,13 @@ def _history(group_id: str, shard: GroupShard, decision: GroupDecision, reply: R
         decision.reply(reply, (group.history.recent(decision.now_ms, group.epoch), frozenset(group.topics_of_epoch())))
 
 
-def _copy(group_type: str, group_ids: Sequence[str], shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+def _copy(
+    group_type: str,
+    group_ids: Sequence[str],
+    shard: GroupShard,
+    decision: GroupDecision,
+    reply: Reply[dict[str, AssignedGroup[Any, Any] | KafkaError]],
+) -> None:
     """Reply with a copy of each group, by group id. Unknown groups, and groups with another protocol, are errors."""
     found: dict[str, AssignedGroup[Any, Any] | KafkaError] = {}
     for group_id in group_ids:
@@ -236,7 +246,11 @@ def _copy(group_type: str, group_ids: Sequence[str], shard: GroupShard, decision
 
 
 def _list(
-    states: frozenset[str], types: frozenset[str], shard: GroupShard, decision: GroupDecision, reply: Reply
+    states: frozenset[str],
+    types: frozenset[str],
+    shard: GroupShard,
+    decision: GroupDecision,
+    reply: Reply[list[ListedGroup]],
 ) -> None:
     """Reply with the groups of the shard that match the filters.
 
@@ -254,7 +268,12 @@ def _list(
     decision.reply(reply, listed)
 
 
-def _delete(group_ids: Sequence[str], shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+def _delete(
+    group_ids: Sequence[str],
+    shard: GroupShard,
+    decision: GroupDecision,
+    reply: Reply[tuple[list[DeletableGroupResult], list[str]]],
+) -> None:
     """Delete groups and their offsets.
 
     Replies with the results, and with the ids of share groups without members. Those are not deleted yet, because their

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.coordination import Reply, TransactionalProducer
@@ -23,28 +23,28 @@ from millstream.protocol.messages import committed_offsets as messages
 PARTITIONS_AT_ONCE = 500
 _UNSET = -1
 
+M = TypeVar("M", messages.OffsetCommitResponse, messages.TxnOffsetCommitResponse)
 # An offset, and its element of the response.
 _Entry = tuple[CommittedOffset, messages.OffsetCommitResponsePartition]
 
 
-class Commit(Deferred):
-    """An OffsetCommit request. Run `read`, and then `append` or `refuse`.
+class _Commit(Deferred[M]):
+    """A request that commits offsets. Run `read`, and then `append` or `refuse`.
 
     If a partition is named several times, the last offset counts, as in Kafka. A topic id in the request is stored with
     the offsets. They then do not apply to a topic that is recreated under the same name."""
 
     __slots__ = ("_api_version", "_finished_count", "_message", "_request", "_runtime", "accepted")
 
-    overlapping_keys: tuple[bytes, ...] = (ApiKey.OFFSET_COMMIT.to_bytes(2), ApiKey.PRODUCE.to_bytes(2))
-    _response_class: Any = messages.OffsetCommitResponse
-    _topic_class: Any = messages.OffsetCommitResponseTopic
+    _response_class: type[M]
+    _topic_class: Any
 
     def __init__(self, runtime: GroupRuntime, request: Any, api_version: int) -> None:
         Deferred.__init__(self)
         self._runtime = runtime
         self._request = request
         self._api_version = api_version
-        self._message = self._response_class()
+        self._message: M = self._response_class()
         self.accepted: dict[TopicPartition, _Entry] = {}
         self._finished_count = 0
 
@@ -101,7 +101,7 @@ class Commit(Deferred):
         """Answer with this error for all accepted offsets."""
         self._finish(list(self.accepted.values()), KafkaError(code))
 
-    def _decide(self, part: list[_Entry], shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+    def _decide(self, part: list[_Entry], shard: GroupShard, decision: GroupDecision, reply: Reply[None]) -> None:
         """An administrator, or a consumer without membership, may commit to an unknown group, which creates it."""
         offsets, group_id = [offset for offset, answer in part if not answer.error_code], self._request.group_id
         if (group := shard.groups.get(group_id)) is not None:
@@ -125,14 +125,24 @@ class Commit(Deferred):
             self.resolve(self._message)
 
 
-class TransactionalCommit(Commit):
+class Commit(_Commit[messages.OffsetCommitResponse]):
+    """An OffsetCommit request."""
+
+    __slots__ = ()
+
+    overlapping_keys = (ApiKey.OFFSET_COMMIT.to_bytes(2), ApiKey.PRODUCE.to_bytes(2))
+    _response_class = messages.OffsetCommitResponse
+    _topic_class = messages.OffsetCommitResponseTopic
+
+
+class TransactionalCommit(_Commit[messages.TxnOffsetCommitResponse]):
     """A TxnOffsetCommit request. During a rebalance, its generation shows what the member owned (KIP-447)."""
 
     overlapping_keys = ()
     _response_class = messages.TxnOffsetCommitResponse
     _topic_class = messages.TxnOffsetCommitResponseTopic
 
-    def _decide(self, part: list[_Entry], shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+    def _decide(self, part: list[_Entry], shard: GroupShard, decision: GroupDecision, reply: Reply[None]) -> None:
         if not self._request.group_id:
             raise KafkaError(ErrorCode.INVALID_GROUP_ID, "the group id is empty")
         super()._decide(part, shard, decision, reply)

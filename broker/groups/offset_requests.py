@@ -48,7 +48,9 @@ class GroupOffsets:
         group_id = request.group_id
         topics = None if request.topics is None else frozenset([topic.name for topic in request.topics])
 
-        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+        def rule(
+            shard: GroupShard, decision: GroupDecision, reply: Reply[tuple[dict[str, Partitions], Set[TopicPartition]]]
+        ) -> None:
             group = shard.groups.get(group_id)
             if group is not None:
                 group.check_fetch(request.member_id, request.member_epoch)
@@ -146,7 +148,9 @@ def _is_of_another_topic(committed: CommittedOffset, topic_id: bytes) -> bool:
 # --- OffsetDelete ------------------------------------------------------------------------------------------------
 
 
-def _delete(shard: GroupShard, request: OffsetDeleteRequest, decision: GroupDecision, reply: Reply) -> None:
+def _delete(
+    shard: GroupShard, request: OffsetDeleteRequest, decision: GroupDecision, reply: Reply[OffsetDeleteResponse]
+) -> None:
     """Handle OffsetDelete: delete offsets, except those of topics that the group subscribes to.
 
     Raises KafkaError to reject the whole request."""

@@ -9,11 +9,11 @@ import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeAlias
+from typing import TypeAlias, TypeVar
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import GroupConfigs
-from millstream.broker.coordination import CoordinatorRuntime, Reply, partition_for
+from millstream.broker.coordination import CoordinatorRuntime, DataNeeded, Reply, partition_for
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.groups.common.assignment import TargetAssignment, Unassigned
@@ -27,9 +27,10 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 logger = logging.getLogger(__name__)
 
-Rule: TypeAlias = Callable[[GroupShard, GroupDecision, Reply], None]
+T = TypeVar("T")
+Rule: TypeAlias = Callable[[GroupShard, GroupDecision, Reply[T]], None]
 # Like `Rule`, with one more argument: the target assignment that was computed for this request, or None at first.
-AssignedRule: TypeAlias = Callable[[TargetAssignment | None, GroupShard, GroupDecision, Reply], None]
+AssignedRule: TypeAlias = Callable[[TargetAssignment | None, GroupShard, GroupDecision, Reply[T | DataNeeded]], None]
 
 
 class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
@@ -77,17 +78,17 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
         count = self.broker_config().offsets_topic_num_partitions if topic is None else len(topic.partitions)
         return partition_for(group_id, count)
 
-    async def ask_about(self, group_id: str, rule: Rule) -> Any:
+    async def ask_about(self, group_id: str, rule: Rule[T]) -> T:
         """Call `rule` with the state of the `__consumer_offsets` partition that stores the group.
 
         Returns the reply that `rule` adds to its decision. Raises KafkaError."""
         return await self.ask(self.partition_of(group_id), rule)
 
-    async def ask_assigned(self, group_id: str, rule: AssignedRule) -> Any:
+    async def ask_assigned(self, group_id: str, rule: AssignedRule[T]) -> T:
         """Like `submit_assigned`, but returns the reply or raises the KafkaError."""
         return await self.reply_of(partial(self.submit_assigned, group_id, rule))
 
-    def submit_assigned(self, group_id: str, rule: AssignedRule, reply: Reply) -> None:
+    def submit_assigned(self, group_id: str, rule: AssignedRule[T], reply: Reply[T]) -> None:
         """Run `rule` for a request that may need a new target assignment.
 
         If `rule` replies with `Unassigned`, the assignment is computed, and `rule` runs again with it. The result may

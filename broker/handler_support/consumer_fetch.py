@@ -47,7 +47,7 @@ CURRENT_LEADER_MIN_VERSION = 12
 NODE_ENDPOINTS_MIN_VERSION = 16
 
 # The response, or the wait for it.
-FetchResult = FetchResponse | EncodedFetch | Deferred
+FetchResult = FetchResponse | EncodedFetch | FetchWait | Deferred[FetchResponse]
 
 
 class ConsumerFetch:

@@ -10,14 +10,16 @@ from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.metadata import CONSUMER_OFFSETS
-from millstream.broker.request import CoordinatorResponse, Deferred, RequestContext
+from millstream.broker.request import CoordinatorResponse, Deferred, HandlerResult, RequestContext
 from millstream.broker.security import READ_GROUP, WRITE_TRANSACTIONAL_ID
 from millstream.broker.transactions import V1
 from millstream.protocol.errors import NO_ERROR, ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
 
 
-def handle(services: Services, context: RequestContext, request: AddOffsetsToTxnRequest) -> object:
+def handle(
+    services: Services, context: RequestContext, request: AddOffsetsToTxnRequest
+) -> HandlerResult[AddOffsetsToTxnResponse]:
     require(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
     require(services, context, READ_GROUP, request.group_id)
     if CONSUMER_OFFSETS not in services.metadata.image.topics_by_name:
@@ -25,7 +27,9 @@ def handle(services: Services, context: RequestContext, request: AddOffsetsToTxn
     return _add(services, request)
 
 
-async def _create_topic_and_add(services: Services, request: AddOffsetsToTxnRequest) -> object:
+async def _create_topic_and_add(
+    services: Services, request: AddOffsetsToTxnRequest
+) -> AddOffsetsToTxnResponse | Deferred[AddOffsetsToTxnResponse]:
     try:
         # Create `__consumer_offsets` first. If the transaction coordinator did not know that topic, it would write no
         # marker for the offsets.
@@ -35,11 +39,15 @@ async def _create_topic_and_add(services: Services, request: AddOffsetsToTxnRequ
     return _add(services, request)
 
 
-def _add(services: Services, request: AddOffsetsToTxnRequest) -> Deferred:
+def _add(services: Services, request: AddOffsetsToTxnRequest) -> Deferred[AddOffsetsToTxnResponse]:
     producer = TransactionalProducer(request.producer_id, request.producer_epoch)
     partition = (CONSUMER_OFFSETS, services.groups.partition_of(request.group_id))
-    response = CoordinatorResponse(lambda error: AddOffsetsToTxnResponse(error_code=error.code if error else NO_ERROR))
+    response = CoordinatorResponse(_response_of)
     services.transactions.add_partitions(
         request.transactional_id, producer, [partition], response.reply, client_version=V1
     )
     return response
+
+
+def _response_of(error: KafkaError | None) -> AddOffsetsToTxnResponse:
+    return AddOffsetsToTxnResponse(error_code=error.code if error else NO_ERROR)

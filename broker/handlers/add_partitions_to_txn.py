@@ -15,7 +15,7 @@ from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.event_loop.slices import ELEMENTS_AT_ONCE_MAX, Steps, count_elements
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check, require
-from millstream.broker.request import Deferred, RequestContext
+from millstream.broker.request import Deferred, HandlerResult, RequestContext
 from millstream.broker.security import CLUSTER_ACTION, WRITE_TOPIC, WRITE_TRANSACTIONAL_ID
 from millstream.broker.transactions import V1, V2
 from millstream.protocol import TopicPartition
@@ -37,7 +37,9 @@ UNCOMMITTED_TRANSACTIONS_MAX = 500
 _Results = dict[TopicPartition, AddPartitionsToTxnPartitionResult]
 
 
-def handle(services: Services, context: RequestContext, request: AddPartitionsToTxnRequest) -> object:
+def handle(
+    services: Services, context: RequestContext, request: AddPartitionsToTxnRequest
+) -> HandlerResult[AddPartitionsToTxnResponse]:
     if context.api_version >= BATCHED_MIN_VERSION:
         require(services, context, CLUSTER_ACTION)
         transactions = request.transactions
@@ -55,7 +57,7 @@ def handle(services: Services, context: RequestContext, request: AddPartitionsTo
     return slices.finish_or_run(steps, count) if slices.has_time() else slices.run(steps)
 
 
-class _Addition(Deferred):
+class _Addition(Deferred[AddPartitionsToTxnResponse]):
     """A request. It is answered when the coordinator has replied for each of its transactions."""
 
     overlapping_keys = ()
@@ -71,7 +73,7 @@ class _Addition(Deferred):
         self._unfinished_count = 1
         self._next_reply: asyncio.Future[None] | None = None
 
-    def run(self, transactions: Sequence[AddPartitionsToTxnTransaction]) -> Steps[Deferred]:
+    def run(self, transactions: Sequence[AddPartitionsToTxnTransaction]) -> Steps[Deferred[AddPartitionsToTxnResponse]]:
         for transaction in transactions:
             topics = self._message.results_by_topic_v3_and_below
             if not self._is_from_client:

@@ -19,21 +19,25 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require, require_all
 from millstream.broker.metadata import GROUP_VERSION, finalized
-from millstream.broker.request import RequestContext
+from millstream.broker.request import Answer, HandlerResult, RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, READ_GROUP
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
+from millstream.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 from millstream.protocol.messages.groups import CONSUMER_PROTOCOL
 
 
-def handle(services: Services, context: RequestContext, request: ConsumerGroupHeartbeatRequest) -> object:
+def handle(
+    services: Services, context: RequestContext, request: ConsumerGroupHeartbeatRequest
+) -> HandlerResult[ConsumerGroupHeartbeatResponse]:
     check_enabled(services)
     require(services, context, READ_GROUP, request.group_id)
     topic_count = len(request.subscribed_topic_names or ())
     return services.slices.finish_or_run(_heartbeat(services, context, request), topic_count)
 
 
-def _heartbeat(services: Services, context: RequestContext, request: ConsumerGroupHeartbeatRequest) -> Steps[object]:
+def _heartbeat(
+    services: Services, context: RequestContext, request: ConsumerGroupHeartbeatRequest
+) -> Steps[Answer[ConsumerGroupHeartbeatResponse]]:
     yield from require_all(services, context, DESCRIBE_TOPIC, request.subscribed_topic_names or ())
     return services.groups.consumer.heartbeat(
         context,

@@ -24,7 +24,7 @@ from millstream.protocol.messages.transactions import EndTxnRequest, EndTxnRespo
 NEXT_EPOCH_MIN_VERSION = 5
 
 
-def handle(services: Services, context: RequestContext, request: EndTxnRequest) -> Deferred:
+def handle(services: Services, context: RequestContext, request: EndTxnRequest) -> Deferred[EndTxnResponse]:
     require(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
     producer = TransactionalProducer(request.producer_id, request.producer_epoch)
     transactions, response = services.transactions, CoordinatorResponse(_response_of)

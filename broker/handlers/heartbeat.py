@@ -12,6 +12,8 @@ from millstream.broker.security import READ_GROUP
 from millstream.protocol.messages.groups import HeartbeatRequest, HeartbeatResponse
 
 
-def handle(services: Services, context: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse | Deferred:
+def handle(
+    services: Services, context: RequestContext, request: HeartbeatRequest
+) -> HeartbeatResponse | Deferred[HeartbeatResponse]:
     require(services, context, READ_GROUP, request.group_id)
     return services.groups.classic.heartbeat(request)

@@ -54,6 +54,7 @@ from millstream.protocol.messages.controller import (
 )
 from millstream.protocol.messages.internal import (
     FetchRaftMessagesRequest,
+    FetchRaftMessagesResponse,
     JoinQuorumRequest,
     JoinQuorumResponse,
     RaftMessagesRequest,
@@ -111,7 +112,9 @@ def probe_of_broker(services: Services, context: RequestContext, request: RaftMe
     )
 
 
-def fetch_raft_messages(services: Services, context: RequestContext, request: FetchRaftMessagesRequest) -> Deferred:
+def fetch_raft_messages(
+    services: Services, context: RequestContext, request: FetchRaftMessagesRequest
+) -> Deferred[FetchRaftMessagesResponse]:
     """FetchRaftMessages: answer when this controller has Raft messages for the broker, or after `max_wait_ms`."""
     require(services, context, CLUSTER_ACTION)
     if request.cluster_id is not None and services.cluster_id and request.cluster_id != services.cluster_id:

@@ -17,11 +17,11 @@ from millstream.broker.event_loop.slices import Steps, count_elements
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check
 from millstream.broker.handler_support.api_permissions import permission_of
-from millstream.broker.request import Deferred, RequestContext
+from millstream.broker.request import Deferred, HandlerResult, RequestContext
 from millstream.broker.security import Resource
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages.committed_offsets import OffsetCommitRequest
+from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, OffsetCommitResponse
 
 GROUP_PERMISSION = permission_of(ApiKey.OFFSET_COMMIT, Resource.GROUP)
 TOPIC_PERMISSION = permission_of(ApiKey.OFFSET_COMMIT, Resource.TOPIC)
@@ -29,11 +29,15 @@ TOPIC_PERMISSION = permission_of(ApiKey.OFFSET_COMMIT, Resource.TOPIC)
 TOPIC_ID_MIN_VERSION = 10
 
 
-def handle(services: Services, context: RequestContext, request: OffsetCommitRequest) -> object:
+def handle(
+    services: Services, context: RequestContext, request: OffsetCommitRequest
+) -> HandlerResult[OffsetCommitResponse]:
     return services.slices.finish_or_run(_commit(services, context, request), count_elements(request.topics))
 
 
-def _commit(services: Services, context: RequestContext, request: OffsetCommitRequest) -> Steps[Deferred]:
+def _commit(
+    services: Services, context: RequestContext, request: OffsetCommitRequest
+) -> Steps[Deferred[OffsetCommitResponse]]:
     refusal, version = check(services, context, GROUP_PERMISSION, request.group_id), context.api_version
     commit = services.groups.offsets.begin_commit(request, version)
     yield from commit.read(partial(check_topic, services, context, refusal, version >= TOPIC_ID_MIN_VERSION))

@@ -11,14 +11,16 @@ Unlike Kafka:
 from __future__ import annotations
 
 from millstream.broker.handler_support import Services
-from millstream.broker.request import RequestContext
+from millstream.broker.request import HandlerResult, RequestContext
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.sasl import SaslAuthenticateRequest, SaslAuthenticateResponse
 
 NO_LOGIN = "SaslAuthenticate must follow SaslHandshake, on a listener with SASL"
 
 
-def handle(services: Services, context: RequestContext, request: SaslAuthenticateRequest) -> object:
+def handle(
+    services: Services, context: RequestContext, request: SaslAuthenticateRequest
+) -> HandlerResult[SaslAuthenticateResponse]:
     if context.session.reauthentication is not None:
         return context.session.reauthentication.authenticate(request)
     return SaslAuthenticateResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE, error_message=NO_LOGIN)

@@ -31,7 +31,7 @@ from millstream.protocol.messages.share_fetch import (
 
 async def handle(
     services: Services, context: RequestContext, request: ShareFetchRequest
-) -> ShareFetchResponse | Deferred:
+) -> ShareFetchResponse | Deferred[ShareFetchResponse]:
     partitions = share_partitions(services)
     if request.group_id is not None:
         require(services, context, READ_GROUP, request.group_id)

@@ -16,19 +16,23 @@ from millstream.broker.handler_support.access import check
 from millstream.broker.handler_support.locating import find_by_name
 from millstream.broker.handlers.offset_commit import check_topic
 from millstream.broker.metadata import CONSUMER_OFFSETS
-from millstream.broker.request import Deferred, RequestContext
+from millstream.broker.request import Answer, Deferred, HandlerResult, RequestContext
 from millstream.broker.security import READ_GROUP, WRITE_TRANSACTIONAL_ID
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.committed_offsets import TxnOffsetCommitRequest
+from millstream.protocol.messages.committed_offsets import TxnOffsetCommitRequest, TxnOffsetCommitResponse
 
 TOPIC_ID_MIN_VERSION = 6
 
 
-def handle(services: Services, context: RequestContext, request: TxnOffsetCommitRequest) -> object:
+def handle(
+    services: Services, context: RequestContext, request: TxnOffsetCommitRequest
+) -> HandlerResult[TxnOffsetCommitResponse]:
     return services.slices.finish_or_run(_commit(services, context, request), count_elements(request.topics))
 
 
-def _commit(services: Services, context: RequestContext, request: TxnOffsetCommitRequest) -> Steps[object]:
+def _commit(
+    services: Services, context: RequestContext, request: TxnOffsetCommitRequest
+) -> Steps[Answer[TxnOffsetCommitResponse]]:
     """Returns a `Deferred`, or a coroutine if the transaction's coordinator must be asked first."""
     version = context.api_version
     commit = services.groups.offsets.begin_transactional_commit(request, version)
@@ -46,7 +50,7 @@ def _commit(services: Services, context: RequestContext, request: TxnOffsetCommi
         yield from commit.append()
         return commit
 
-    async def verify_and_append() -> Deferred:
+    async def verify_and_append() -> Deferred[TxnOffsetCommitResponse]:
         # The sender may have lost a permission during the wait.
         if code := await verifier.verify_offsets(*sender, unverified) or _refusal(services, context, request):
             commit.refuse(coordinator_error(code))

@@ -84,7 +84,7 @@ class FetchingBroker:
     def features(self) -> Mapping[str, FeatureRange] | None:
         return self._features if self.is_connected else None
 
-    def fetch(self, request: FetchRaftMessagesRequest, session: Session) -> Deferred:
+    def fetch(self, request: FetchRaftMessagesRequest, session: Session) -> Deferred[FetchRaftMessagesResponse]:
         self._respond()
         is_first = session is not self._session
         if is_first:
@@ -99,7 +99,9 @@ class FetchingBroker:
             self._respond()
         return waiting
 
-    def fetch_as_successor(self, request: FetchRaftMessagesRequest, session: Session) -> Deferred:
+    def fetch_as_successor(
+        self, request: FetchRaftMessagesRequest, session: Session
+    ) -> Deferred[FetchRaftMessagesResponse]:
         """As `fetch`, for a new process at another address. Its first fetch only finds out whether the former ended.
 
         Otherwise its registration would be refused until the session of the former process expires."""
@@ -108,7 +110,7 @@ class FetchingBroker:
         self._successor_id = request.incarnation_id
         self._forget_connection()
         self._watch_again(0)
-        waiting = Deferred()
+        waiting: Deferred[FetchRaftMessagesResponse] = Deferred()
         self._loop.call_later(RECONNECT_S, waiting.resolve, self._new_response([]))
         return waiting
 
@@ -203,7 +205,7 @@ class FetchingBroker:
             self._observer.peer_lost(self._node_id)
 
 
-class _WaitingFetch(Deferred):
+class _WaitingFetch(Deferred[FetchRaftMessagesResponse]):
     __slots__ = ("_respond", "timer")
 
     def __init__(self, timer: asyncio.TimerHandle, respond: Callable[[], None]) -> None:

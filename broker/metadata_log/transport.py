@@ -170,7 +170,7 @@ class RaftTransport:
         if sender_id == leader_id or not self.is_connected(leader_id):
             self.fetch_from(leader_id, address)
 
-    def serve_fetch(self, request: FetchRaftMessagesRequest, session: Session) -> Deferred:
+    def serve_fetch(self, request: FetchRaftMessagesRequest, session: Session) -> Deferred[FetchRaftMessagesResponse]:
         """Answer when there are messages. Raises KafkaError NOT_CONTROLLER, DUPLICATE_BROKER_REGISTRATION."""
         if self._has_stopped or self._own.fetches:
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "this node does not serve the metadata log")

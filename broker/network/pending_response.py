@@ -53,7 +53,7 @@ class StartedRequest(Protocol):
 
     connection: ResponseConnection
     frame: Frame | None
-    deferred: Deferred | None
+    deferred: Deferred[Any] | None
 
 
 class PendingResponse:
@@ -90,7 +90,7 @@ class PendingResponse:
         self.request_bytes = request_bytes
         self.frame: Frame | None = None
         # Set if the handler returned a Deferred. It says which requests may start before this one is answered.
-        self.deferred: Deferred | None = None
+        self.deferred: Deferred[Any] | None = None
         # The time for which the admission of this request has muted the connection.
         self.throttle_ms = 0
 

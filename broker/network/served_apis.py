@@ -8,7 +8,7 @@ from typing import Any
 
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.pending_response import Encoder, PendingResponse, StartedRequest
-from millstream.broker.request import RequestContext
+from millstream.broker.request import HandlerResult, RequestContext
 from millstream.protocol import Message
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey
 from millstream.protocol.errors import ErrorCode
@@ -24,7 +24,7 @@ BeginFast = Callable[[Any, Connection, Encoder, int, int, bytes, int, int], Star
 class Api:
     """An API that is served, with its versions and its handler.
 
-    `handle(services, context, request)` returns one of:
+    `handle(services, context, request)` returns a `HandlerResult`, which is one of:
     - the response,
     - a `Deferred`. Frequent requests use this, because it needs no task,
     - a coroutine that returns the response, a `Deferred`, or one further coroutine,
@@ -35,7 +35,7 @@ class Api:
     key: ApiKey | PrivateApiKey
     min_version: int
     max_version: int
-    handle: Callable[[Any, RequestContext, Any], Any]
+    handle: Callable[[Any, RequestContext, Any], HandlerResult[Any]]
     # Fast path: handles a request without decoding it into objects. Returns None if `handle` must be used instead.
     begin_fast: BeginFast | None = None
     # Returns the class of the pending responses of a version, for requests that `handle` serves.

@@ -261,7 +261,7 @@ class ShareCoordinator:
     async def _prune(self, index: int) -> None:
         try:
             # `ask` returns only when earlier snapshots are committed, so the records that they replace can be deleted.
-            offset = await self._runtime.ask(
+            offset: int = await self._runtime.ask(
                 index, lambda shard, decision, reply: decision.reply(reply, shard.first_needed_offset)
             )
             await self._runtime.delete_records_before(index, offset, timeout_ms=DELETION_TIMEOUT_MS)
@@ -288,7 +288,7 @@ def _decide_together(
     parts: Sequence[_Part],
     shard: ShareStateShard,
     decision: ShareDecision,
-    reply: Reply,
+    reply: Reply[list[Any]],
 ) -> None:
     """Reply with a list: the result for each share partition, or a KafkaError."""
     decision.may_be_split = True

@@ -82,7 +82,7 @@ class FetchCall:
         self._fetched: dict[TopicIdPartition, Fetched] = {}
         self._errors: dict[TopicIdPartition, KafkaError] = {}
 
-    async def run(self, max_wait_ms: int) -> ShareFetchResponse | Deferred:
+    async def run(self, max_wait_ms: int) -> ShareFetchResponse | Deferred[ShareFetchResponse]:
         """Read the partitions with news. Waits if there are no records, acknowledgements or errors to return."""
         wait_until_ms = self._clock.monotonic_ms() + max_wait_ms
         partitions = await self._slices.run(self._find_partitions())
@@ -217,7 +217,7 @@ class FetchCall:
         return data
 
 
-def refused_later(error: KafkaError, max_wait_ms: int, loop: asyncio.AbstractEventLoop) -> Deferred:
+def refused_later(error: KafkaError, max_wait_ms: int, loop: asyncio.AbstractEventLoop) -> Deferred[ShareFetchResponse]:
     """Refuse a request when its waiting time is over. Otherwise, the client would repeat it at once."""
     response = ShareFetchResponse(error_code=error.code, error_message=error.message)
     return WaitingFetch(News(), read=_nothing_to_read, answer=lambda: response, max_wait_ms=max_wait_ms, loop=loop)
@@ -227,7 +227,7 @@ def _nothing_to_read(_: Collection[TopicIdPartition]) -> bool:
     return False
 
 
-class WaitingFetch(Deferred):
+class WaitingFetch(Deferred[ShareFetchResponse]):
     """Reads a partition when it has new records, or when records become free. Ends after `max_wait_ms`.
 
     `read` tries to get records from some of the partitions, and returns whether the response can be sent. `answer`
@@ -240,7 +240,7 @@ class WaitingFetch(Deferred):
         news: News[TopicIdPartition],
         *,
         read: Callable[[Collection[TopicIdPartition]], bool],
-        answer: Callable[[], object],
+        answer: Callable[[], ShareFetchResponse],
         max_wait_ms: float,
         loop: asyncio.AbstractEventLoop,
     ) -> None:

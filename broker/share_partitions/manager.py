@@ -154,7 +154,7 @@ class SharePartitionManager:
 
     async def fetch(
         self, sender: FetchSender, request: ShareFetchRequest, *, bytes_max: int
-    ) -> ShareFetchResponse | Deferred:
+    ) -> ShareFetchResponse | Deferred[ShareFetchResponse]:
         began_ms = self._clock.monotonic_ms()
         group_id, member_id = check_names(request.group_id, request.member_id)
         if request.is_renew_ack and (

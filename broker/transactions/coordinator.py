@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.coordination import (
@@ -43,7 +43,8 @@ from millstream.protocol.messages.transactions import InitProducerIdRequest
 # How long clients wait for the commit of the coordinator's records, as in Kafka.
 COMMIT_TIMEOUT_MS = 5_000
 
-Rule = Callable[["_Obtained", TransactionShard, TransactionDecision, Reply], None]
+T = TypeVar("T")
+Rule = Callable[["_Obtained", TransactionShard, TransactionDecision, Reply[T | DataNeeded]], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +152,12 @@ class TransactionCoordinator:
                 raise KafkaError(ErrorCode.INVALID_REQUEST, "a producer id needs an epoch, and an epoch needs an id")
             expected = TransactionalProducer(request.producer_id, request.producer_epoch)
 
-        def rule(obtained: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply) -> None:
+        def rule(
+            obtained: _Obtained,
+            shard: TransactionShard,
+            decision: TransactionDecision,
+            to: Reply[TransactionalProducer | DataNeeded],
+        ) -> None:
             shard.init_producer(
                 transactional_id, timeout_ms, expected, obtained.producer_id, obtained.has_space, decision, to
             )
@@ -164,7 +170,7 @@ class TransactionCoordinator:
         transactional_id: str,
         producer: TransactionalProducer,
         partitions: Collection[TopicPartition],
-        reply: Reply,
+        reply: Reply[None],
         *,
         client_version: int,
         may_wait: bool = True,
@@ -174,7 +180,7 @@ class TransactionCoordinator:
         If the previous transaction still lacks markers, this waits for them, up to NEXT_TRANSACTION_WAIT_MS. Without
         `may_wait`, it replies with CONCURRENT_TRANSACTIONS immediately."""
 
-        def rule(_: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply) -> None:
+        def rule(_: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply[None]) -> None:
             shard.add_partitions(transactional_id, producer, partitions, client_version, may_wait, decision, to)
 
         self._submit(transactional_id, rule, reply)
@@ -184,11 +190,16 @@ class TransactionCoordinator:
         transactional_id: str,
         producer: TransactionalProducer,
         partitions: Collection[TopicPartition],
-        reply: Reply,
+        reply: Reply[Mapping[TopicPartition, ErrorCode]],
     ) -> None:
         """Whether partitions belong to the open transaction: NONE or TRANSACTION_ABORTABLE for each (KIP-890)."""
 
-        def rule(_: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply) -> None:
+        def rule(
+            _: _Obtained,
+            shard: TransactionShard,
+            decision: TransactionDecision,
+            to: Reply[Mapping[TopicPartition, ErrorCode]],
+        ) -> None:
             shard.verify_partitions(transactional_id, producer, partitions, decision, to)
 
         self._submit(transactional_id, rule, reply)
@@ -198,25 +209,34 @@ class TransactionCoordinator:
         shard = self._runtime.committed_shard(self.partition_of(transactional_id))
         return () if shard is None else shard.open_partitions(transactional_id, producer)
 
-    def end(self, transactional_id: str, producer: TransactionalProducer, committed: bool, reply: Reply) -> None:
+    def end(self, transactional_id: str, producer: TransactionalProducer, committed: bool, reply: Reply[None]) -> None:
         """EndTxn: commit or abort. Replies when the decision is committed, while markers are still being written."""
 
-        def rule(_: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply) -> None:
+        def rule(_: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply[None]) -> None:
             shard.end(transactional_id, producer, committed, decision, to)
 
         self._submit(transactional_id, rule, reply)
 
     def end_and_bump(
-        self, transactional_id: str, producer: TransactionalProducer, committed: bool, reply: Reply
+        self,
+        transactional_id: str,
+        producer: TransactionalProducer,
+        committed: bool,
+        reply: Reply[TransactionalProducer],
     ) -> None:
         """EndTxn of V2 clients. Replies with the producer id and epoch for the next transaction."""
 
-        def rule(obtained: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply) -> None:
+        def rule(
+            obtained: _Obtained,
+            shard: TransactionShard,
+            decision: TransactionDecision,
+            to: Reply[TransactionalProducer | DataNeeded],
+        ) -> None:
             shard.end_and_bump(transactional_id, producer, committed, obtained.producer_id, decision, to)
 
         self._submit(transactional_id, rule, reply)
 
-    def _submit(self, transactional_id: str, rule: Rule, reply: Reply) -> None:
+    def _submit(self, transactional_id: str, rule: Rule[T], reply: Reply[T]) -> None:
         """Run a rule. If it replies that it needs a producer id or space for its id, get that and run it again."""
 
         async def obtain(obtained: _Obtained, needed: DataNeeded) -> _Obtained:
@@ -243,10 +263,10 @@ class TransactionCoordinator:
             return False
         index, oldest = found
         # Without a pause before the rule, because the producer of this id could begin a transaction.
-        error = await self._runtime.ask_nowait(
+        forgotten: asyncio.Future[KafkaError | None] = self._runtime.ask_nowait(
             index, lambda shard, decision, reply: shard.forget(oldest, decision, reply)
         )
-        if error is not None:
+        if (error := await forgotten) is not None:
             raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"cannot forget an idle transactional id: {error}")
         self._limits.report_forgotten(oldest)
         return True
@@ -259,7 +279,9 @@ class TransactionCoordinator:
     async def describe(self, transactional_id: str) -> DescribedTransaction:
         """The state of a transactional id. Raises TRANSACTIONAL_ID_NOT_FOUND for an unknown id."""
 
-        def rule(_: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply) -> None:
+        def rule(
+            _: _Obtained, shard: TransactionShard, decision: TransactionDecision, to: Reply[Transaction | None]
+        ) -> None:
             shard.describe(transactional_id, decision, to)
 
         transaction: Transaction | None = await self.reply_of(partial(self._submit, transactional_id, rule))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import TypeAlias
@@ -79,7 +79,7 @@ class TransactionShard:
         self._send_markers = send_markers
         self._clock = clock
         # Requests that begin the next transaction, by transactional id. They wait until the previous one is complete.
-        self._waiting: dict[str, list[tuple[Callable[[TransactionDecision], None], Reply]]] = {}
+        self._waiting: dict[str, list[tuple[Callable[[TransactionDecision], None], Reply[None]]]] = {}
 
     # --- records -------------------------------------------------------------------------------------------------
 
@@ -166,7 +166,7 @@ class TransactionShard:
         decision.records.append(TransactionRecord(transactional_id, None))
         decision.cancel((_TIMEOUT, transactional_id))  # of its last transaction, which is complete
 
-    def forget(self, transactional_id: str, decision: TransactionDecision, reply: Reply) -> None:
+    def forget(self, transactional_id: str, decision: TransactionDecision, reply: Reply[None]) -> None:
         """Delete an idle id before it expires."""
         assert transactional_id in self.complete or transactional_id in self.empty, "its transaction would never end"
         self._delete(transactional_id, decision)
@@ -182,7 +182,7 @@ class TransactionShard:
         new_producer_id: int | None,
         has_space: bool,
         decision: TransactionDecision,
-        reply: Reply,
+        reply: Reply[TransactionalProducer | DataNeeded],
     ) -> None:
         """Handle InitProducerId.
 
@@ -225,7 +225,7 @@ class TransactionShard:
         client_version: int,
         may_wait: bool,
         decision: TransactionDecision,
-        reply: Reply,
+        reply: Reply[None],
     ) -> None:
         before = self.transactions.get(transactional_id)
         if before is not None and before.state.is_prepared and may_wait:
@@ -256,7 +256,7 @@ class TransactionShard:
         producer: TransactionalProducer,
         partitions: Collection[TopicPartition],
         decision: TransactionDecision,
-        reply: Reply,
+        reply: Reply[Mapping[TopicPartition, ErrorCode]],
     ) -> None:
         """Check that partitions belong to the open transaction. Responds with an error code for each."""
         decision.reply(reply, rules.verify_partitions(self.transactions.get(transactional_id), *producer, partitions))
@@ -274,7 +274,7 @@ class TransactionShard:
         producer: TransactionalProducer,
         committed: bool,
         decision: TransactionDecision,
-        reply: Reply,
+        reply: Reply[None],
     ) -> None:
         """The rule for EndTxn of V1 clients. Responds when the decision is committed. The markers follow."""
         prepared = rules.end(
@@ -291,7 +291,7 @@ class TransactionShard:
         committed: bool,
         new_producer_id: int | None,
         decision: TransactionDecision,
-        reply: Reply,
+        reply: Reply[TransactionalProducer | DataNeeded],
     ) -> None:
         """As `end`, for V2 clients. Responds with producer id and epoch for the next transaction.
 
@@ -315,7 +315,7 @@ class TransactionShard:
 
     # --- administration ------------------------------------------------------------------------------------------
 
-    def describe(self, transactional_id: str, decision: TransactionDecision, reply: Reply) -> None:
+    def describe(self, transactional_id: str, decision: TransactionDecision, reply: Reply[Transaction | None]) -> None:
         decision.reply(reply, self.transactions.get(transactional_id))
 
     # --- the end of a transaction --------------------------------------------------------------------------------
@@ -340,7 +340,7 @@ class TransactionShard:
         transactional_id: str,
         again: Callable[[TransactionDecision], None],
         decision: TransactionDecision,
-        reply: Reply,
+        reply: Reply[None],
     ) -> None:
         if transactional_id not in self._waiting:
             self._waiting[transactional_id] = []

@@ -231,11 +231,12 @@ class TransactionVerifier:
     ) -> Mapping[TopicPartition, ErrorCode]:
         transactions = self._transactions
         submit = partial(transactions.add_partitions, client_version=V2) if adds else transactions.verify_partitions
+        codes: Mapping[TopicPartition, ErrorCode] | None
         try:
             codes = await transactions.reply_of(lambda reply: submit(transactional_id, producer, partitions, reply))
         except KafkaError as error:
             return dict.fromkeys(partitions, error.code)
-        return dict.fromkeys(partitions, ErrorCode.NONE) if adds else codes
+        return dict.fromkeys(partitions, ErrorCode.NONE) if codes is None else codes
 
     async def _ask_broker(
         self,

@@ -280,7 +280,7 @@ class SchemaRegistry:
         The caller holds `_writing`. `records` were computed from `former`."""
         is_written = False
 
-        def write(state: RegistryState, decision: Decision[RegistryRecord], reply: Reply) -> None:
+        def write(state: RegistryState, decision: Decision[RegistryRecord], reply: Reply[RegistryResponse]) -> None:
             nonlocal is_written
             if state is not former:
                 raise KafkaError(ErrorCode.NOT_COORDINATOR, "the registry was loaded again")

@@ -26,7 +26,12 @@ from millstream.broker.groups.records import GroupDecision, GroupLogRecord, Grou
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
 from millstream.protocol.messages.group_records import GroupMetadataValue, MemberMetadata
-from millstream.protocol.messages.groups import DescribedGroup, DescribedGroupMember
+from millstream.protocol.messages.groups import (
+    DescribedGroup,
+    DescribedGroupMember,
+    JoinGroupResponse,
+    SyncGroupResponse,
+)
 
 
 class GroupState(StrEnum):
@@ -68,8 +73,8 @@ class ClassicGroup(Membership[Member]):
         self.subscribed_topics: frozenset[str] | None = None
 
         # Waiting requests by member id.
-        self.joining: dict[str, Reply] = {}
-        self.syncing: dict[str, Reply] = {}
+        self.joining: dict[str, Reply[JoinGroupResponse]] = {}
+        self.syncing: dict[str, Reply[SyncGroupResponse]] = {}
         # KIP-394: member ids that were assigned, but have not joined yet.
         self.pending_members: set[str] = set()
         # Members that joined the current generation, but have not sent SyncGroup yet.

@@ -22,7 +22,9 @@ from millstream.protocol.messages.groups import (
 logger = logging.getLogger(__name__)
 
 
-def heartbeat(group: ClassicGroup, request: HeartbeatRequest, reply: Reply, decision: GroupDecision) -> None:
+def heartbeat(
+    group: ClassicGroup, request: HeartbeatRequest, reply: Reply[HeartbeatResponse], decision: GroupDecision
+) -> None:
     """Handle Heartbeat: extend the member's session, and report whether a rebalance has begun.
 
     Raises KafkaError UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID if the sender is not a member, and ILLEGAL_GENERATION if

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.coordination import Reply
+from millstream.broker.coordination import DataNeeded, Reply
 from millstream.broker.groups.classic.group import (
     ClassicGroup,
     GroupState,
@@ -48,7 +48,7 @@ class Joiner:
     """A JoinGroup request and its sender. `fresh_id` is a unique id, for the case that a new member id is needed."""
 
     request: JoinGroupRequest
-    reply: Reply
+    reply: Reply[JoinGroupResponse | DataNeeded]
     api_version: int
     client_id: str
     client_host: str

@@ -26,7 +26,7 @@ logger = logging.getLogger(__name__)
 def leave(
     group: ClassicGroup,
     request: LeaveGroupRequest,
-    reply: Reply,
+    reply: Reply[LeaveGroupResponse],
     decision: GroupDecision,
 ) -> None:
     """Handle LeaveGroup: remove members, and rebalance the group.

@@ -96,8 +96,8 @@ def refuse_waiting(group: ClassicGroup, decision: GroupDecision) -> None:
     for member_id, reply in group.joining.items():
         response = JoinGroupResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS, member_id=member_id)
         decision.reply(reply, response)
-    for reply in group.syncing.values():
-        decision.reply(reply, SyncGroupResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS))
+    for syncing in group.syncing.values():
+        decision.reply(syncing, SyncGroupResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS))
 
 
 # --- completing a rebalance ------------------------------------------------------------------------------------

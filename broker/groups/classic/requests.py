@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from copy import copy
 
-from millstream.broker.coordination import Reply
+from millstream.broker.coordination import DataNeeded, Reply
 from millstream.broker.groups.classic.group import ClassicGroup
 from millstream.broker.groups.classic.heartbeat import heartbeat
 from millstream.broker.groups.classic.joining import Joiner, check_request, join
@@ -56,7 +56,12 @@ class ClassicGroups:
             return JoinGroupResponse(error_code=code, member_id=request.member_id)
         fresh_id = self._fresh_id()
 
-        def rule(computed: TargetAssignment | None, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+        def rule(
+            computed: TargetAssignment | None,
+            shard: GroupShard,
+            decision: GroupDecision,
+            reply: Reply[JoinGroupResponse | DataNeeded],
+        ) -> None:
             joiner = Joiner(
                 request=request,
                 reply=reply,
@@ -82,7 +87,7 @@ class ClassicGroups:
         if not request.group_id:
             return SyncGroupResponse(error_code=ErrorCode.INVALID_GROUP_ID)
 
-        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply[SyncGroupResponse]) -> None:
             group = shard.groups.get(request.group_id)
             if isinstance(group, ConsumerGroup):
                 classic_members.sync(group, request, decision, reply)
@@ -95,11 +100,16 @@ class ClassicGroups:
             return SyncGroupResponse(error_code=error.code)
         return response
 
-    def heartbeat(self, request: HeartbeatRequest) -> HeartbeatResponse | Deferred:
+    def heartbeat(self, request: HeartbeatRequest) -> HeartbeatResponse | Deferred[HeartbeatResponse]:
         if not request.group_id:
             return HeartbeatResponse(error_code=ErrorCode.INVALID_GROUP_ID)
 
-        def rule(computed: TargetAssignment | None, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+        def rule(
+            computed: TargetAssignment | None,
+            shard: GroupShard,
+            decision: GroupDecision,
+            reply: Reply[HeartbeatResponse | DataNeeded],
+        ) -> None:
             group = shard.groups.get(request.group_id)
             if isinstance(group, ConsumerGroup):
                 broker_config, group_config = shard.broker_config(), shard.group_config(request.group_id)
@@ -128,7 +138,7 @@ class ClassicGroups:
         return response
 
     async def _leave_at_once(self, request: LeaveGroupRequest) -> LeaveGroupResponse:
-        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply[LeaveGroupResponse]) -> None:
             group = shard.groups.get(request.group_id)
             if isinstance(group, ConsumerGroup):
                 classic_members.leave(group, request, shard.group_config(request.group_id), decision, reply)

@@ -23,7 +23,7 @@ from millstream.protocol.messages.groups import (
 def sync(
     group: ClassicGroup,
     request: SyncGroupRequest,
-    reply: Reply,
+    reply: Reply[SyncGroupResponse],
     decision: GroupDecision,
 ) -> None:
     """Handle SyncGroup: store the leader's assignment, and reply with the member's part once it is known.
@@ -56,7 +56,9 @@ def _check_protocol(claimed: str | None, actual: str | None) -> None:
         raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, f"the group uses {actual}, not {claimed}")
 
 
-def _wait_for_assignment(group: ClassicGroup, member_id: str, reply: Reply, decision: GroupDecision) -> None:
+def _wait_for_assignment(
+    group: ClassicGroup, member_id: str, reply: Reply[SyncGroupResponse], decision: GroupDecision
+) -> None:
     superseded = group.syncing.get(member_id)
     if superseded is not None:
         decision.reply(superseded, SyncGroupResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS))

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import GroupConfig
-from millstream.broker.coordination import Reply
+from millstream.broker.coordination import DataNeeded, Reply
 from millstream.broker.groups.classic.joining import MEMBER_ID_REQUIRED_MIN_VERSION, Joiner
 from millstream.broker.groups.classic.member import CONSUMER_PROTOCOL_TYPE
 from millstream.broker.groups.common.assignment import TargetAssignment, Unassigned
@@ -135,7 +135,9 @@ def _as_heartbeat(group: ConsumerGroup, joiner: Joiner, member_id: str, computed
 # --- SyncGroup -----------------------------------------------------------------------------------------------------
 
 
-def sync(group: ConsumerGroup, request: SyncGroupRequest, decision: GroupDecision, reply: Reply) -> None:
+def sync(
+    group: ConsumerGroup, request: SyncGroupRequest, decision: GroupDecision, reply: Reply[SyncGroupResponse]
+) -> None:
     """Handle SyncGroup in a consumer group: reply with the member's partitions, or ask it to join again.
 
     Raises KafkaError if the member is unknown, or has another generation or protocol."""
@@ -173,7 +175,7 @@ def heartbeat(
     broker_config: BrokerConfig,
     group_config: GroupConfig,
     decision: GroupDecision,
-    reply: Reply,
+    reply: Reply[HeartbeatResponse | DataNeeded],
 ) -> None:
     """Handle Heartbeat in a consumer group: extend the session, and report whether the member must join again.
 
@@ -227,7 +229,11 @@ def _classic_member(
 
 
 def leave(
-    group: ConsumerGroup, request: LeaveGroupRequest, group_config: GroupConfig, decision: GroupDecision, reply: Reply
+    group: ConsumerGroup,
+    request: LeaveGroupRequest,
+    group_config: GroupConfig,
+    decision: GroupDecision,
+    reply: Reply[LeaveGroupResponse],
 ) -> None:
     """Handle LeaveGroup in a consumer group: remove the named members.
 

@@ -130,7 +130,7 @@ class ConsumerGroups:
         request: ConsumerGroupHeartbeatRequest,
         may_describe: Callable[[str], bool],
         acls: object,
-    ) -> ConsumerGroupHeartbeatResponse | Deferred:
+    ) -> ConsumerGroupHeartbeatResponse | Deferred[ConsumerGroupHeartbeatResponse]:
         """Handle a ConsumerGroupHeartbeat request.
 
         `may_describe` says which topics the sender may see. Other topics do not match its regular expression. `acls`
@@ -197,7 +197,12 @@ def _problem(request: ConsumerGroupHeartbeatRequest, api_version: int) -> str | 
 # --- the group -----------------------------------------------------------------------------------------------------
 
 
-def _decide(heartbeat: Heartbeat, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+def _decide(
+    heartbeat: Heartbeat,
+    shard: GroupShard,
+    decision: GroupDecision,
+    reply: Reply[ConsumerGroupHeartbeatResponse | DataNeeded],
+) -> None:
     """Handle a heartbeat: the member joins, stays or leaves. May create or convert the group.
 
     Replies with the response. If a regular expression must first be matched, or a large group assigned, the reply is
@@ -234,7 +239,11 @@ def _decide(heartbeat: Heartbeat, shard: GroupShard, decision: GroupDecision, re
 
 
 def _upgrade(
-    group: ClassicGroup, shard: GroupShard, heartbeat: Heartbeat, decision: GroupDecision, reply: Reply
+    group: ClassicGroup,
+    shard: GroupShard,
+    heartbeat: Heartbeat,
+    decision: GroupDecision,
+    reply: Reply[ConsumerGroupHeartbeatResponse | DataNeeded],
 ) -> None:
     """Convert a classic group, because the first member of the consumer protocol joins it. Raises KafkaError."""
     broker_config, group_config = shard.broker_config(), shard.group_config(group.group_id)
@@ -257,7 +266,7 @@ def _heartbeat(
     broker_config: BrokerConfig,
     group_config: GroupConfig,
     decision: GroupDecision,
-    reply: Reply,
+    reply: Reply[ConsumerGroupHeartbeatResponse | DataNeeded],
 ) -> None:
     """Update a member that joins or stays, and reply with its epoch and any new assignment. `group` may be new."""
     answer = advance(group, heartbeat, broker_config, group_config, decision)

@@ -7,7 +7,7 @@ from copy import copy
 from dataclasses import dataclass, replace
 
 from millstream.broker.config.group_configs import GroupConfig
-from millstream.broker.coordination import Reply
+from millstream.broker.coordination import DataNeeded, Reply
 from millstream.broker.groups.common.assignment import TargetAssignment, assign_target
 from millstream.broker.groups.common.group import SESSION, Draft, update_epoch
 from millstream.broker.groups.common.member import JOIN_EPOCH, LEAVE_EPOCH
@@ -100,7 +100,12 @@ class ShareGroups:
     async def _heartbeat(self, heartbeat: Heartbeat) -> _Answer:
         request, group_id = heartbeat.request, heartbeat.request.group_id
 
-        def rule(computed: TargetAssignment | None, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+        def rule(
+            computed: TargetAssignment | None,
+            shard: GroupShard,
+            decision: GroupDecision,
+            reply: Reply[_Answer | DataNeeded],
+        ) -> None:
             is_new = request.member_epoch == JOIN_EPOCH and group_id not in shard.groups
             if is_new:
                 shard.check_space_for(group_id)
@@ -138,7 +143,7 @@ def _heartbeat(
     group_config: GroupConfig,
     size_max: int,
     decision: GroupDecision,
-    reply: Reply,
+    reply: Reply[_Answer | DataNeeded],
 ) -> None:
     """Update a member that joins or stays, and give it its partitions.
 

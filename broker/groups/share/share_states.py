@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from millstream.broker.coordination import Reply
@@ -26,6 +26,8 @@ from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +45,7 @@ class GroupShareStates:
         # Held while a request changes the share states of a group.
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
-    async def _ask(self, group_id: str, rule: Callable[[ShareGroup, GroupDecision, Reply], None]) -> Any:
+    async def _ask(self, group_id: str, rule: Callable[[ShareGroup, GroupDecision, Reply[T]], None]) -> T:
         """Call `rule` with an existing share group, and return the reply that it gives. Raises GROUP_ID_NOT_FOUND."""
         return await self._runtime.ask_about(
             group_id, lambda shard, decision, reply: rule(find_share_group(shard.groups, group_id), decision, reply)
@@ -62,7 +64,7 @@ class GroupShareStates:
 
         Raises KafkaError."""
 
-        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply[frozenset[TopicIdPartition]]) -> None:
             group = shard.groups.get(group_id)
             decision.reply(reply, group.states.initialized if isinstance(group, ShareGroup) else frozenset())
 
@@ -83,7 +85,9 @@ class GroupShareStates:
             async with lock:
                 return
 
-        def rule(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
+        def rule(
+            group: ShareGroup, decision: GroupDecision, reply: Reply[tuple[dict[TopicIdPartition, int], int]]
+        ) -> None:
             missing = group.uninitialized()
             # KAFKA-20742: a partition that was added to a topic which the group already reads starts at offset 0, so
             # that its first records are not skipped. Other partitions get NO_START_OFFSET, which leaves the start to
@@ -107,7 +111,7 @@ class GroupShareStates:
         This does not wait for a heartbeat, so that the group's lag includes the new partitions even while no member is
         running."""
 
-        def rule(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
+        def rule(group: ShareGroup, decision: GroupDecision, reply: Reply[None]) -> None:
             topics = group.cluster_topics()
             states = group.states.without_deleted_topics(topics)
             partitions = [
@@ -129,7 +133,7 @@ class GroupShareStates:
 
         The caller has checked that the partitions exist. Raises KafkaError, also if the group has members."""
 
-        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply[_Change]) -> None:
             shard.check_space_for(group_id)
             is_new = group_id not in shard.groups
             group = ShareGroup(group_id, shard.cluster_topics) if is_new else _find_empty(shard.groups, group_id)
@@ -157,7 +161,7 @@ class GroupShareStates:
     async def _finish_initializing(self, group_id: str, initialized: Collection[TopicIdPartition]) -> None:
         """Record that the share states of these partitions now exist. The next heartbeat assigns the partitions."""
 
-        def rule(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
+        def rule(group: ShareGroup, decision: GroupDecision, reply: Reply[None]) -> None:
             states = group.states.finish_initializing(initialized)
             if states != group.states:
                 decision.records.append(group.states_record(states))
@@ -185,7 +189,7 @@ class GroupShareStates:
 
         Raises KafkaError if the group has members, is unknown, or if its share states could not be deleted."""
 
-        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply[None]) -> None:
             decision.records += _find_empty(shard.groups, group_id).tombstones()
             decision.reply(reply, None)
 
@@ -200,7 +204,7 @@ class GroupShareStates:
 
         Returns a result for each topic that had share states."""
 
-        def begin(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+        def begin(shard: GroupShard, decision: GroupDecision, reply: Reply[frozenset[TopicIdPartition]]) -> None:
             group = _find_empty(shard.groups, group_id)
             decision.reply(reply, _begin_deleting(group, topic_ids, decision))
 
@@ -212,7 +216,7 @@ class GroupShareStates:
             results[topic_id] = results[topic_id] or code
         deleted = [topic_id for topic_id, code in results.items() if not code]
 
-        def finish(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
+        def finish(group: ShareGroup, decision: GroupDecision, reply: Reply[None]) -> None:
             states = group.states.without(group.states.deleting.intersection(deleted))
             if states != group.states:
                 decision.records.append(group.states_record(states))

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from millstream.broker.config.group_configs import GroupConfig
-from millstream.broker.coordination import Reply
+from millstream.broker.coordination import DataNeeded, Reply
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.assignment import (
     TargetAssignment,
@@ -126,7 +126,12 @@ class StreamsGroups:
         """Handle a StreamsGroupHeartbeat request. The caller creates the missing internal topics."""
         session = context.session
 
-        def rule(computed: TargetAssignment | None, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+        def rule(
+            computed: TargetAssignment | None,
+            shard: GroupShard,
+            decision: GroupDecision,
+            reply: Reply[Answer | DataNeeded],
+        ) -> None:
             heartbeat = Heartbeat(request, session.client_id, f"/{session.client_host}", context.api_version, computed)
             _decide(shard, heartbeat, decision, reply)
 
@@ -167,7 +172,9 @@ def _problem(request: StreamsGroupHeartbeatRequest) -> str | None:
 # --- the group -----------------------------------------------------------------------------------------------------
 
 
-def _decide(shard: GroupShard, heartbeat: Heartbeat, decision: GroupDecision, reply: Reply) -> None:
+def _decide(
+    shard: GroupShard, heartbeat: Heartbeat, decision: GroupDecision, reply: Reply[Answer | DataNeeded]
+) -> None:
     """Handle a heartbeat: the member joins, stays or leaves.
 
     Replies with an `Answer`, or with `Unassigned` if a large group first needs a new target assignment. Raises
@@ -211,7 +218,7 @@ def _heartbeat(
     group_config: GroupConfig,
     size_max: int,
     decision: GroupDecision,
-    reply: Reply,
+    reply: Reply[Answer | DataNeeded],
 ) -> None:
     """Update a member that joins or stays, and bring it closer to its target tasks.
 

@@ -50,7 +50,7 @@ PARTITIONS_AT_ONCE = 500
 
 def handle(
     services: Services, context: RequestContext, request: ProduceRequest
-) -> Deferred | Coroutine[Any, Any, Deferred]:
+) -> Deferred[ProduceResponse] | Coroutine[Any, Any, Deferred[ProduceResponse]]:
     if services.authorizer is None:
         return _begin(services, context, request, ())
     authorizing = services.slices.start(_remove_denied(services, context, request))
@@ -61,7 +61,7 @@ def handle(
 
 async def _authorize_then_produce(
     services: Services, context: RequestContext, request: ProduceRequest, authorizing: Awaitable[Denied]
-) -> Deferred:
+) -> Deferred[ProduceResponse]:
     begun = _begin(services, context, request, await authorizing)
     return begun if isinstance(begun, Deferred) else await begun
 
@@ -102,7 +102,7 @@ def _remove_denied(services: Services, context: RequestContext, request: Produce
 
 def _begin(
     services: Services, context: RequestContext, request: ProduceRequest, denied: Denied
-) -> Deferred | Coroutine[Any, Any, Deferred]:
+) -> Deferred[ProduceResponse] | Coroutine[Any, Any, Deferred[ProduceResponse]]:
     if request.transactional_id is not None and has_several_producers(request):
         error = KafkaError(ErrorCode.INVALID_PRODUCER_ID_MAPPING, "the transactional records have several producers")
         denied = [*denied, *((topic, error) for topic in request.topic_data)]
@@ -135,7 +135,7 @@ async def _produce_in_slices(
     request: ProduceRequest,
     denied: Denied,
     refused: Refused | None = None,
-) -> Deferred:
+) -> Deferred[ProduceResponse]:
     pending = await services.slices.run(_produce(services, context, request, denied, services.clock.now_ms, refused))
     return await pending.appended()
 
@@ -146,7 +146,7 @@ async def _verify_then_produce(
     request: ProduceRequest,
     denied: Denied,
     unverified: Mapping[TransactionalProducer, Mapping[PartitionKey, Unverified]],
-) -> Deferred:
+) -> Deferred[ProduceResponse]:
     assert request.transactional_id is not None
     refused = await services.transaction_verifier.verify_produce(
         context.api_version, request.transactional_id, unverified
@@ -171,7 +171,7 @@ async def _authorize_again(
 
 async def _create_then_produce(
     services: Services, context: RequestContext, request: ProduceRequest, denied: Denied, missing: list[str]
-) -> Deferred:
+) -> Deferred[ProduceResponse]:
     permitted = [name for name in missing if is_allowed(services, context, CREATE_TOPIC, name)]
     to_create, _ = await services.slices.run(Mutations(services, context).split_missing(permitted))
     # An error is not reported here: the partition lookup then reports that the topic does not exist.
@@ -220,7 +220,7 @@ class GeneralProduce(PendingProduce):
         super().__init__(services, context.api_version, request.acks, request.timeout_ms, has_transactional_id)
         self._refused = refused
         self.listener_name = context.session.listener_name
-        self.answer = Deferred()
+        self.answer: Deferred[ProduceResponse] = Deferred()
         self.response = ProduceResponse()
         # The response of each partition, in the order of the request.
         self._partitions: list[PartitionProduceResponse] = []
@@ -263,7 +263,7 @@ class GeneralProduce(PendingProduce):
             return find_by_name(self.services, topic.name, index)
         return find_by_id(self.services, topic.topic_id, index)
 
-    async def appended(self) -> Deferred:
+    async def appended(self) -> Deferred[ProduceResponse]:
         """Wait until `LargeBatches` has appended its batches of this request."""
         if self.unappended:
             self._all_appended = asyncio.get_running_loop().create_future()
