@@ -21,6 +21,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from struct import Struct
 
+from millstream.protocol.messages.produce import TOPIC_ID_MIN_VERSION
+
 MIN_VERSION = 3
 # The maximum number of partitions per topic. The general path serves more in slices.
 PARTITIONS_MAX = 512
@@ -28,7 +30,7 @@ _LOG_START_SINCE = 5
 _ZSTD_SINCE = 7
 _RECORD_ERRORS_SINCE = 8
 _FLEXIBLE_SINCE = 9
-_TOPIC_IDS_SINCE = 13
+_TOPIC_IDS_SINCE = TOPIC_ID_MIN_VERSION
 
 _pack_header = Struct(">ii").pack  # size, correlation id
 _pack_result = Struct(">2xqqq").pack  # no error, base offset, log append time, log start offset

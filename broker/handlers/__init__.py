@@ -30,10 +30,11 @@ from millstream.broker.request import RequestContext, internal_session
 from millstream.protocol import Request, Response
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey
 from millstream.protocol.messages import RESPONSES
+from millstream.protocol.messages.produce import PRODUCE_VERSIONS
 
 # The versions that are served, from the oldest of Kafka 3.9 to the newest stable one.
 VERSIONS = {
-    ApiKey.PRODUCE: (0, 13),
+    ApiKey.PRODUCE: PRODUCE_VERSIONS,
     ApiKey.FETCH: (0, 18),
     ApiKey.LIST_OFFSETS: (0, 11),
     ApiKey.METADATA: (0, 13),

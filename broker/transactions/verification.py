@@ -32,7 +32,7 @@ from millstream.broker.transactions.coordinator import TransactionCoordinator
 from millstream.broker.transactions.transaction import V1, V2
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.produce import ProduceRequest
+from millstream.protocol.messages.produce import TOPIC_ID_MIN_VERSION, ProduceRequest
 from millstream.protocol.messages.transactions import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnTopic,
@@ -43,7 +43,6 @@ from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, TRANSACTIONAL_
 # V2 clients use at least these versions of Produce and TxnOffsetCommit.
 PRODUCE_V2_MIN_VERSION = 12
 OFFSETS_V2_MIN_VERSION = 5
-_TOPIC_ID_MIN_VERSION = 13
 
 # Fields of a record batch header: the attributes are at byte 21. Producer id, epoch and base sequence begin at byte 43.
 _ATTRIBUTES = Struct(">h")
@@ -99,7 +98,7 @@ class TransactionVerifier:
                 if fields is None:
                     continue
                 producer, first_sequence = fields
-                if version < _TOPIC_ID_MIN_VERSION:
+                if version < TOPIC_ID_MIN_VERSION:
                     partition = self._partitions.find(topic.name, data.index)
                 else:
                     partition = self._partitions.find_by_id(topic.topic_id, data.index)
@@ -111,7 +110,7 @@ class TransactionVerifier:
                         request.transactional_id, producer, unverified
                     ):
                         continue
-                    key = (topic.topic_id if version >= _TOPIC_ID_MIN_VERSION else topic.name, data.index)
+                    key = (topic.topic_id if version >= TOPIC_ID_MIN_VERSION else topic.name, data.index)
                     found.setdefault(producer, {})[key] = unverified
         return found
 

@@ -34,11 +34,15 @@ from millstream.protocol.schema import (
     field,
 )
 
+# The lowest and the highest version. The broker serves all of them.
+PRODUCE_VERSIONS = (0, 13)
+TOPIC_ID_MIN_VERSION = 13
+
 # The value of `acks` with which a producer waits for all in-sync replicas.
 ACKS_ALL = -1
 
 
-class ProduceRequest(Request, api=ApiKey.PRODUCE, versions=(0, 13), flexible_since=9):
+class ProduceRequest(Request, api=ApiKey.PRODUCE, versions=PRODUCE_VERSIONS, flexible_since=9):
     transactional_id: NullableString = field(since=3, default=None)
     acks: Int16 = 0
     timeout_ms: Int32 = 0
@@ -56,7 +60,7 @@ class PartitionProduceData(Struct):
     records: NullableRecords = None
 
 
-class ProduceResponse(Response, api=ApiKey.PRODUCE, versions=(0, 13), flexible_since=9):
+class ProduceResponse(Response, api=ApiKey.PRODUCE, versions=PRODUCE_VERSIONS, flexible_since=9):
     responses: Array[TopicProduceResponse] = field()
     throttle_time_ms: Int32 = field(since=1)
     node_endpoints: Array[NodeEndpoint] = field(since=10, tag=0)

@@ -12,6 +12,7 @@ from millstream.protocol import decode, encode
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.headers import response_header
 from millstream.protocol.messages.produce import (
+    PRODUCE_VERSIONS,
     PartitionProduceData,
     PartitionProduceResponse,
     ProduceRequest,
@@ -27,7 +28,7 @@ from millstream.protocol.produce_bytes import (
 )
 from millstream.protocol.records import Compression, Record, build_batch
 
-VERSIONS = range(MIN_VERSION, 14)
+VERSIONS = range(MIN_VERSION, max(PRODUCE_VERSIONS) + 1)
 TOPIC_ID = bytes(range(16))
 
 NAMES = st.text("abc.-_XYZ09", min_size=1, max_size=126)

@@ -1,4 +1,4 @@
-"""Produce (API key 0), versions 0–13: append record batches to partitions.
+"""Produce (API key 0): append record batches to partitions.
 
 v0–v1 carry message sets of magic 0, v2 of magic 1 (KIP-32); both are converted up. v3 carries record batches (KIP-98).
 v7 allows zstd (KIP-110). v8 answers with the records that were refused (KIP-467). v9 is flexible. v10 names the

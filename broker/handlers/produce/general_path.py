@@ -27,6 +27,7 @@ from millstream.broker.transactions import PartitionKey, Unverified, has_several
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import (
+    TOPIC_ID_MIN_VERSION,
     PartitionProduceData,
     PartitionProduceResponse,
     ProduceRequest,
@@ -36,8 +37,6 @@ from millstream.protocol.messages.produce import (
 )
 
 TOPIC_PERMISSION = permission_of(ApiKey.PRODUCE, Resource.TOPIC)
-
-TOPIC_ID_MIN_VERSION = 13
 
 Refused = Mapping[PartitionKey, KafkaError]
 # Topics of the request that the sender may not write to.

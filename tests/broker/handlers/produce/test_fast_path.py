@@ -37,7 +37,13 @@ from millstream.protocol import IS_COMPILED, ApiKey, decode, encode
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import RequestHeader, encode_request_header
-from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from millstream.protocol.messages.produce import (
+    PRODUCE_VERSIONS,
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
 from millstream.protocol.records import Compression
 
 LIMITS = ListenerLimits(
@@ -237,7 +243,7 @@ PARTITIONS = st.lists(st.tuples(st.sampled_from([0, 0, 0, 1, -1]), BATCHES), min
 @settings(max_examples=250, suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
 @given(
     topics=st.lists(st.tuples(st.sampled_from([*TOPICS, "orders"]), PARTITIONS), max_size=3),
-    version=st.integers(3, 13),
+    version=st.integers(3, max(PRODUCE_VERSIONS)),
     acks=st.sampled_from([1, -1, 1, -1, 2]),
 )
 def test_both_paths_give_the_same_response_and_store_the_same_records(
@@ -281,7 +287,7 @@ INT32 = st.sampled_from([0, 0, 0, 0, -(2**31), 2**31 - 1])
 @settings(max_examples=100, deadline=None)
 @given(
     partitions=st.lists(st.tuples(INT32, BATCHES) | st.tuples(INT32, EXTREME_BATCHES), min_size=1, max_size=4),
-    version=st.integers(3, 13),
+    version=st.integers(3, max(PRODUCE_VERSIONS)),
     acks=st.sampled_from([1, -1]),
     timeout_ms=INT32,
 )
@@ -648,7 +654,7 @@ def test_time_quota_holds_back_overlapping_requests_unless_they_have_no_response
     topic=st.sampled_from([*TOPICS, "orders", "orders"]),
     index=st.sampled_from([0, 0, 0, 1]),
     records=st.builds(batch, VALUES) | BATCHES,
-    version=st.integers(3, 13),
+    version=st.integers(3, max(PRODUCE_VERSIONS)),
     acks=st.sampled_from([1, -1, 1, -1, 2]),
 )
 def test_both_paths_handle_a_request_with_one_batch_alike(
