@@ -85,6 +85,8 @@ def kill_leader(servers: ClusterServers, topic: str, after_s: int) -> tuple[int,
         killer = Killer(leader, after_s)
         found = run_produce(client, options, killer, should_stop=lambda: leader.process is None).verification
     assert found is not None and leader.process is None, "the load ends after the kill, and reads its records back"
+    if found.read_error:
+        sys.exit(f"Cannot read back the records: {found.read_error}.")
     return found.lost, killer.rate
 
 

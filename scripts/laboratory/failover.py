@@ -17,9 +17,10 @@ from laboratory.turn import Figures, Turn, require_all_records
 from millstream.broker.client.errors import check
 from millstream.broker.tools.bench.cluster import BenchError, new_client, wait_for_leaders
 from millstream.broker.tools.bench.load import LoadResult, Second
+from millstream.broker.tools.bench.pauses import LONG_PAUSE_NS
 from millstream.broker.tools.bench.results import SilentObserver
 from millstream.broker.tools.bench.run import prepare_topic, run_produce
-from millstream.broker.tools.bench.window import LONG_GAP_NS, NS_PER_S
+from millstream.broker.tools.bench.window import NS_PER_S
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import ACKS_ALL
 
@@ -46,13 +47,13 @@ def fail_over(turn: Turn) -> Figures:
 
 
 def gaps_of_kills(load: LoadResult, killed_ns: list[int]) -> list[float]:
-    """The longest period without an acknowledgement after each kill, in seconds. The minimum is LONG_GAP_NS."""
+    """The longest period without an acknowledgement after each kill, in seconds. The minimum is LONG_PAUSE_NS."""
     found = []
     for number, killed in enumerate(killed_ns):
         # A gap that ends after the next kill belongs to the next kill.
         until = killed_ns[number + 1] if number + 1 < len(killed_ns) else math.inf
-        gaps = [end - begin for begin, end in load.gaps if killed < end <= until]
-        found.append(max(gaps, default=LONG_GAP_NS) / NS_PER_S)
+        gaps = [each.duration_ns for each in load.pauses if killed < each.start_ns + each.duration_ns <= until]
+        found.append(max([LONG_PAUSE_NS, *gaps]) / NS_PER_S)
     return found
 
 

@@ -23,13 +23,14 @@ from laboratory.servers import UnderTest
 from laboratory.turn import Figures, RunLoad, Turn, require_all_records
 from millstream.broker.client.configs import Alterations, ResourceType, alter_configs
 from millstream.broker.client.consumer import Progress, consume
+from millstream.broker.tools.bench.accounts import read_accounts
 from millstream.broker.tools.bench.cluster import BenchError, new_client, topic_offsets
 from millstream.broker.tools.bench.events import make_event
 from millstream.broker.tools.bench.load import Second
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.payload import EVENTS_MAX
 from millstream.broker.tools.bench.results import BenchResult, SilentObserver
-from millstream.broker.tools.bench.run import client_for, prepare_producers, prepare_topic, read_accounts, run_benchmark
+from millstream.broker.tools.bench.run import client_for, prepare_producers, prepare_topic, run_benchmark
 from millstream.broker.tools.bench.verify import verify
 from millstream.broker.tools.bench.window import Tally, Window
 from millstream.broker.tools.bench.worker import RawProducer
@@ -85,8 +86,8 @@ def connected_producers(turn: Turn, **fields: Any) -> Iterator[RunLoad]:
         [spec] = prepared.specs
         with closing(RawProducer(spec, tallies.append)) as producer:
             yield run
-        accounts = read_accounts([producer.result()], acks=options.acks)
-        require_all_records(verify(client, turn.topic, accounts, prepared.start_offsets, options.records_per_request))
+        accounts = read_accounts([producer.result()], spec)
+        require_all_records(verify(client, turn.topic, accounts, prepared.start_offsets))
 
 
 def produce_steadily(turn: Turn, *, mb_per_s: int, records_per_batch: int) -> Figures:

@@ -39,5 +39,5 @@ class Turn:
 def require_all_records(verification: Verification | None) -> None:
     """Raises BenchError unless every acknowledged record was read back, once and in order."""
     assert verification is not None, "the options must enable verification"
-    if not verification.is_clean:
+    if not verification.is_clean or verification.removed_by_retention or verification.removed_by_compaction:
         raise BenchError(f"the records that were read back are not the acknowledged ones: {verification}")

@@ -1,8 +1,8 @@
 """Implementation of `millstream bench`: parses the options, runs the benchmark and writes the results.
 
 Exit codes:
-0    success, and all acknowledged records were read back
-1    the benchmark failed
+0    success, and all acknowledged records were read back, or removed by retention or compaction
+1    the benchmark failed, or records could not be read back
 2    the command line is wrong; or records were lost, duplicated, out of order or corrupted, or no record was measured
 130  the run was interrupted, and found no such fault in its records
 """
@@ -20,7 +20,9 @@ from dataclasses import dataclass
 from types import FrameType
 from typing import Any
 
-from millstream.broker.client.client import parse_addresses
+from rich.console import Console
+
+from millstream.broker.client.client import Client, parse_addresses
 from millstream.broker.client.errors import ClientError
 from millstream.broker.text import plain_text
 from millstream.broker.tools.bench.cluster import BenchError
@@ -31,7 +33,7 @@ from millstream.broker.tools.bench.report import write_report
 from millstream.broker.tools.bench.results import BenchResult, Observer, append_csv, write_json
 from millstream.broker.tools.bench.run import client_for, fill_topic, run_benchmark
 from millstream.broker.tools.bench.target import describe_target
-from millstream.broker.tools.bench.topic import CLUSTER_DEFAULT, TopicWishes, topic_for_run
+from millstream.broker.tools.bench.topic import CLUSTER_DEFAULT, ChosenTopic, TopicWishes, topic_for_run
 from millstream.broker.tools.terminal import literal_console
 from millstream.protocol import KafkaError, ProtocolError
 
@@ -67,13 +69,18 @@ def execute(arguments: Mapping[str, Any]) -> int:
         exit_code = FAILURE
         wishes = TopicWishes(fields["topic"], fields["partitions"], fields["replication_factor"])
         result, is_interrupted = _run(options, wishes, outputs)
-        _write(result, outputs)
     except (ClientError, KafkaError, ProtocolError) as error:
         return _print_error(str(error), exit_code)
     except OSError as error:
         return _print_error(f"cannot write {error.filename or 'the results'}: {error.strerror or error}", exit_code)
-    if is_interrupted and (result.verification is None or result.verification.is_clean):
+    found = result.verification
+    if found is not None and found.faults:
+        return FAULTS_FOUND
+    if is_interrupted:
         return INTERRUPTED
+    if found is not None and found.read_error:
+        message = f"cannot read back the records, so it is unknown whether any were lost: {found.read_error}"
+        return _print_error(message, FAILURE)
     return SUCCESS if result.is_clean else FAULTS_FOUND
 
 
@@ -107,7 +114,9 @@ def _settings(items: list[str]) -> dict[str, str]:
 
 
 def _run(options: BenchOptions, wishes: TopicWishes, outputs: Outputs) -> tuple[BenchResult, bool]:
-    """Measure, and print the result. With --json, stdout gets nothing else. Also returns whether Ctrl-C was pressed."""
+    """Measure, and write the result. Also returns whether Ctrl-C was pressed.
+
+    The topic is removed last, because that may fail or take long."""
     console = literal_console(stderr=outputs.as_json)
     progress = Progress(
         console,
@@ -118,38 +127,52 @@ def _run(options: BenchOptions, wishes: TopicWishes, outputs: Outputs) -> tuple[
         verbose=outputs.verbose,
     )
     interrupt = Interrupt(has_results=lambda: progress.has_measured)
-    with interrupt, progress, ExitStack() as stack:
+    with interrupt, ExitStack() as stack:
         observer: Observer = progress
         if outputs.prometheus_port is not None:
             observer = stack.enter_context(PrometheusGauges(outputs.prometheus_port, progress))
-        result = _measure(options, wishes, progress, observer, interrupt.is_set)
+        client = stack.enter_context(closing(client_for(options)))
+        topic = stack.enter_context(topic_for_run(client, options, wishes, _say))
+        with progress:
+            result = _measure(client, topic, progress, observer, interrupt.is_set)
+        _name_given_options(result, options, wishes)
+        _print(result, outputs, console)
+        _write(result, outputs)
+    return result, interrupt.is_set()
+
+
+def _measure(
+    client: Client, topic: ChosenTopic, progress: Progress, observer: Observer, should_stop: Callable[[], bool]
+) -> BenchResult:
+    chosen = topic.options
+    target = describe_target(client, chosen.topic, is_new=topic.is_new, is_temporary=topic.is_temporary)
+    if topic.is_new and chosen.mode == "consume":
+        progress.on_fill()
+        chosen = fill_topic(client, chosen, should_stop=should_stop)
+    result = run_benchmark(chosen, observer, should_stop=should_stop)
+    result.target, result.options = target, chosen
+    return result
+
+
+def _name_given_options(result: BenchResult, options: BenchOptions, wishes: TopicWishes) -> None:
+    """Put back the options that `topic_for_run` has carried out in place of the run."""
+    assert result.target is not None
+    result.options = dataclasses.replace(
+        result.options,
+        create_topic=options.create_topic,
+        delete_topic_after=options.delete_topic_after,
+        replication_factor=result.target.replicas if wishes.replicas is None else wishes.replicas,
+    )
+
+
+def _print(result: BenchResult, outputs: Outputs, console: Console) -> None:
+    """With --json, stdout gets nothing else."""
     if outputs.as_json:
         sys.stdout.write(json.dumps(result.as_json(), indent=2 if sys.stdout.isatty() else None) + "\n")
     else:
         console.print(result_table(result))
         if outputs.verbose:
             console.print(workers_table(result))
-    return result, interrupt.is_set()
-
-
-def _measure(
-    options: BenchOptions, wishes: TopicWishes, progress: Progress, observer: Observer, should_stop: Callable[[], bool]
-) -> BenchResult:
-    with closing(client_for(options)) as client, topic_for_run(client, options, wishes, _say) as topic:
-        chosen = topic.options
-        target = describe_target(client, chosen.topic, is_new=topic.is_new, is_temporary=topic.is_temporary)
-        if topic.is_new and chosen.mode == "consume":
-            progress.on_fill()
-            chosen = fill_topic(client, chosen, should_stop=should_stop)
-        result = run_benchmark(chosen, observer, should_stop=should_stop)
-    result.target = target
-    result.options = dataclasses.replace(
-        chosen,
-        create_topic=options.create_topic,
-        delete_topic_after=options.delete_topic_after,
-        replication_factor=target.replicas if wishes.replicas is None else wishes.replicas,
-    )
-    return result
 
 
 class Interrupt:
@@ -188,14 +211,18 @@ class Interrupt:
         # `timeout` and a closing terminal send their signal twice. The second must not stop the removal of the topic.
         for each in self._ending:
             signal.signal(each, lambda *_: None)
+        self._is_set = True
         raise KeyboardInterrupt
 
 
 def _require_writable(outputs: Outputs) -> None:
     """Check that the output files can be written, before a run that may take hours."""
     for path in filter(None, (outputs.csv_output, outputs.json_output)):
+        is_new = not os.path.lexists(path)
         with open(path, "a"):
             pass
+        if is_new and path == outputs.json_output:
+            os.remove(path)  # a run that fails must not leave an empty file, which is no JSON
     if outputs.report:
         os.makedirs(outputs.report, exist_ok=True)
 

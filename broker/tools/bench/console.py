@@ -154,6 +154,8 @@ def setup_rows(result: BenchResult) -> list[tuple[str, str]]:
             rows.append(("Durability", target.durability))
     if options.mode != "metadata":
         rows.append(("Records", _records_text(result)))
+    if options.mode not in ("consume", "metadata"):
+        rows.append(("Keys", _keys_text(result)))
     return [*rows, ("Mode", f"{options.mode} ({options.client})"), ("Load", load_text(options))]
 
 
@@ -191,7 +193,7 @@ def _records_text(result: BenchResult) -> str:
     parts.append("not compressed" if options.compression == "none" else options.compression)
     if options.headers:
         parts.append(count_text(len(options.headers), "header"))
-    if options.idempotent:
+    if options.idempotent or (options.client == "raw" and options.uses_producer_ids):
         parts.append("idempotent")
     if options.client == "librdkafka":
         parts.append(f"linger.ms={options.linger_ms}, batch.size={options.batch_size}")
@@ -200,6 +202,39 @@ def _records_text(result: BenchResult) -> str:
     else:
         parts.append(f"{options.records_per_request:,} per request")
     return ", ".join(parts)
+
+
+def _keys_text(result: BenchResult) -> str:
+    options, count = result.options, result.distinct_keys
+    if count == 1:
+        return f"{options.key_pattern}, the same for all records"
+    text = "a new one for each record" if count is None else f"{count:,} that are repeated"
+    shared = "; the partitions of a request get the same keys" if options.partitions_per_request > 1 else ""
+    return f"{options.key_pattern}, {text}{shared}"
+
+
+def pause_text(result: BenchResult) -> str:
+    """Empty if the run had no producers."""
+    pause = result.longest_pause
+    if pause is None:
+        return ""
+    partition = "an unknown partition" if pause.partition is None else f"partition {pause.partition}"
+    text = f"{duration_text(pause.duration_secs * 1e6)} in {partition}, from second {pause.start_secs:.1f}"
+    return text if pause.has_ended else f"{text} to the end of the run"
+
+
+def unverified_rows(result: BenchResult) -> list[tuple[str, str]]:
+    """Table rows for the acknowledged records that are neither read back nor lost."""
+    found, rows = result.verification, []
+    if found is None:
+        return []
+    if found.removed_by_retention:
+        rows.append(("Retention", f"removed {count_text(found.removed_by_retention, 'record')} before the check"))
+    if found.removed_by_compaction:
+        rows.append(("Compaction", f"removed {count_text(found.removed_by_compaction, 'record')} before the check"))
+    if found.read_error:
+        rows.append(("Not read", f"{count_text(found.unread, 'record')}: {found.read_error}"))
+    return rows
 
 
 def _add_figures(table: Table, result: BenchResult) -> None:
@@ -219,6 +254,8 @@ def _add_figures(table: Table, result: BenchResult) -> None:
     until = " until sent" if options.mode == "produce" and not options.acks else ""
     for name, value in result.latency_us.items() if result.distribution else ():
         table.add_row(f"Latency {'p99.9' if name == 'p999' else name}", duration_text(value) + until)
+    if pause := pause_text(result):
+        table.add_row("Longest pause", pause)
     for name, value in result.extra.items():
         table.add_row(name.replace("_", " ").capitalize(), str(value))
 
@@ -260,9 +297,14 @@ def _add_verification(table: Table, result: BenchResult) -> None:
         table.add_row("Read back", f"{found.read_back:,} of {found.acknowledged:,} acknowledged records")
     elif found.acknowledged:
         table.add_row("Read back", "every acknowledged record")
+    for name, text in unverified_rows(result):
+        table.add_row(name, Text(text))
+    scope = " in the part that was read" if found.read_error else ""
     for name in ("lost", "duplicated", "out_of_order", "corrupted"):
         value = getattr(found, name)
-        table.add_row(name.replace("_", " ").capitalize(), Text(f"{value:,}", style="red bold" if value else "green"))
+        table.add_row(
+            name.replace("_", " ").capitalize(), Text(f"{value:,}{scope}", style="red bold" if value else "green")
+        )
     if found.unacknowledged:
         table.add_row(
             "Not acknowledged", f"{found.unacknowledged:,}, of which {found.unacknowledged_found:,} are stored"

@@ -6,8 +6,10 @@ batch was sent, to measure the latency from the producer to the consumer.
 
 from __future__ import annotations
 
+import copy
 import time
 from collections.abc import Callable
+from typing import Self
 
 from millstream.broker.client.connection import Address, open_socket
 from millstream.broker.tools.bench.cluster import Connect
@@ -15,12 +17,13 @@ from millstream.broker.tools.bench.fetch_frames import (
     FetchFrame,
     TimestampReader,
     ValueSampler,
+    count_records,
     next_offset,
     parse_fetch_response,
     walk_batches,
 )
 from millstream.broker.tools.bench.poller import READABLE, new_poller
-from millstream.broker.tools.bench.reconnect import MOVED, Reconnector
+from millstream.broker.tools.bench.reconnect import MOVED, ConsumerReconnector
 from millstream.broker.tools.bench.window import DRAIN_NS, NS_PER_S, Tally, Window
 
 _WAIT_S = 0.05
@@ -35,7 +38,7 @@ class ConsumeConnection:
     """A consumer's connection to one broker: the next offset of each partition, and the response being received."""
 
     __slots__ = (
-        "address", "buffer", "correlation_id", "filled", "frame", "new_socket", "offsets", "partitions", "producers",
+        "address", "buffer", "correlation_id", "filled", "frame", "new_frame", "new_socket", "offsets", "partitions",
         "records_left", "sent_at", "size", "socket",
     )  # fmt: skip
 
@@ -43,15 +46,15 @@ class ConsumeConnection:
         self,
         address: Address,
         offsets: dict[int, int],
-        frame: FetchFrame,
+        new_frame: Callable[[list[int]], FetchFrame],
         record_limit: int,
         connect: Connect = open_socket,
     ) -> None:
         self.address = address
         self.offsets = offsets
         self.partitions = list(offsets)
-        self.producers: list[tuple[int, int]] = []
-        self.frame = frame
+        self.new_frame = new_frame
+        self.frame = new_frame(self.partitions)
         self.records_left = record_limit or (1 << 62)
         self.correlation_id = 0
         self.sent_at = 0
@@ -61,12 +64,21 @@ class ConsumeConnection:
         self.new_socket = connect
         self.connect(_CONNECT_TIMEOUT_S)
 
-    def begin_producer(self, producer_id: int, producer_epoch: int) -> None:
-        raise AssertionError("a consumer has no producer id")
-
     def connect(self, timeout_s: float) -> None:
         self.socket = self.new_socket(self.address, timeout_s)
         self.socket.setblocking(False)
+
+    def split_off(self, partitions: list[int]) -> Self:
+        """Move some partitions of this closed connection, and their share of its records, to a new closed one."""
+        other = copy.copy(self)
+        other.buffer = bytearray(_FIRST_BUFFER_BYTES)
+        other.offsets = {partition: self.offsets.pop(partition) for partition in partitions}
+        other.records_left = self.records_left * len(partitions) // len(self.partitions)
+        self.records_left -= other.records_left
+        for each in (self, other):
+            each.partitions = list(each.offsets)
+            each.frame = self.new_frame(each.partitions)
+        return other
 
     def send_fetch(self) -> None:
         """Send the next Fetch request. This never blocks: the request is small, and it is the only one in flight."""
@@ -109,9 +121,10 @@ class ConsumeLoop:
     def __init__(
         self,
         connections: list[ConsumeConnection],
-        reconnector: Reconnector[ConsumeConnection],
+        reconnector: ConsumerReconnector[ConsumeConnection],
         *,
         timestamps: bool,
+        is_compacted: bool,
         mean_value_bytes: int | None,
         on_tick: Callable[[Tally], None],
     ) -> None:
@@ -120,6 +133,7 @@ class ConsumeLoop:
         self.errors: dict[str, int] = {}
         self._timestamps = TimestampReader() if timestamps else None
         self._mean_value_bytes = mean_value_bytes
+        self._is_compacted = is_compacted
         self._sampler = ValueSampler()
         self._poller = new_poller()
         self._by_fd: dict[int, ConsumeConnection] = {}
@@ -145,6 +159,8 @@ class ConsumeLoop:
                 self._receive(fd)
             if self._reconnector:
                 for connection in self._reconnector.connected(now):
+                    if connection not in self.connections:
+                        self.connections.append(connection)
                     self._register(connection)
         if self._tally.phase != "drain":
             self._tick(now_ns())
@@ -213,6 +229,8 @@ class ConsumeLoop:
             count = offset - connection.offsets[index]
             connection.offsets[index] = offset
             connection.records_left -= count
+            if self._is_compacted:
+                count = min(count, count_records(buffer, batches))
             tally.records += count
             if self._mean_value_bytes is None:
                 tally.bytes += self._sampler.value_bytes(buffer, batches)

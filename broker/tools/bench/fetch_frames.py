@@ -40,6 +40,7 @@ _INT64 = struct.Struct(">q")
 _ABORTED_BYTES = 16
 _LOG_OVERHEAD = 12
 _LAST_OFFSET_DELTA_AT = 23
+_RECORD_COUNT_AT = 57
 
 Part = tuple[int, int, int, int]  # partition, error code, start and end position of its records
 
@@ -125,6 +126,11 @@ def next_offset(buffer: bytearray | bytes, last_batch_at: int) -> int:
     (base_offset,) = _INT64.unpack_from(buffer, last_batch_at)
     (last_delta,) = _INT32.unpack_from(buffer, last_batch_at + _LAST_OFFSET_DELTA_AT)
     return int(base_offset + last_delta + 1)
+
+
+def count_records(buffer: bytearray | bytes, positions: list[int]) -> int:
+    """The records in the batches at `positions`. After a compaction, they are fewer than their offsets."""
+    return sum([_INT32.unpack_from(buffer, position + _RECORD_COUNT_AT)[0] for position in positions[:-1]])
 
 
 class TimestampReader:

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 SIGNIFICANT_DIGITS = 3
 
 # Latencies below this many µs are kept exactly. Larger ones are rounded down to four significant digits.
-_EXACT_BELOW = 2000
+_EXACT_BELOW = 10_000
 
 PERCENTILES = (50.0, 90.0, 95.0, 99.0, 99.9)
 
@@ -27,9 +27,9 @@ def quantise(value_us: int) -> int:
 
 def count_latencies(values_us: Iterable[int]) -> dict[int, int]:
     """The number of samples for each rounded latency."""
-    counts: dict[int, int] = {}
-    for value, count in Counter(values_us).items():
-        key = quantise(value)
+    counts = dict(Counter(values_us))
+    for value in [value for value in counts if not 0 <= value < _EXACT_BELOW]:
+        key, count = quantise(value), counts.pop(value)
         counts[key] = counts.get(key, 0) + count
     return counts
 

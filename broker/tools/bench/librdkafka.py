@@ -7,20 +7,20 @@ records is in flight: each delivery report triggers the next record.
 from __future__ import annotations
 
 import time
-from collections import deque
 from collections.abc import Callable
 from typing import Any
 
 from millstream.broker.installation import how_to_install
+from millstream.broker.tools.bench.batch_series import prepared_records
 from millstream.broker.tools.bench.cluster import BenchError
-from millstream.broker.tools.bench.payload import IDENTITY, IDENTITY_BYTES, IDENTITY_HEADER, identity_of, make_key
+from millstream.broker.tools.bench.pauses import Pauses
+from millstream.broker.tools.bench.payload import IDENTITY, IDENTITY_BYTES, IDENTITY_HEADER, identity_of
 from millstream.broker.tools.bench.spec import WorkerSpec
 from millstream.broker.tools.bench.window import DRAIN_NS, NS_PER_S, Tally, Window, overdue
 
 _POLL_S = 0.05
 # poll() rounds its timeout down to milliseconds. A shorter timeout would make the loop spin.
 _POLL_RESOLUTION_S = 0.001
-_KEYS = 4096  # number of record keys; they are created before the run and then reused
 _CONSUME_BATCH = 1000
 # How long to sleep if no consumer had records. It is the maximum error of a measured latency.
 _CONSUMERS_IDLE_S = 0.0005
@@ -76,22 +76,25 @@ class LibrdkafkaProducer:
         )
         payload = spec.payload
         self._identity_is_header = payload.varies
-        if payload.varies:
-            self._records = [payload.record(number) for number in range(payload.distinct_count)]
-        else:
-            _, value, headers = payload.record(1)
-            rest = value[IDENTITY_BYTES:]
-            self._records = [(make_key(payload.key_pattern, number), rest, headers) for number in range(_KEYS)]
+        # Equal values in one batch would compress to almost nothing.
+        count = prepared_records(payload) if spec.compression != "none" else 1
+        records = map(payload.record, range(payload.distinct_count if payload.varies else count))
+        self._records = [
+            (value if payload.varies else value[IDENTITY_BYTES:], headers) for _, value, headers in records
+        ]
+        self._series = spec.series(self._connection_id)
+        self._pauses = Pauses()
+        self._partitions: set[int] = set()
         self._sent = 0
         self._failed: dict[str, list[int]] = {}
-        self._unknown: set[int] = set()
+        self._unknown: dict[int, int] = {}  # the send times of the records without a delivery report
         self._errors: dict[str, int] = {}
-        self._free: deque[int] = deque()
         self._outstanding = 0
 
     def run(self, window: Window) -> dict[str, object]:
         _wait_until(window.start_ns)
         self._ticking = _Ticking(window, self._on_tick)
+        self._pauses.begin(window.measured_from_ns)
         self._limit = self.spec.request_limit or (1 << 62)
         interval_ns = NS_PER_S / self.spec.rate_per_s if self.spec.rate_per_s else 0.0
         due = float(window.start_ns)
@@ -113,7 +116,15 @@ class LibrdkafkaProducer:
             if now_ns() >= self._ticking.boundary:
                 self._ticking.tick(now_ns())
         self._ticking.tick(now_ns())
-        return {"errors": self._errors, "accounts": [self._account()], "overdue": unsent}
+        if self._unknown:
+            self._pauses.wait_for(None).requested(min(self._unknown.values()))
+        return {
+            "errors": self._errors,
+            "accounts": [self._account()],
+            "overdue": unsent,
+            "pauses": self._pauses.end(now_ns()),
+            "partitions": sorted(self._partitions),
+        }
 
     def _wait(self, wait_s: float) -> None:
         """Wait up to `wait_s` for delivery reports."""
@@ -128,9 +139,10 @@ class LibrdkafkaProducer:
         sequence = self._sent
         self._sent += 1
         self._outstanding += 1
-        self._unknown.add(sequence)
+        self._unknown[sequence] = sent_at
         identity = IDENTITY.pack(self._connection_id, sequence, sent_at)
-        key, value, headers = self._records[sequence % len(self._records)]
+        key = self._series.key(sequence, 0)
+        value, headers = self._records[sequence % len(self._records)]
         if self._identity_is_header:
             headers = [*headers, (IDENTITY_HEADER, identity)]
         else:
@@ -138,13 +150,22 @@ class LibrdkafkaProducer:
 
         def delivered(error: Any, message: Any) -> None:
             self._outstanding -= 1
-            self._unknown.discard(sequence)
-            tally = self._ticking.tally
+            del self._unknown[sequence]
+            tally, now, partition = self._ticking.tally, now_ns(), message.partition()
+            # Only the report has the partition. The reports of a partition arrive in the order of its records.
+            wait = self._pauses.wait_for(partition)
+            wait.requested(sent_at)
             if error is None:
-                tally.latencies_us.append((now_ns() - sent_at) // 1000)
+                wait.acknowledged(now)
+                self._partitions.add(partition)
+                tally.latencies_us.append((now - sent_at) // 1000)
                 tally.records += 1
                 tally.bytes += len(value)
             else:
+                if partition is None:
+                    wait.acknowledged(now)  # no later acknowledgement could end this pause
+                else:
+                    wait.failed()
                 tally.failed += 1
                 self._failed[str(sequence)] = [1]
                 self._errors[error.str()] = self._errors.get(error.str(), 0) + 1
@@ -154,6 +175,7 @@ class LibrdkafkaProducer:
     def _account(self) -> dict[str, object]:
         return {
             "connection_id": self._connection_id,
+            "stream_id": self._connection_id,
             "partitions": [],
             "sent": self._sent,
             "failed": self._failed,

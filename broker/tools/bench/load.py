@@ -14,6 +14,7 @@ from typing import Any
 from millstream.broker.tools.bench import worker
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.histogram import LatencyHistogram
+from millstream.broker.tools.bench.pauses import Pause
 from millstream.broker.tools.bench.spec import WorkerSpec
 from millstream.broker.tools.python_command import python_command
 
@@ -38,6 +39,7 @@ class Second:
     ended_ns: int = 0  # CLOCK_MONOTONIC
     p50_us: int = 0
     p99_us: int = 0
+    max_us: int = 0
     latencies: LatencyHistogram = field(default_factory=LatencyHistogram)  # emptied when the next second is added
 
 
@@ -69,7 +71,11 @@ class LoadResult:
     overdue: int = 0  # with a fixed rate: requests that were due before the end, but never sent
     backlog: int = 0  # with acks=0: records that were sent, but not stored yet at the end
     backlog_s: float = 0.0  # how long the run then waited for them
-    gaps: list[tuple[int, int]] = field(default_factory=list)  # periods without acknowledgements: start, end in ns
+    measured_from_ns: int = 0
+    pauses: list[Pause] = field(default_factory=list)  # of each producer process: the longest, and the first long ones
+    partitions: set[int] = field(default_factory=set)  # those that got records, also in the warm-up
+    has_split_requests: bool = False  # whether the partitions of one request had different leaders
+    distinct_keys: int | None = None  # None if no key is repeated
 
     def add_second(self, second: Second, counts: list[dict[int, int]]) -> None:
         """Add a second with the latency counts of its workers. Earlier ones keep only percentiles, to save memory."""
@@ -77,6 +83,7 @@ class LoadResult:
         for found in counts:
             latencies.add_counts(found)
         second.p50_us, second.p99_us = latencies.percentile_us(50), latencies.percentile_us(99)
+        second.max_us = latencies.max_us
         self.latencies.merge(latencies)
         if self.seconds:
             self.seconds[-1].latencies = LatencyHistogram()
@@ -182,7 +189,9 @@ class ResultCollector:
         self._on_second = on_second
         self._ticks: list[list[Message]] = [[] for _ in range(worker_count)]
         self._cpu_usage: list[_CpuUsage] = [_CpuUsage() for _ in range(worker_count)]
-        self.result = LoadResult()
+        # Failures of workers that are not measured, or after the end. They are added to the nearest second.
+        self._other_failures = 0
+        self.result = LoadResult(measured_from_ns=measured_from_ns)
 
     def collect(self, messages: SimpleQueue[tuple[int, Message | None]], silence_limit_s: float) -> LoadResult:
         running = self._worker_count
@@ -195,7 +204,9 @@ class ResultCollector:
                 running -= 1
             elif message["kind"] == "result":
                 self.result.results.append(message)
-                self.result.gaps += [(begin, end) for begin, end in message.get("gaps", [])]
+                self.result.pauses += [Pause(*fields) for fields in message.get("pauses", [])]
+                self.result.partitions.update(message.get("partitions", []))
+                self.result.has_split_requests |= message.get("has_split_requests", False)
                 self.result.overdue += message.get("overdue", 0)
                 for name, count in message["errors"].items():
                     self.result.errors[name] = self.result.errors.get(name, 0) + count
@@ -208,6 +219,7 @@ class ResultCollector:
 
     def _add_tick(self, number: int, tick: Message) -> None:
         if tick["phase"] == "drain":
+            self._other_failures += tick["failed"]
             self.result.failed += tick["failed"]
             if number in self._measured:
                 # Responses that arrived after the end. They count for no rate, but may be the slowest ones.
@@ -218,6 +230,7 @@ class ResultCollector:
                 self._ticks[number].append(tick)
                 self._report()
             else:
+                self._other_failures += tick["failed"]
                 self.result.failed += tick["failed"]
 
     def _report(self) -> None:
@@ -230,6 +243,7 @@ class ResultCollector:
         ticks = [ticks[index] for ticks in self._ticks if index < len(ticks)]
         ended_ns = max(tick["to_ns"] for tick in ticks)
         second = Second((ended_ns - self._measured_from_ns) / 1e9, ended_ns=ended_ns)
+        second.failed, self._other_failures = self._other_failures, 0
         for tick in ticks:
             second.requests += tick["requests"]
             second.failed += tick["failed"]
@@ -242,6 +256,8 @@ class ResultCollector:
         result = self.result
         while len(result.seconds) < max(map(len, self._ticks)):
             self._add_second()
+        if result.seconds:
+            result.seconds[-1].failed += self._other_failures
         for ticks in filter(None, self._ticks):
             elapsed_s = (ticks[-1]["to_ns"] - ticks[0]["from_ns"]) / 1e9
             sums = {name: sum(tick[name] for tick in ticks) for name in ("requests", "failed", "records", "bytes")}

@@ -24,11 +24,10 @@ from millstream.broker.tools.bench.cluster import BenchError, all_leaders, new_c
 from millstream.broker.tools.bench.histogram import count_latencies
 from millstream.broker.tools.bench.load import LoadResult, Second
 from millstream.broker.tools.bench.options import BenchOptions
-from millstream.broker.tools.bench.payload import PreparedBatch
 from millstream.broker.tools.bench.results import BenchResult, Observer, result_of
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import ProduceResponse
-from millstream.protocol.records import Compression
+from millstream.protocol.records import Record, build_batch
 
 # Time between retries, per client. It grows with the number of clients, so that all of them together send at most 1000
 # retries per second: these requests are extra load on the broker. Real clients wait 100 ms.
@@ -48,15 +47,8 @@ class _Worker:
         timeout_s = options.request_timeout_ms / 1000
         self.client = new_client(options.bootstrap_servers, options.command_config, timeout_s=timeout_s)
         self.client.metadata([])
-        batch = PreparedBatch(
-            options.payload,
-            record_count=1,
-            compression=Compression.NONE,
-            now_ms=time.time_ns() // 1_000_000,
-            seed=1,
-        )
         self.at_work = threading.Lock()  # held by the thread of this client for as long as it sends requests
-        self._records = batch.data
+        self._records = build_batch([Record(0, time.time_ns() // 1_000_000, *options.payload.record(1))])
         self._ask_again_s = min(_RETRY_INTERVAL_S * options.concurrency, _RETRY_INTERVAL_S_MAX)
 
     def create(self, topic: str) -> None:

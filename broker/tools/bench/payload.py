@@ -4,8 +4,8 @@ If all values have the same size, the value of a batch's first record starts wit
 a file stay as they are: there, the identity is the last header of the last record, and so the end of the batch.
 
     position  bytes
-    0         4      connection id: upper 16 bits random for each run, lower 16 bits the number of the connection
-    4         4      number of the request on that connection, from 0
+    0         4      stream id: upper 16 bits random for each run, lower 16 bits the number of the stream
+    4         4      number of the request in that stream (see produce_connection.py), from 0
     8         8      send time (CLOCK_MONOTONIC in ns); in an open loop, the time at which the request was due
 
 One identity per batch is enough, because a broker stores a batch completely or not at all.
@@ -25,10 +25,7 @@ from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.events import EVENT_BYTES, make_event
 from millstream.protocol.records import (
     Buffer,
-    Compression,
     Header,
-    Record,
-    build_batch,
     read_batch_header,
     read_records,
 )
@@ -42,16 +39,12 @@ _BEFORE_IDENTITY = IDENTITY_HEADER.encode() + bytes([2 * IDENTITY_BYTES])
 KEY_PATTERNS = ("random", "sequential", "fixed")
 PAYLOAD_PATTERNS = ("random", "zeros", "text", "events")
 KEY_BYTES = 16
+SEQUENTIAL_KEY = b"key-%012d"
 
 # The number of distinct events. Requests are prepared before the run, so the records then repeat.
 EVENTS_MAX = 4096
 LINES_MAX = 20_000
 FILE_BYTES_MAX = 16 << 20
-# The timestamps of events and lines advance by a millisecond after these many records.
-_RECORDS_PER_MS = 20
-
-# Marks the position of the identity in an encoded batch. Random, so that it occurs nowhere else.
-_PLACEHOLDER = os.urandom(IDENTITY_BYTES)
 
 _WORDS = (
     "the broker keeps a log of records in order and a reader follows it from any offset on",
@@ -88,19 +81,25 @@ class Payload:
             return round(sum(map(len, read_lines(self.file, self.is_as_written))) / self.distinct_count)
         return EVENT_BYTES if self.varies else self.size
 
-    def record(self, number: int) -> tuple[bytes | None, bytes, list[Header]]:
+    @property
+    def has_event_keys(self) -> bool:
+        return self.pattern == "events" and self.key_pattern == "random"
+
+    def key(self, number: int) -> bytes:
+        return _event(number % EVENTS_MAX)[0] if self.has_event_keys else make_key(self.key_pattern, number)
+
+    def record(self, number: int) -> tuple[bytes, bytes, list[Header]]:
         """Key, value and headers."""
         headers: list[Header] = [
             (name, os.fsencode(value)) for name, _, value in (header.partition("=") for header in self.headers)
         ]
         if self.pattern == "events":
-            uuid, value, own_headers = _event(number % EVENTS_MAX)
-            key = uuid if self.key_pattern == "random" else make_key(self.key_pattern, number)
-            return key, value, own_headers + headers
+            _, value, own_headers = _event(number % EVENTS_MAX)
+            return self.key(number), value, own_headers + headers
         if self.file:
             lines = read_lines(self.file, self.is_as_written)
-            return make_key(self.key_pattern, number), lines[number % len(lines)], headers
-        return make_key(self.key_pattern, number), make_value(self.pattern, self.size, seed=number), headers
+            return self.key(number), lines[number % len(lines)], headers
+        return self.key(number), make_value(self.pattern, self.size, seed=number), headers
 
 
 _event = lru_cache(EVENTS_MAX)(make_event)
@@ -144,56 +143,16 @@ def make_value(pattern: str, size: int, *, seed: int) -> bytes:
     return text[:size].encode()
 
 
-def make_key(pattern: str, number: int) -> bytes | None:
+def make_key(pattern: str, number: int) -> bytes:
     if pattern == "fixed":
         return b"benchmark-key"
     if pattern == "sequential":
-        return b"key-%012d" % number
+        return SEQUENTIAL_KEY % number
     return random.Random(number).randbytes(KEY_BYTES // 2).hex().encode()
 
 
-class PreparedBatch:
-    """An encoded record batch, and the total size of its values.
-
-    `identity_at` is where the connection id, request number and send time are written before each send."""
-
-    def __init__(
-        self,
-        payload: Payload,
-        *,
-        record_count: int,
-        compression: Compression,
-        now_ms: int,
-        seed: int,
-        producer_id: int = -1,
-        producer_epoch: int = -1,
-    ) -> None:
-        """`seed` selects the records: the batch begins with record number `seed * record_count` of `payload`."""
-        records = []
-        for index in range(record_count):
-            timestamp = now_ms + index // _RECORDS_PER_MS if payload.varies else now_ms
-            records.append(Record(index, timestamp, *payload.record(seed * record_count + index)))
-        if not payload.varies:
-            assert payload.size >= IDENTITY_BYTES, "the identity must fit into a value"
-            records[0].value = _PLACEHOLDER + (records[0].value or b"")[IDENTITY_BYTES:]
-        elif producer_id < 0:
-            records[-1].headers.append((IDENTITY_HEADER, _PLACEHOLDER))
-        self.record_count = record_count
-        self.value_bytes = sum([len(record.value or b"") for record in records])
-        self.data = build_batch(
-            records,
-            compression=compression,
-            producer_id=producer_id,
-            producer_epoch=producer_epoch,
-            base_sequence=0 if producer_id >= 0 else -1,
-        )
-        # With a producer id, the base sequence in the batch header identifies the batch.
-        self.identity_at = -1 if producer_id >= 0 else self.data.find(_PLACEHOLDER)
-        assert producer_id >= 0 or self.identity_at > 0, "a compressed batch needs a producer id"
-
-
 def identity_of(value: bytes | None, headers: list[Header] | None) -> tuple[int, int, int] | None:
-    """The identity in a record: (connection id, request number, send time). None if the record is too short."""
+    """The identity in a record: (stream id, request number, send time). None if the record is too short."""
     if headers and headers[-1][0] == IDENTITY_HEADER:
         value = headers[-1][1]
     return IDENTITY.unpack_from(value) if value and len(value) >= IDENTITY_BYTES else None
@@ -205,7 +164,7 @@ def is_compressed(buffer: Buffer, start: int) -> bool:
 
 
 class IdentityReader:
-    """Reads the identity (connection id, request number, send time) that the benchmark wrote into a batch.
+    """Reads the identity (stream id, request number, send time) that the benchmark wrote into a batch.
 
     An identity inside a record's value has the same position in all batches of equal size. So only the first such batch
     is decoded."""

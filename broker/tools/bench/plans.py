@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import os
 from collections import Counter
 from collections.abc import Mapping
@@ -14,20 +15,19 @@ from millstream.broker.client.producer import new_producer_id
 from millstream.broker.hosts import host_and_port
 from millstream.broker.tools.bench.cluster import BenchError, by_leader, security_of_librdkafka
 from millstream.broker.tools.bench.options import BenchOptions
-from millstream.broker.tools.bench.spec import ConnectionPlan, WorkerSpec
+from millstream.broker.tools.bench.spec import ConnectionPlan, StreamPlan, WorkerSpec
 
 ROUND_TRIP_WAIT_MS = 500
 CLIENT_WAIT_MS = 100
+# The identity of a batch has 16 bits for the number of its stream.
+STREAMS_MAX = 1 << 16
 
 
 def plan_connections(client: Client, options: BenchOptions, leaders: Mapping[int, Address]) -> list[ConnectionPlan]:
     """Plan the producer connections. They are distributed evenly over the leaders and their partitions."""
     run_id = int.from_bytes(os.urandom(2)) << 16
     if options.client == "librdkafka":
-        return [
-            ConnectionPlan(connection_id=run_id | number, host="", port=0, partitions=[])
-            for number in range(options.concurrency)
-        ]
+        return [ConnectionPlan(connection_id=run_id | number, host="", port=0) for number in range(options.concurrency)]
     groups = list(by_leader(leaders).items())
     short = [partitions for _, partitions in groups if len(partitions) < options.partitions_per_request]
     if short:
@@ -35,23 +35,28 @@ def plan_connections(client: Client, options: BenchOptions, leaders: Mapping[int
             f"a broker leads only {len(short[0])} partitions of topic {options.topic}, fewer than "
             f"--partitions-per-request {options.partitions_per_request}; use a topic with more partitions"
         )
-    plans = []
-    for number in range(options.concurrency):
-        (host, port), partitions = groups[number % len(groups)]
-        first = number // len(groups) * options.partitions_per_request
-        chosen = [partitions[(first + step) % len(partitions)] for step in range(options.partitions_per_request)]
-        producer_id, epoch = client.retry(lambda: new_producer_id(client)) if options.uses_producer_ids else (-1, -1)
-        plans.append(
-            ConnectionPlan(
-                connection_id=run_id | number,
-                host=host,
-                port=port,
-                partitions=chosen,
-                producer_id=producer_id,
-                producer_epoch=epoch,
-            )
-        )
+    plans = [
+        ConnectionPlan(connection_id=run_id | number, host=host, port=port)
+        for number, ((host, port), _) in zip(range(options.concurrency), itertools.cycle(groups))
+    ]
+    further_numbers = iter(range(options.concurrency, STREAMS_MAX))
+    for place, (_, partitions) in enumerate(groups[: len(plans)]):
+        own = plans[place :: len(groups)]
+        stream_ids = itertools.chain([plan.connection_id for plan in own], (run_id | each for each in further_numbers))
+        requests = _partitions_of_requests(partitions, options.partitions_per_request, len(own))
+        for chosen, plan, stream_id in zip(requests, itertools.cycle(own), stream_ids):
+            stream = StreamPlan(stream_id=stream_id, partitions=chosen)
+            if options.uses_producer_ids:
+                stream.producer_id, stream.producer_epoch = client.retry(lambda: new_producer_id(client))
+            plan.streams.append(stream)
     return plans
+
+
+def _partitions_of_requests(partitions: list[int], per_request: int, connections: int) -> list[list[int]]:
+    """Enough groups of `per_request` partitions that every connection has one, and every partition is in one."""
+    following = itertools.cycle(partitions)
+    count = max(connections, -(-len(partitions) // per_request))
+    return [list(itertools.islice(following, per_request)) for _ in range(count)]
 
 
 def plan_consumers(
@@ -108,6 +113,8 @@ def worker_specs(options: BenchOptions, plans: list[ConnectionPlan], kind: str |
     kind = kind or ("produce" if options.client == "raw" else "librdkafka-produce")
     per_request = options.records_per_frame if options.client == "raw" else 1
     requests = -(-options.message_count // per_request)
+    if requests and kind.endswith("produce"):
+        processes = min(processes, requests)  # a process with a limit of 0 would have no limit
     specs = []
     for number in range(processes):
         specs.append(
@@ -125,10 +132,9 @@ def worker_specs(options: BenchOptions, plans: list[ConnectionPlan], kind: str |
                 acks=options.acks,
                 request_timeout_ms=options.request_timeout_ms,
                 payload=options.payload,
-                concurrency=options.concurrency,
+                senders=options.concurrency if options.client == "raw" else processes,
                 records_per_request=options.records_per_request,
                 compression=options.compression,
-                seed=number,
                 fetch_bytes_max=options.fetch_bytes_max,
                 read_committed=options.read_committed,
                 command_config=options.command_config,
@@ -153,20 +159,21 @@ def _producer_settings(options: BenchOptions) -> dict[str, Any]:
     }
 
 
-def consumer_specs(options: BenchOptions, plans: list[ConnectionPlan], *, timestamps: bool = False) -> list[WorkerSpec]:
+def consumer_specs(
+    options: BenchOptions, plans: list[ConnectionPlan], *, timestamps: bool = False, is_compacted: bool = False
+) -> list[WorkerSpec]:
     """Divide the consumers among the processes."""
     specs = worker_specs(dataclasses.replace(options, rate_limit=0.0), plans, kind="consume")
     for spec in specs:
         spec.timestamps = timestamps
+        spec.is_compacted = is_compacted
         spec.fetch_wait_max_ms = ROUND_TRIP_WAIT_MS
     return specs
 
 
 def client_consumer_specs(options: BenchOptions, *, timestamps: bool) -> list[WorkerSpec]:
     """One process that runs all librdkafka consumers, as members of one group."""
-    plans = [
-        ConnectionPlan(connection_id=number, host="", port=0, partitions=[]) for number in range(options.consumers)
-    ]
+    plans = [ConnectionPlan(connection_id=number, host="", port=0) for number in range(options.consumers)]
     settings: dict[str, Any] = {
         "bootstrap.servers": options.bootstrap_servers,
         # A new group for each run, so that it does not start at the committed offsets of an earlier one.

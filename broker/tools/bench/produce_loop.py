@@ -12,13 +12,13 @@ import time
 from collections import deque
 from collections.abc import Callable
 
+from millstream.broker.tools.bench.pauses import Pauses
 from millstream.broker.tools.bench.poller import READABLE, WRITABLE, new_poller, poll_precisely
 from millstream.broker.tools.bench.produce_connection import ProduceConnection
 from millstream.broker.tools.bench.produce_frames import CORRELATION_ID_MAX, ProduceResponseFormat
-from millstream.broker.tools.bench.reconnect import MOVED, Reconnector
-from millstream.broker.tools.bench.window import NS_PER_S, Gaps, Tally, Window, overdue
+from millstream.broker.tools.bench.reconnect import MOVED, ProducerReconnector
+from millstream.broker.tools.bench.window import NS_PER_S, Tally, Window, overdue
 
-_READ_BYTES = 1 << 16
 _SENDS_AT_ONCE = 64  # with acks=0: requests on one connection before the loop continues with the next one
 _IN, _OUT = READABLE, WRITABLE
 _IDLE_WAIT_S = 0.05  # maximum delay of ticks and reconnects while no events arrive
@@ -31,14 +31,14 @@ class ProduceLoop:
 
     def __init__(
         self,
-        connections: list[ProduceConnection],
+        reconnector: ProducerReconnector,
         response: ProduceResponseFormat | None,
         *,
         in_flight: int,
         rate_per_s: float,
         request_limit: int,
         timeout_s: float,
-        reconnector: Reconnector[ProduceConnection],
+        pauses: Pauses,
         on_tick: Callable[[Tally], None],
     ) -> None:
         """`response` is None with acks=0.
@@ -46,7 +46,7 @@ class ProduceLoop:
         A connection that receives no response for `timeout_s` is closed. `run` waits for the last responses equally
         long.
         """
-        self.connections = connections
+        self._pauses = pauses
         self.response = response
         self.in_flight = in_flight
         self.interval_ns = NS_PER_S / rate_per_s if rate_per_s else 0.0
@@ -55,11 +55,12 @@ class ProduceLoop:
         self.on_tick = on_tick
         self.errors: dict[str, int] = {}
         self._reconnector = reconnector
+        # No more can arrive, and a small buffer is cheaper to allocate.
+        self._read_bytes = response.size_bytes * in_flight if response else 1
         self._poller = new_poller()
         self._by_fd: dict[int, ProduceConnection] = {}
         self._free: deque[ProduceConnection] = deque()
         self._in_flight_total = 0
-        self._acknowledged = 0  # acknowledgements since the last report; `gaps.note` is called when this grows
         self.overdue = 0  # with a fixed rate: requests that were due before the end, but never sent
 
     def run(self, window: Window) -> None:
@@ -68,11 +69,11 @@ class ProduceLoop:
         while (wait := window.start_ns - now_ns()) > 0:
             time.sleep(wait / NS_PER_S)
         self._tally = Tally(window.start_ns, window)
-        self.gaps = Gaps(window.start_ns)
+        self._pauses.begin(window.measured_from_ns)
         self._boundary = window.next_boundary(window.start_ns)
         self._due = float(window.start_ns)
         self._sending = True
-        for connection in self.connections:
+        for connection in list(self._reconnector.connections):
             self._register(connection)
         self._loop()
         if self.interval_ns and self.requests_left > 0:
@@ -80,46 +81,21 @@ class ProduceLoop:
         self._tick(now_ns())
         while self._by_fd:
             self._poller.unregister(self._by_fd.popitem()[0])
-        self.gaps.note(min(now_ns(), window.end_ns))
 
     def _loop(self) -> None:
         """Run until the window is over and all responses have arrived, or the request timeout has passed."""
-        poll, by_fd, gaps = self._poller.poll, self._by_fd, self.gaps
-        response_bytes = self.response.size_bytes if self.response else -1
-        closed = not self.interval_ns
         while self._sending or self._in_flight_total:
-            events = poll(_IDLE_WAIT_S) if not self.interval_ns else self._poll_until_due()
+            events = self._poller.poll(_IDLE_WAIT_S) if not self.interval_ns else self._poll_until_due()
             now = now_ns()
             if now >= self._boundary and not self._tick(now):
                 return
-            for fd, event in events:
-                connection = by_fd.get(fd)
-                if connection is None:
-                    continue  # closed while earlier events were handled
-                if event != _IN:
-                    self._handle_other_event(connection, event)
-                    continue
-                try:
-                    data = connection.recv(_READ_BYTES)
-                except BlockingIOError:
-                    continue  # the socket was readable because of a TLS message without application data
-                except OSError as error:
-                    self._disconnect(connection, _reason(error))
-                    continue
-                if len(data) == response_bytes and not connection.received:
-                    if closed:
-                        self._handle_response_fast(connection, data)
-                    else:
-                        self._handle_response(connection, data, 0)
-                        self._release(connection, 1)
-                else:
-                    self._handle_partial_data(connection, data)
-            if len(self._tally.latencies_us) != self._acknowledged:
-                self._acknowledged = len(self._tally.latencies_us)
-                gaps.note(now)
+            if self.response is None or self.interval_ns:
+                self._handle_events(events)
+            else:
+                self._handle_events_fast(events, self.response)
             if self.interval_ns:
                 self._send_due()
-            if self._reconnector and self._sending:
+            if self._reconnector.waiting and self._sending:
                 for connection in self._reconnector.connected(now):
                     self._register(connection)
 
@@ -128,7 +104,6 @@ class ProduceLoop:
         self._tally.to_ns = now
         self.on_tick(self._tally)
         self._tally = Tally(now, self._window)
-        self._acknowledged = 0
         self._boundary = self._window.next_boundary(now)
         if now >= self._window.end_ns:
             self._sending = False
@@ -137,6 +112,85 @@ class ProduceLoop:
         return now < self._window.end_ns + self.timeout_ns
 
     # --- responses -------------------------------------------------------------------------------------
+
+    def _handle_events_fast(self, events: list[tuple[int, int]], response: ProduceResponseFormat) -> None:
+        """Fast path of `_handle_events` in a closed loop, for a successful response on a connection with one stream.
+
+        It does the same as `_handle_response`, `_start_request` and `_send`, without their calls."""
+        by_fd, latencies_us = self._by_fd, self._tally.latencies_us
+        size, unpack, no_errors = response.size_bytes, response.unpack_outcome, response.no_errors
+        checked = None  # the later responses of one poll end no further pause of the same partitions
+        for fd, event in events:
+            if event != _IN or fd not in by_fd:
+                self._handle_events([(fd, event)])
+                continue
+            connection = by_fd[fd]
+            try:
+                data = connection.recv(self._read_bytes)
+            except OSError as error:
+                self._handle_error(connection, error)
+                continue
+            stream = connection.only_stream
+            if (
+                stream is None
+                or len(data) != size
+                or connection.received
+                or unpack(data) != (connection.answered,) + no_errors  # noqa: RUF005 (unpacking is slower)
+                or connection.unsent is not None
+                or not self._sending
+                or self.requests_left <= 1
+            ):
+                self._handle_data(connection, data)
+                continue
+            connection.answered += 1
+            self.requests_left -= 1
+            now, sent_at, wait = now_ns(), connection.sent_at, stream.wait
+            latencies_us.append((now - sent_at.popleft()) // 1000)
+            sent_at.append(now)
+            if wait is not checked and now - wait.since_ns > self._pauses.ignored_ns:
+                self._pauses.add(wait, now)
+            checked, wait.since_ns = wait, now
+            if (frame := stream.only_frame) is None:
+                frame = stream.next_request(connection.sent, now)
+            else:
+                frame.patch(connection.sent, stream.sent, stream.sent, now)
+                stream.sent += 1
+            connection.sent += 1
+            try:
+                done = connection.send(frame.buffer)
+            except OSError as error:
+                done = 0
+                self._handle_error(connection, error)
+            if done != frame.size_bytes and fd in by_fd:
+                connection.unsent = stream.rest_of(frame, done)
+                self._poller.modify(fd, _IN | _OUT)
+
+    def _handle_events(self, events: list[tuple[int, int]]) -> None:
+        for fd, event in events:
+            connection = self._by_fd.get(fd)
+            if connection is None:
+                continue  # closed while earlier events were handled
+            if event != _IN:
+                self._handle_other_event(connection, event)
+                continue
+            try:
+                data = connection.recv(self._read_bytes)
+            except OSError as error:
+                self._handle_error(connection, error)
+            else:
+                self._handle_data(connection, data)
+
+    def _handle_error(self, connection: ProduceConnection, error: OSError) -> None:
+        # A socket blocks if it is full, or was readable because of a TLS message without application data.
+        if not isinstance(error, BlockingIOError):
+            self._disconnect(connection, _reason(error))
+
+    def _handle_data(self, connection: ProduceConnection, data: bytes) -> None:
+        if self.response is not None and len(data) == self.response.size_bytes and not connection.received:
+            self._handle_response(connection, data, 0)
+            self._release(connection, 1)
+        else:
+            self._handle_partial_data(connection, data)
 
     def _handle_response(self, connection: ProduceConnection, data: bytes, position: int) -> None:
         response = self.response
@@ -149,64 +203,23 @@ class ProduceLoop:
             # Responses must arrive in the order of the requests.
             self._disconnect(connection, "wrong correlation id")
             return
-        connection.answered = sequence + 1
         self._in_flight_total -= 1
-        sent_at = connection.sent_at.popleft()
         if fields[2:] == response.no_errors:
-            self._tally.latencies_us.append((now_ns() - sent_at) // 1000)
+            self._tally.latencies_us.append(connection.complete_request(now_ns()))
         else:
-            self._count_failure(connection, sequence, fields[2:])
+            self._count_failure(connection, fields[2:])
 
-    def _count_failure(self, connection: ProduceConnection, sequence: int, codes: tuple[int, ...]) -> None:
-        connection.failed[sequence] = codes
+    def _count_failure(self, connection: ProduceConnection, codes: tuple[int, ...]) -> None:
+        connection.fail_request(codes)
         self._tally.failed += 1
         for code in filter(None, codes):
             self._count_error(str(code))
         # With a producer id, the broker would reject all later requests because of the gap in the sequence numbers.
-        if connection.producers or not MOVED.isdisjoint(codes):
+        if connection.streams[0].producers or not MOVED.isdisjoint(codes):
             self._disconnect(connection, "")
 
     def _count_error(self, name: str) -> None:
         self.errors[name] = self.errors.get(name, 0) + 1
-
-    def _handle_response_fast(self, connection: ProduceConnection, data: bytes) -> None:
-        """Fast path without a rate limit: handles one complete response and sends the next request.
-
-        It does the same as `_handle_response`, `_start_request` and `_send`, without their calls.
-        """
-        response = self.response
-        fields = response.unpack_from(data)  # type: ignore[union-attr]
-        sequence = connection.answered
-        if (
-            fields[1] != sequence & CORRELATION_ID_MAX
-            or fields[2:] != response.no_errors  # type: ignore[union-attr]
-            or connection.unsent is not None
-            or not self._sending
-            or self.requests_left <= 1
-        ):
-            self._handle_response(connection, data, 0)
-            self._release(connection, 1)
-            return
-        connection.answered = sequence + 1
-        self.requests_left -= 1
-        sent_at = connection.sent_at
-        now = now_ns()
-        self._tally.latencies_us.append((now - sent_at.popleft()) // 1000)
-        sent_at.append(now)
-        frame = connection.frame
-        sequence = connection.sent
-        connection.sent = sequence + 1
-        frame.patch(sequence, now)
-        try:
-            done = connection.send(frame.buffer)
-        except BlockingIOError:
-            done = 0
-        except OSError as error:
-            self._disconnect(connection, _reason(error))
-            return
-        if done != frame.size_bytes:
-            connection.unsent = memoryview(frame.buffer)[done:]
-            self._poller.modify(connection.fd, _IN | _OUT)
 
     def _handle_partial_data(self, connection: ProduceConnection, data: bytes) -> None:
         """Handle data that is not exactly one response: a part of one, or several."""
@@ -252,16 +265,16 @@ class ProduceLoop:
         if not self.requests_left:
             self._sending = False
         self._in_flight_total += 1
-        connection.sent_at.append(sent_at)
+        connection.queue_request(sent_at)
         if connection.unsent is None:
             self._send(connection)
 
     def _send(self, connection: ProduceConnection) -> None:
         """Send the next request of the connection. No earlier request may be partly unsent."""
-        sequence = connection.sent
-        frame = connection.frame
-        frame.patch(sequence, connection.sent_at[sequence - connection.answered])
-        connection.sent = sequence + 1
+        place = connection.sent - connection.answered
+        stream = connection.requests[place]
+        frame = stream.next_request(connection.sent, connection.sent_at[place])
+        connection.sent += 1
         buffer = frame.buffer
         try:
             done = connection.send(buffer)
@@ -271,7 +284,7 @@ class ProduceLoop:
             self._disconnect(connection, _reason(error))
             return
         if done != len(buffer):
-            connection.unsent = memoryview(buffer)[done:]
+            connection.unsent = stream.rest_of(frame, done)
             self._poller.modify(connection.fd, _IN | _OUT)
         elif self.response is None:
             self._complete_unacknowledged(connection)
@@ -298,9 +311,8 @@ class ProduceLoop:
 
     def _complete_unacknowledged(self, connection: ProduceConnection) -> None:
         """Count a request as complete. With acks=0, it is complete when it was sent."""
-        connection.answered += 1
         self._in_flight_total -= 1
-        self._tally.latencies_us.append((now_ns() - connection.sent_at.popleft()) // 1000)
+        self._tally.latencies_us.append(connection.complete_request(now_ns()))
         if self.interval_ns:
             self._free.append(connection)
 

@@ -11,12 +11,14 @@ import threading
 import time
 from collections import deque
 from collections.abc import Iterator, Sequence
-from typing import Generic, Protocol, TypeVar
+from contextlib import suppress
+from typing import Generic, Protocol, Self, TypeVar
 
 from millstream.broker.client.connection import Address
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.producer import new_producer_id
-from millstream.broker.tools.bench.cluster import new_client
+from millstream.broker.tools.bench.cluster import Connect, new_client
+from millstream.broker.tools.bench.produce_connection import ProduceConnection, Stream
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 
 RETRY_NS = 20_000_000
@@ -40,22 +42,82 @@ MOVED = frozenset(
 now_ns = time.monotonic_ns
 
 
+class ProducerReconnector:
+    """Owns the producer connections of a worker, and finds a connection for each stream that has lost its own.
+
+    The streams of a lost connection can have different leaders afterwards. So only its first stream opens a new
+    connection. Each other one joins a connection to its leader, and opens one only if that broker has none."""
+
+    def __init__(self, watch: LeaderWatch, connections: list[ProduceConnection], connect: Connect) -> None:
+        self.connections = connections
+        self.waiting: dict[Stream, int] = {}  # with the time of the loss
+        # Whether a stream had to wait because its partitions had different leaders.
+        self.has_split_requests = False
+        self._first_streams = {connection.streams[0] for connection in connections}
+        self._watch = watch
+        self._connect = connect
+        self._due_ns = 0
+
+    def lost(self, connection: ProduceConnection) -> None:
+        now = now_ns()
+        self.connections.remove(connection)
+        for stream in connection.streams:
+            stream.wait.disconnected(now)
+            self.waiting[stream] = now
+        self._watch.request_update(len(self.waiting))
+
+    def connected(self, now: int) -> list[ProduceConnection]:
+        """Try to continue the waiting streams, at most every RETRY_NS. Returns the new connections."""
+        if now < self._due_ns:
+            return []
+        former_count = len(self.connections)
+        for leader, streams in self._by_leader().items():
+            with suppress(ClientError):  # the next attempt follows
+                self._continue_at(leader, streams)
+        self._due_ns = now_ns() + RETRY_NS
+        if self.waiting:
+            self._watch.request_update(len(self.waiting))
+        return self.connections[former_count:]
+
+    def _by_leader(self) -> dict[Address, list[Stream]]:
+        found: dict[Address, list[Stream]] = {}
+        for stream, lost_ns in self.waiting.items():
+            if leader := self._watch.leader_of(stream.partitions, lost_ns):
+                found.setdefault(leader, []).append(stream)
+            elif len({self._watch.leaders.get(partition) for partition in stream.partitions} - {None}) > 1:
+                self.has_split_requests = True
+        return found
+
+    def _continue_at(self, leader: Address, streams: list[Stream]) -> None:
+        at_leader = [connection for connection in self.connections if connection.address == leader]
+        for stream in sorted(streams, key=lambda stream: stream not in self._first_streams):
+            if stream.producers and not self._watch.producer_ids:
+                return
+            if stream in self._first_streams or not at_leader:
+                at_leader.append(ProduceConnection(leader, [stream], self._connect, _CONNECT_TIMEOUT_S))
+                self.connections.append(at_leader[-1])
+            else:
+                min(at_leader, key=lambda connection: len(connection.streams)).add_stream(stream)
+            if stream.producers:
+                stream.begin_producer(*self._watch.producer_ids.popleft())
+            del self.waiting[stream]
+
+
 class Lost(Protocol):
-    """The part of a producer's or consumer's connection that `Reconnector` needs to connect it again."""
+    """The part of a consumer's connection that `ConsumerReconnector` needs to connect it again."""
 
     address: Address
     partitions: list[int]
-    producers: list[tuple[int, int]]  # empty without producer ids
 
     def connect(self, timeout_s: float) -> None: ...
-    def begin_producer(self, producer_id: int, producer_epoch: int) -> None: ...
+    def split_off(self, partitions: list[int]) -> Self: ...
 
 
 C = TypeVar("C", bound=Lost)
 
 
-class Reconnector(Generic[C]):
-    """Holds lost connections until they are connected again."""
+class ConsumerReconnector(Generic[C]):
+    """Holds lost connections until they are connected again. One whose partitions get different leaders is split."""
 
     def __init__(self, watch: LeaderWatch) -> None:
         self._watch = watch
@@ -81,16 +143,20 @@ class Reconnector(Generic[C]):
                 self._watch.request_update(len(self._lost))
 
     def _connect(self, connection: C, lost_ns: int) -> bool:
+        if self._watch.updated_ns <= lost_ns:
+            return False
+        leaders = self._watch.leaders
+        first_leader = leaders.get(connection.partitions[0])
+        if others := [each for each in connection.partitions if leaders.get(each) != first_leader]:
+            self._lost.append((lost_ns, lost_ns, connection.split_off(others)))
         leader = self._watch.leader_of(connection.partitions, lost_ns)
-        if leader is None or (connection.producers and not self._watch.producer_ids):
+        if leader is None:
             return False
         connection.address = leader
         try:
             connection.connect(_CONNECT_TIMEOUT_S)
         except ClientError:
             return False
-        if connection.producers:
-            connection.begin_producer(*self._watch.producer_ids.popleft())
         return True
 
 
@@ -116,9 +182,9 @@ class LeaderWatch:
         self._thread = threading.Thread(target=self._run, name="bench-leaders", daemon=True)
         self._thread.start()
 
-    def request_update(self, connections: int) -> None:
-        """Start an update of the leaders. If producer ids are used, also get a new id for each lost connection."""
-        self._ids_wanted = min(connections, _IDS_AT_ONCE_MAX) if self._with_producer_ids else 0
+    def request_update(self, streams: int) -> None:
+        """Start an update of the leaders. If producer ids are used, also get a new id for each of the `streams`."""
+        self._ids_wanted = min(streams, _IDS_AT_ONCE_MAX) if self._with_producer_ids else 0
         self._wanted.set()
 
     def leader_of(self, partitions: Sequence[int], since_ns: int) -> Address | None:

@@ -5,15 +5,17 @@ The charts are readable on light and dark backgrounds.
 
 from __future__ import annotations
 
+import itertools
 import json
 import math
 from dataclasses import dataclass
 from html import escape
 from pathlib import Path
 
-from millstream.broker.tools.bench.console import duration_text, error_name, setup_rows
+from millstream.broker.tools.bench.console import duration_text, error_name, pause_text, setup_rows, unverified_rows
 from millstream.broker.tools.bench.results import MEBIBYTE, BenchResult
 
+_TIME_AXIS = "seconds after the warm-up"
 _STYLE = """<style>
 :root { color-scheme: light dark; }
 body { font-family: system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; line-height: 1.45; }
@@ -27,8 +29,11 @@ def write_report(directory: str, runs: list[tuple[str, BenchResult]]) -> str:
     """Write the report of one or more runs. Returns the path of the page."""
     target = Path(directory)
     target.mkdir(parents=True, exist_ok=True)
+    seconds = [(label, result.seconds) for label, result in runs]
     pictures = {
-        "throughput": throughput_chart([(label, result.seconds) for label, result in runs]),
+        "throughput": throughput_chart(seconds),
+        "latency-over-time": latency_over_time_chart(seconds),
+        "errors": errors_chart(seconds),
         "latency": latency_chart([(label, result.distribution) for label, result in runs]),
     }
     for name, picture in pictures.items():
@@ -44,7 +49,25 @@ def write_report(directory: str, runs: list[tuple[str, BenchResult]]) -> str:
 
 def throughput_chart(runs: list[tuple[str, list[dict[str, float]]]]) -> str:
     lines = [Line(label, [(second["at_s"], second["messages_per_s"]) for second in found]) for label, found in runs]
-    return chart("Throughput over time", lines, x_label="seconds after the warm-up", y_label="records/s")
+    return chart("Throughput over time", lines, x_label=_TIME_AXIS, y_label="records/s")
+
+
+def latency_over_time_chart(runs: list[tuple[str, list[dict[str, float]]]]) -> str:
+    """A second without a response has no latency, so the lines have a gap there."""
+    lines = [
+        Line(
+            name if len(runs) == 1 else f"{label}: {name}",
+            [(second["at_s"], second[f"{name}_us"] / 1000 if second["max_us"] else math.nan) for second in found],
+        )
+        for label, found in runs
+        for name in ("max", "p99", "p50")
+    ]
+    return chart("Latency over time", lines, x_label=_TIME_AXIS, y_label="milliseconds")
+
+
+def errors_chart(runs: list[tuple[str, list[dict[str, float]]]]) -> str:
+    lines = [Line(label, [(second["at_s"], second["failed"]) for second in found]) for label, found in runs]
+    return chart("Errors over time", lines, x_label=_TIME_AXIS, y_label="failed requests", y_top_min=_TICKS)
 
 
 def latency_chart(runs: list[tuple[str, list[tuple[float, float]]]]) -> str:
@@ -64,12 +87,16 @@ def _result_table(runs: list[tuple[str, BenchResult]]) -> str:
     for name in ("p50", "p90", "p95", "p99", "p999", "max"):
         label = "p99.9" if name == "p999" else name
         rows.append((f"Latency {label}", [duration_text(result.latency_us[name]) for _, result in runs]))
+    rows.append(("Longest pause", [pause_text(result) for _, result in runs]))
     rows.append(("Failed", [f"{result.failed_messages:,}" for _, result in runs]))
     for name in ("acknowledged", "read_back", "lost", "duplicated", "out_of_order", "corrupted"):
         values = ["" if r.verification is None else f"{getattr(r.verification, name):,}" for _, r in runs]
         rows.append((name.replace("_", " ").capitalize(), values))
+    unverified = [dict(unverified_rows(result)) for _, result in runs]
+    for name in dict.fromkeys(itertools.chain(*unverified)):
+        rows.append((name, [each.get(name, "") for each in unverified]))
     rows.append(("Load generator", [f"{result.generator_cpu_share:.0%} of a core" for _, result in runs]))
-    return table([label for label, _ in runs], rows)
+    return table([label for label, _ in runs], [(name, values) for name, values in rows if any(values)])
 
 
 def _what_went_wrong(result: BenchResult) -> list[str]:
@@ -98,15 +125,15 @@ def write_page(target: Path, title: str, body: list[str]) -> str:
     return str(page)
 
 
+# --- charts ------------------------------------------------------------------------------------------------------
+
 WIDTH, HEIGHT = 720, 320
 LEFT, RIGHT, TOP, BOTTOM = 72, 16, 52, 44
 LEGEND_Y, LEGEND_STEP = 28, 160
-# --- charts ------------------------------------------------------------------------------------------------------
-
 COLOURS = ("#d9480f", "#1c7ed6", "#2b8a3e", "#862e9c", "#e67700", "#495057")
-_TICKS = 5
-_ROUND_STEPS = (1, 2, 2.5, 3, 4, 5, 6, 8, 10)
-_ALMOST = 1 - 1e-9  # tolerance for rounding errors
+_TICKS = 6  # a linear axis has at most this many steps
+_ROUND_STEPS = (1, 2, 5, 10)
+_OVERHANG = 1.01  # a run ends slightly after its last second, which is not worth a further step
 
 Point = tuple[float, float]
 
@@ -124,18 +151,23 @@ def chart(
     x_label: str,
     y_label: str,
     x_is_log: bool = False,
+    y_top_min: float = 0.0,
 ) -> str:
-    """One chart with all lines. The y axis starts at 0. A logarithmic x axis omits points that are not positive."""
+    """One chart with all lines. Linear axes start at 0.
+
+    A line has a gap where y is NaN. A logarithmic x axis omits points that are not positive."""
     lines = [Line(line.label, [point for point in line.points if point[0] > 0 or not x_is_log]) for line in lines]
     points = [point for line in lines for point in line.points] or [(1.0, 1.0)]
-    x_low, x_high = _range([x for x, _ in points], x_is_log)
-    y_low, y_high = 0.0, _round_top(max(y for _, y in points))
+    xs = [x for x, _ in points]
+    x_ticks = _exponents(xs) if x_is_log else _round_ticks(max(xs))
+    y_ticks = _round_ticks(max([y_top_min, *(y for _, y in points if not math.isnan(y))]))
+    x_low, x_high, y_high = x_ticks[0], x_ticks[-1], y_ticks[-1]
 
     def place(point: Point) -> Point:
         x = math.log10(point[0]) if x_is_log else point[0]
         return (
             LEFT + (x - x_low) / (x_high - x_low) * (WIDTH - LEFT - RIGHT),
-            HEIGHT - BOTTOM - (point[1] - y_low) / (y_high - y_low) * (HEIGHT - TOP - BOTTOM),
+            HEIGHT - BOTTOM - point[1] / y_high * (HEIGHT - TOP - BOTTOM),
         )
 
     parts = [
@@ -145,53 +177,59 @@ def chart(
         f'<text x="{(LEFT + WIDTH) / 2}" y="{HEIGHT - 6}" text-anchor="middle">{escape(x_label)}</text>',
         f'<text transform="translate(12 {HEIGHT / 2}) rotate(-90)" text-anchor="middle">{escape(y_label)}</text>',
     ]
-    parts += _grid_across(y_low, y_high) + _grid_down(x_low, x_high, x_is_log)
+    parts += _grid_across(y_ticks) + _grid_down(x_ticks, x_is_log)
     for number, line in enumerate(lines):
         colour = COLOURS[number % len(COLOURS)]
-        path = " ".join(f"{x:.1f},{y:.1f}" for x, y in map(place, line.points))
-        parts.append(f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="1.8"/>')
+        parts += _strokes([place(point) for point in line.points], colour)
         legend_x = LEFT + LEGEND_STEP * number
         parts.append(f'<rect x="{legend_x}" y="{LEGEND_Y}" width="10" height="10" fill="{colour}"/>')
         parts.append(f'<text x="{legend_x + 14}" y="{LEGEND_Y + 9}">{escape(line.label)}</text>')
     return "\n".join([*parts, "</svg>"]) + "\n"
 
 
-def _range(values: list[float], is_log: bool) -> tuple[float, float]:
-    low, high = min(values), max(values)
-    if is_log:
-        low, high = math.floor(math.log10(low)), math.ceil(math.log10(high))
-    return (low, high) if high > low else (low, low + 1)
+def _strokes(points: list[Point], colour: str) -> list[str]:
+    """A line for each stretch between two gaps, or a dot if the stretch has only one point."""
+    parts = []
+    for is_gap, group in itertools.groupby(points, lambda point: math.isnan(point[1])):
+        stretch = [] if is_gap else list(group)
+        if len(stretch) == 1:
+            parts.append(f'<circle cx="{stretch[0][0]:.1f}" cy="{stretch[0][1]:.1f}" r="2.5" fill="{colour}"/>')
+        elif stretch:
+            path = " ".join(f"{x:.1f},{y:.1f}" for x, y in stretch)
+            parts.append(f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="1.8"/>')
+    return parts
 
 
-def _round_top(highest: float) -> float:
-    """The upper end of a linear axis, chosen so that its ticks are round numbers."""
-    step = max(highest, 1e-9) / _TICKS
-    unit = 10.0 ** math.floor(math.log10(step))
-    return next(round_step for round_step in _ROUND_STEPS if round_step * unit >= step * _ALMOST) * unit * _TICKS
+def _exponents(values: list[float]) -> list[float]:
+    """The ticks of a logarithmic axis: the exponents of the powers of ten around the values."""
+    low, high = math.floor(math.log10(min(values))), math.ceil(math.log10(max(values)))
+    return [*range(low, max(high, low + 1) + 1)]
 
 
-def _ticks(low: float, high: float, is_log: bool) -> list[float]:
-    """Values of the grid lines; on a logarithmic axis, the exponents of the powers of ten."""
-    steps = round(high - low) if is_log else _TICKS
-    return [low + (high - low) * step / steps for step in range(steps + 1)]
+def _round_ticks(highest: float) -> list[float]:
+    """The ticks of a linear axis from 0. The step is 1, 2 or 5 times a power of ten."""
+    reach = (highest or 1.0) / _OVERHANG
+    unit = 10.0 ** math.floor(math.log10(reach / _TICKS))
+    step = next(factor * unit for factor in _ROUND_STEPS if factor * unit * _TICKS >= reach)
+    return [step * number for number in range(math.ceil(reach / step) + 1)]
 
 
 def _text_at(value: float, is_log: bool) -> str:
     return number_text(10**value if is_log else value)
 
 
-def _grid_across(low: float, high: float) -> list[str]:
-    parts = []
-    for value in _ticks(low, high, is_log=False):
+def _grid_across(ticks: list[float]) -> list[str]:
+    parts, low, high = [], ticks[0], ticks[-1]
+    for value in ticks:
         y = HEIGHT - BOTTOM - (value - low) / (high - low) * (HEIGHT - TOP - BOTTOM)
         parts.append(f'<line x1="{LEFT}" x2="{WIDTH - RIGHT}" y1="{y:.1f}" y2="{y:.1f}" stroke="#adb5bd44"/>')
         parts.append(f'<text x="{LEFT - 6}" y="{y + 4:.1f}" text-anchor="end">{number_text(value)}</text>')
     return parts
 
 
-def _grid_down(low: float, high: float, is_log: bool) -> list[str]:
-    parts = []
-    for value in _ticks(low, high, is_log):
+def _grid_down(ticks: list[float], is_log: bool) -> list[str]:
+    parts, low, high = [], ticks[0], ticks[-1]
+    for value in ticks:
         x = LEFT + (value - low) / (high - low) * (WIDTH - LEFT - RIGHT)
         text = _text_at(value, is_log)
         parts.append(f'<text x="{x:.1f}" y="{HEIGHT - BOTTOM + 16}" text-anchor="middle">{text}</text>')

@@ -65,6 +65,16 @@ CSV_COLUMNS = (
 )  # fmt: skip
 
 
+@dataclass(frozen=True, slots=True)
+class LongestPause:
+    """The longest time in which the load waited for a partition, and got no acknowledgement from it."""
+
+    duration_secs: float
+    start_secs: float  # after the warm-up
+    partition: int | None  # None if librdkafka has not reported it
+    has_ended: bool  # False if the run ended first
+
+
 @dataclass(slots=True)
 class BenchResult:
     """The result of one run, without the warm-up."""
@@ -90,6 +100,10 @@ class BenchResult:
     overdue_messages: int = 0  # open loop: records that were due before the end, but never sent
     backlog_messages: int = 0  # acks=0: records that were sent, but not stored yet at the end
     backlog_secs: float = 0.0  # how long the run then waited for them
+    longest_pause: LongestPause | None = None  # None without producers
+    partitions_written: int = 0
+    distinct_keys: int | None = None  # the keys that the producers repeat. None if they repeat none
+    has_split_requests: bool = False
     verification: Verification | None = None
     extra: dict[str, Any] = field(default_factory=dict)
     target: Target | None = None  # set by the command line
@@ -109,6 +123,16 @@ class BenchResult:
         found = generator_warnings(self.generator_busy_share, self.generator_starved_share)
         if self.target is not None and self.options.mode != "metadata":
             found += _topic_warnings(self.options, self.target)
+        if self.target is not None and 0 < self.partitions_written < self.target.partitions:
+            found.append(
+                f"only {self.partitions_written:,} of the {self.target.partitions:,} partitions got records: "
+                + _why_partitions_are_empty(self.options, self.target)
+            )
+        if self.has_split_requests:
+            found.append(
+                "some requests had to wait, because their partitions got different leaders. That counts as a pause; to "
+                "measure a failover, remove --partitions-per-request"
+            )
         if self.overdue_messages > self.total_messages * OVERDUE_LIMIT:
             found.append(
                 f"the rate was not reached: {self.overdue_messages:,} records were due but never sent, and are missing "
@@ -174,6 +198,8 @@ class BenchResult:
             row[name] = getattr(self.options, name)
         for name in ("acknowledged", "lost", "duplicated", "out_of_order", "corrupted"):
             row[name] = "" if self.verification is None else getattr(self.verification, name)
+        if self.verification is not None and self.verification.unread and not self.verification.lost:
+            row["lost"] = ""  # unknown
         return row
 
     def as_json(self) -> dict[str, Any]:
@@ -222,6 +248,22 @@ def _topic_warnings(options: BenchOptions, target: Target) -> list[str]:
     return found
 
 
+def _why_partitions_are_empty(options: BenchOptions, target: Target) -> str:
+    if options.client == "librdkafka":
+        return "librdkafka chooses the partition by the key"
+    if options.concurrency < target.leaders:
+        return f"each connection writes to one broker; increase --concurrency to {target.leaders}"
+    return "too few requests succeeded"
+
+
+def _longest_pause(load: LoadResult) -> LongestPause | None:
+    if not load.pauses:
+        return None
+    pause = max(load.pauses, key=lambda pause: pause.duration_ns)
+    start_ns = pause.start_ns - load.measured_from_ns
+    return LongestPause(pause.duration_ns / 1e9, start_ns / 1e9, pause.partition, pause.has_ended)
+
+
 def result_of(options: BenchOptions, load: LoadResult, verification: Verification | None) -> BenchResult:
     per_request = options.records_per_frame if options.mode != "metadata" and options.client == "raw" else 1
     return BenchResult(
@@ -244,6 +286,7 @@ def result_of(options: BenchOptions, load: LoadResult, verification: Verificatio
                 "failed": second.failed,
                 "p50_us": second.p50_us,
                 "p99_us": second.p99_us,
+                "max_us": second.max_us,
             }
             for second in load.seconds
         ],
@@ -256,6 +299,10 @@ def result_of(options: BenchOptions, load: LoadResult, verification: Verificatio
         overdue_messages=load.overdue * per_request,
         backlog_messages=load.backlog,
         backlog_secs=load.backlog_s,
+        longest_pause=_longest_pause(load),
+        partitions_written=len(load.partitions),
+        distinct_keys=load.distinct_keys,
+        has_split_requests=load.has_split_requests,
         verification=verification,
     )
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 import dataclasses
 import math
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Address
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.topics import create_topic, delete_topic
+from millstream.broker.tools.bench.accounts import read_accounts
 from millstream.broker.tools.bench.cluster import BenchError, new_client, topic_offsets, wait_for_leaders
 from millstream.broker.tools.bench.librdkafka import import_confluent_kafka
 from millstream.broker.tools.bench.load import LoadResult, run_load
@@ -30,7 +30,8 @@ from millstream.broker.tools.bench.plans import (
 )
 from millstream.broker.tools.bench.results import BenchResult, Observer, SilentObserver, result_of
 from millstream.broker.tools.bench.spec import ConnectionPlan, WorkerSpec
-from millstream.broker.tools.bench.verify import Account, Verification, verify
+from millstream.broker.tools.bench.target import may_be_compacted
+from millstream.broker.tools.bench.verify import Verification, verify
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.messages.produce import ACKS_ALL
@@ -59,6 +60,7 @@ class PreparedProducers:
     start_offsets: Mapping[int, int]
     plans: list[ConnectionPlan]
     specs: list[WorkerSpec]
+    is_compacted: bool
 
 
 def run_benchmark(
@@ -176,7 +178,7 @@ def run_consume(
         if options.message_count:
             _, ends = topic_offsets(client, options.topic, LATEST)
             set_record_limits(options.message_count, plans, {index: ends[index] - starts[index] for index in starts})
-        specs = consumer_specs(options, plans)
+        specs = consumer_specs(options, plans, is_compacted=may_be_compacted(client, options.topic))
     return run_load(specs, on_second=observer.on_second, on_start=observer.on_start, should_stop=should_stop)
 
 
@@ -189,7 +191,7 @@ def run_round_trip(
         consumers = client_consumer_specs(options, timestamps=True)
     else:
         plans = plan_consumers(options, prepared.leaders, prepared.start_offsets)
-        consumers = consumer_specs(options, plans, timestamps=True)
+        consumers = consumer_specs(options, plans, timestamps=True, is_compacted=prepared.is_compacted)
     specs = [*prepared.specs, *consumers]
     load = run_load(specs, on_second=observer.on_second, on_start=observer.on_start, should_stop=should_stop)
     return ProduceResult(load, _verify_run(client, options, prepared, load, observer, should_stop))
@@ -200,7 +202,9 @@ def prepare_producers(client: Client, options: BenchOptions, observer: Observer)
     leaders, start_offsets = topic_offsets(client, options.topic, LATEST)
     plans = plan_connections(client, options, leaders)
     observer.on_plan(plan_lines(options.topic, leaders, plans))
-    return PreparedProducers(leaders, start_offsets, plans, worker_specs(options, plans))
+    return PreparedProducers(
+        leaders, start_offsets, plans, worker_specs(options, plans), may_be_compacted(client, options.topic)
+    )
 
 
 # --- verification --------------------------------------------------------------------------------------
@@ -215,7 +219,8 @@ def _verify_run(
     should_stop: Callable[[], bool],
 ) -> Verification | None:
     """Read back and count the records of this run. Returns None with --no-validate."""
-    accounts = read_accounts(load.results, acks=options.acks)
+    accounts = read_accounts(load.results, prepared.specs[0])
+    load.distinct_keys = accounts[0].series.distinct_keys
 
     def count_unstored() -> int:
         _, ends = topic_offsets(client, options.topic, LATEST)
@@ -229,36 +234,17 @@ def _verify_run(
         return None
     if load.backlog:
         observer.on_step(f"With --acks 0, {load.backlog:,} records are sent but not stored yet. Waiting for them.")
-        load.backlog_s = _wait_for_arrival(count_unstored, should_stop)
+        with suppress(ClientError, KafkaError):  # the verification reports an error that lasts
+            load.backlog_s = _wait_for_arrival(count_unstored, should_stop)
     observer.on_step("Reading the records back, to check for lost ones.")
-    records_per_batch = options.records_per_request if options.client == "raw" else 1
-    try:
-        return verify(
-            client,
-            options.topic,
-            accounts,
-            prepared.start_offsets,
-            records_per_batch,
-            on_progress=observer.on_verify,
-        )
-    except (ClientError, KafkaError) as error:
-        raise BenchError(f"cannot read back the records, so it is unknown whether any were lost: {error}") from error
-
-
-def read_accounts(results: Iterable[Mapping[str, Any]], *, acks: int) -> list[Account]:
-    """The outcomes of all requests. With acks=0 all outcomes are unknown, so no record can count as lost."""
-    return [
-        Account(
-            connection_id=account["connection_id"],
-            partitions=account["partitions"],
-            sent=account["sent"],
-            failed={int(sequence): codes for sequence, codes in account["failed"].items()},
-            unknown=set(account["unknown"]) if acks else range(account["sent"]),
-            producers=[(producer_id, first) for producer_id, first in account.get("producers", [])],
-        )
-        for result in results
-        for account in result["accounts"]
-    ]
+    return verify(
+        client,
+        options.topic,
+        accounts,
+        prepared.start_offsets,
+        is_compacted=prepared.is_compacted,
+        on_progress=observer.on_verify,
+    )
 
 
 def _wait_for_arrival(count_unstored: Callable[[], int], should_stop: Callable[[], bool]) -> float:

@@ -84,6 +84,12 @@ def durability_of(broker: Settings, topic: Settings) -> str:
     return f"synced at intervals ({', '.join(limits)})" if limits else "no sync is set (flush.messages, flush.ms)"
 
 
+def may_be_compacted(client: Client, topic: str) -> bool:
+    """Whether the topic is compacted, or its `cleanup.policy` is unknown."""
+    policy = _settings(client, ResourceType.TOPIC, topic, ["cleanup.policy"]).get("cleanup.policy")
+    return policy is None or "compact" in policy
+
+
 def _settings(client: Client, kind: ResourceType, name: str, keys: list[str]) -> Settings:
     """Some settings of a resource.
 

@@ -8,9 +8,6 @@ import time
 NS_PER_S = 1_000_000_000
 # Consumers that measure latency continue for this time after the end, to receive the last records.
 DRAIN_NS = NS_PER_S
-# Shorter periods without an acknowledgement are not recorded.
-LONG_GAP_NS = 50_000_000
-GAPS_MAX = 1000
 
 
 class Window:
@@ -40,22 +37,6 @@ class Window:
 def overdue(next_due_ns: float, interval_ns: float, window: Window) -> int:
     """The number of requests that are due from `next_due_ns` to the end of the run, one every `interval_ns`."""
     return max(math.ceil((window.end_ns - next_due_ns) / interval_ns), 0)
-
-
-class Gaps:
-    """Records periods without any acknowledgement. They measure the duration of a failover."""
-
-    __slots__ = ("_acknowledged_ns", "found")
-
-    def __init__(self, start_ns: int) -> None:
-        self._acknowledged_ns = start_ns
-        self.found: list[tuple[int, int]] = []  # start and end of each gap, in ns (CLOCK_MONOTONIC)
-
-    def note(self, now: int) -> None:
-        """Register an acknowledgement, and record a gap if the previous one was over LONG_GAP_NS ago."""
-        if now - self._acknowledged_ns > LONG_GAP_NS and len(self.found) < GAPS_MAX:
-            self.found.append((self._acknowledged_ns, now))
-        self._acknowledged_ns = now
 
 
 class Tally:

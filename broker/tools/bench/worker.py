@@ -12,6 +12,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from statistics import fmean
 from typing import Protocol
 
@@ -21,17 +22,18 @@ from millstream.broker.tools.bench.cluster import connector
 from millstream.broker.tools.bench.consume_loop import ConsumeConnection, ConsumeLoop
 from millstream.broker.tools.bench.fetch_frames import FetchFrame
 from millstream.broker.tools.bench.histogram import count_latencies
-from millstream.broker.tools.bench.payload import PreparedBatch
-from millstream.broker.tools.bench.produce_connection import ProduceConnection
-from millstream.broker.tools.bench.produce_frames import FramesInTurn, ProduceFrame, ProduceResponseFormat
+from millstream.broker.tools.bench.pauses import Pauses
+from millstream.broker.tools.bench.produce_connection import ProduceConnection, Stream
+from millstream.broker.tools.bench.produce_frames import PreparedBatch, ProduceFrame, ProduceResponseFormat
 from millstream.broker.tools.bench.produce_loop import ProduceLoop
-from millstream.broker.tools.bench.reconnect import LeaderWatch, Reconnector
+from millstream.broker.tools.bench.reconnect import ConsumerReconnector, LeaderWatch, ProducerReconnector
 from millstream.broker.tools.bench.spec import ConnectionPlan, WorkerSpec
 from millstream.broker.tools.bench.window import Tally, Window
 from millstream.protocol import KafkaError, ProtocolError
 from millstream.protocol.records import Compression
 
 STDOUT_FILENO = 1
+_CONNECT_TIMEOUT_S = 10.0
 
 
 class Runner(Protocol):
@@ -139,66 +141,50 @@ class RawProducer:
     def __init__(self, spec: WorkerSpec, report: Callable[[Tally], None]) -> None:
         self.spec = spec
         self._connect = connector(spec.command_config)
-        now_ms = time.time_ns() // 1_000_000
-        batches = [self._batches(plan, now_ms) for plan in spec.plans]
+        self._pauses = Pauses()
+        batches = [self._batches(plan) for plan in spec.plans]
         connections = [self._connection(plan, own) for plan, own in zip(spec.plans, batches, strict=True)]
-        self._mean_value_bytes = fmean([each.value_bytes / each.record_count for own in batches for each in own])
-        partitions_per_request = len(spec.plans[0].partitions)
+        self._streams = [stream for connection in connections for stream in connection.streams]
+        self._mean_value_bytes = fmean([each.value_bytes for own in batches for each in own]) / spec.records_per_request
+        partitions_per_request = len(self._streams[0].partitions)
         self._records_per_frame = partitions_per_request * spec.records_per_request
         self._report = report
-        with_ids = spec.plans[0].producer_id >= 0
+        with_ids = bool(self._streams[0].producers)
         self._watch = LeaderWatch(
             spec.bootstrap_servers, spec.topic, with_producer_ids=with_ids, command_config=spec.command_config
         )
+        self._reconnector = ProducerReconnector(self._watch, connections, self._connect)
         self.loop = ProduceLoop(
-            connections,
+            self._reconnector,
             ProduceResponseFormat(spec.topic, partitions_per_request) if spec.acks else None,
             in_flight=spec.in_flight,
             rate_per_s=spec.rate_per_s,
             request_limit=spec.request_limit,
             timeout_s=spec.request_timeout_ms / 1000,
-            reconnector=Reconnector(self._watch),
+            pauses=self._pauses,
             on_tick=self._on_tick,
         )
 
-    def _batches(self, plan: ConnectionPlan, now_ms: int) -> list[PreparedBatch]:
-        """The batches that one connection sends in rotation. Together, the connections send every distinct value."""
-        spec, payload = self.spec, self.spec.payload
-        seeds = [spec.seed + plan.connection_id]
-        if payload.varies:
-            rounds = -(-payload.distinct_count // (spec.records_per_request * spec.concurrency))
-            seeds = [turn * spec.concurrency + (plan.connection_id & 0xFFFF) for turn in range(rounds)]
+    def _batches(self, plan: ConnectionPlan) -> list[PreparedBatch]:
+        series, compression = self.spec.series(plan.connection_id), Compression[self.spec.compression.upper()]
         return [
-            PreparedBatch(
-                payload,
-                record_count=spec.records_per_request,
-                compression=Compression[spec.compression.upper()],
-                now_ms=now_ms,
-                seed=seed,
-                producer_id=plan.producer_id,
-                producer_epoch=plan.producer_epoch,
-            )
-            for seed in seeds
+            PreparedBatch(series, number, compression=compression, has_producer_id=plan.streams[0].producer_id >= 0)
+            for number in range(series.prepared_count)
         ]
 
     def _connection(self, plan: ConnectionPlan, batches: list[PreparedBatch]) -> ProduceConnection:
-        spec = self.spec
+        spec, count = self.spec, len(plan.streams[0].partitions)
         frames = [
             ProduceFrame(
-                batch,
-                connection_id=plan.connection_id,
-                topic=spec.topic,
-                partitions=plan.partitions,
-                acks=spec.acks,
-                timeout_ms=spec.request_timeout_ms,
+                batch, topic=spec.topic, partition_count=count, acks=spec.acks, timeout_ms=spec.request_timeout_ms
             )
             for batch in batches
         ]
-        frame = frames[0] if len(frames) == 1 else FramesInTurn(frames)
-        address = (plan.host, plan.port)
-        return ProduceConnection(
-            plan.connection_id, address, plan.partitions, frame, plan.producer_id, connect=self._connect
-        )
+        streams = [
+            Stream(plan, place, frames, self._pauses.wait_for(*stream.partitions))
+            for place, stream in enumerate(plan.streams)
+        ]
+        return ProduceConnection((plan.host, plan.port), streams, self._connect, _CONNECT_TIMEOUT_S)
 
     def _on_tick(self, tally: Tally) -> None:
         tally.done = len(tally.latencies_us)
@@ -208,20 +194,21 @@ class RawProducer:
 
     def run(self, window: Window) -> dict[str, object]:
         self.loop.run(window)
+        pauses = self._pauses.end(time.monotonic_ns())
         self.close()
-        return self.result()
+        return {**self.result(), "pauses": pauses}
 
     def close(self) -> None:
-        for connection in self.loop.connections:
+        for connection in self._reconnector.connections:
             connection.give_up()
         self._watch.close()
 
     def result(self) -> dict[str, object]:
-        accounts = [connection.account() for connection in self.loop.connections]
         return {
             "errors": self.loop.errors,
-            "accounts": accounts,
-            "gaps": self.loop.gaps.found,
+            "accounts": [stream.account() for stream in self._streams],
+            "partitions": [partition for stream in self._streams for partition in stream.written_partitions()],
+            "has_split_requests": self._reconnector.has_split_requests,
             "overdue": self.loop.overdue,
         }
 
@@ -233,9 +220,9 @@ class _Consumer:
             ConsumeConnection(
                 (plan.host, plan.port),
                 plan.start_offsets,
-                FetchFrame(
+                partial(
+                    FetchFrame,
                     spec.topic,
-                    plan.partitions,
                     max_wait_ms=spec.fetch_wait_max_ms,
                     min_bytes=1,
                     max_bytes=spec.fetch_bytes_max,
@@ -251,8 +238,9 @@ class _Consumer:
         )
         self.loop = ConsumeLoop(
             connections,
-            Reconnector(self._watch),
+            ConsumerReconnector(self._watch),
             timestamps=spec.timestamps,
+            is_compacted=spec.is_compacted,
             mean_value_bytes=spec.payload.mean_size if spec.timestamps else None,
             on_tick=reporter.report,
         )

@@ -1,7 +1,7 @@
 """A minimal Kafka broker in a thread, which stores records in memory and can inject faults.
 
 It uses real sockets and the real protocol. Several servers form a cluster with `follow`: they share their topics, and
-one of them leads all partitions.
+one of them leads all partitions that are not in `moved`.
 """
 
 from __future__ import annotations
@@ -79,6 +79,7 @@ class WireServer(socketserver.ThreadingTCPServer):
         self.topics: dict[str, list[list[bytes]]] = follow.topics if follow else {}
         self.sequences: dict[tuple[int, int], int] = follow.sequences if follow else {}  # by producer and partition
         self.is_leader = follow is None
+        self.moved: dict[int, WireServer] = follow.moved if follow else {}
         self.is_in_sync = True
         self.fetch_error: Callable[[], ErrorCode] = lambda: ErrorCode.NONE
         # Changes the bytes of a response before it is sent.
@@ -116,7 +117,7 @@ class WireServer(socketserver.ThreadingTCPServer):
                         api_keys=[ApiVersion(api_key=a, min_version=b, max_version=c) for a, b, c in ranges]
                     )
                 case ApiKey.METADATA:
-                    names = [topic.name for topic in request.topics]
+                    names = [topic.name for topic in request.topics or []]
                     if request.allow_auto_topic_creation:
                         self.topics |= {name: [[]] for name in names if name not in self.topics}
                     return self._metadata(names)
@@ -135,15 +136,19 @@ class WireServer(socketserver.ThreadingTCPServer):
                     return self._fetch(request)
         raise AssertionError(api)
 
+    def _leader(self, partition: int) -> WireServer:
+        return self.moved.get(partition) or next(node for node in self.nodes if node.is_leader)
+
     def _metadata(self, names: list[str]) -> MetadataResponse:
-        leader_id = next(node.node_id for node in self.nodes if node.is_leader)
         in_sync = [node.node_id for node in self.nodes if node.is_in_sync]
         topics = [
             MetadataResponseTopic(
                 name=name,
                 error_code=0 if name in self.topics else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
                 partitions=[
-                    MetadataResponsePartition(partition_index=index, leader_id=leader_id, isr_nodes=in_sync)
+                    MetadataResponsePartition(
+                        partition_index=index, leader_id=self._leader(index).node_id, isr_nodes=in_sync
+                    )
                     for index in range(len(self.topics.get(name, [])))
                 ],
             )
@@ -187,7 +192,7 @@ class WireServer(socketserver.ThreadingTCPServer):
                 self.produce_count += 1
                 code = self.error(self.produce_count)
                 if code is ErrorCode.NONE:
-                    code = self._check(data) if self.is_leader else ErrorCode.NOT_LEADER_OR_FOLLOWER
+                    code = self._check(data) if self._leader(data.index) is self else ErrorCode.NOT_LEADER_OR_FOLLOWER
                 if code is ErrorCode.NONE:
                     self.store(bytes(data.records), self.topics[topic.name][data.index])
                 partitions.append(PartitionProduceResponse(index=data.index, error_code=code))

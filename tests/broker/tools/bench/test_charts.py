@@ -7,18 +7,34 @@ from xml.etree import ElementTree
 
 import pytest
 
-from millstream.broker.tools.bench.report import Line, chart, number_text
+from millstream.broker.tools.bench.report import Line, chart, errors_chart, latency_over_time_chart, number_text
 
 
 def test_chart_without_points_is_valid() -> None:
     ElementTree.fromstring(chart("empty", [Line("a & b", [])], x_label="<x>", y_label="y", x_is_log=True))
 
 
-@pytest.mark.parametrize("highest, labels", [(100.0, "20 40 60 80 100"), (36_516.0, "8k 16k 24k 32k 40k"), (0.0, "0")])
+@pytest.mark.parametrize("highest, labels", [(100.0, "20 40 60 80 100"), (36_516.0, "10k 20k 30k 40k"), (0.0, "0")])
 def test_axis_has_round_numbers(highest: float, labels: str) -> None:
     picture = chart("rates", [Line("ours", [(1.0, highest)])], x_label="s", y_label="y")
 
     assert set(labels.split()) <= set(re.findall(r'text-anchor="end">([^<]+)<', picture))
+
+
+@pytest.mark.parametrize("end_s, labels", [(20.003, "0 5 10 15 20"), (7.0, "0 2 4 6 8"), (3600.0, "0 1k 2k 3k 4k")])
+def test_time_axis_is_round_and_errors_are_whole(end_s: float, labels: str) -> None:
+    picture = errors_chart([("ours", [{"at_s": 1.001, "failed": 0}, {"at_s": end_s, "failed": 1}])])
+
+    assert re.findall(r'text-anchor="middle">([\d.k]+)<', picture) == labels.split()
+    assert re.findall(r'text-anchor="end">([^<]+)<', picture) == list("0123456")
+
+
+def test_latency_has_a_gap_in_a_second_without_responses() -> None:
+    seconds = [{"at_s": at, "p50_us": us, "p99_us": us, "max_us": us} for at, us in enumerate([5, 6, 0, 7], 1)]
+
+    picture = latency_over_time_chart([("ours", seconds)])
+
+    assert (picture.count("<polyline"), picture.count("<circle"), picture.count("nan")) == (3, 3, 0)
 
 
 def test_axis_numbers_are_short() -> None:

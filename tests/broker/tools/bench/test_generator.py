@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import io
+import json
 import signal
 import time
 import urllib.request
@@ -22,7 +23,7 @@ from laboratory.noise import filesystem_of
 from millstream.broker.client.topics import create_topic
 from millstream.broker.tools.bench.cli import bench
 from millstream.broker.tools.bench.cluster import BenchError, new_client
-from millstream.broker.tools.bench.command import USAGE_ERROR, Interrupt, execute
+from millstream.broker.tools.bench.command import FAILURE, USAGE_ERROR, Interrupt, execute
 from millstream.broker.tools.bench.console import Progress, load_text
 from millstream.broker.tools.bench.librdkafka import LibrdkafkaProducer
 from millstream.broker.tools.bench.load import LoadResult, ResultCollector, Second
@@ -143,7 +144,7 @@ class FakeProducer:
             time.sleep(int(timeout_s * 1000) / 1000)
         reports, self._reports = self._reports, []
         for report in reports:
-            report(None, None)
+            report(None, SimpleNamespace(partition=lambda: 0))
         return len(reports)
 
 
@@ -296,12 +297,19 @@ def test_bench_fails_before_the_run_when_an_output_path_is_not_writable(
 
 
 @pytest.mark.slow
-def test_bench_fails_when_records_cannot_be_read_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bench_fails_but_keeps_its_figures_when_records_cannot_be_read_back(monkeypatch, tmp_path, capsys) -> None:
     monkeypatch.setattr("millstream.broker.tools.bench.read_back.STALL_LIMIT_S", 0.0)
+    arguments = {name: parameter.default for name, parameter in inspect.signature(bench).parameters.items()}
+    arguments |= {"message_count": 40, "concurrency": 2, "json_output": str(tmp_path / "result.json")}
 
-    with WireServer() as server, pytest.raises(BenchError, match="cannot read back the records"):
+    with WireServer() as server:
         server.fetch_error = lambda: ErrorCode.NOT_LEADER_OR_FOLLOWER
-        run_benchmark(options_of(server), SilentObserver())
+        assert execute({**arguments, "bootstrap_servers": server.bootstrap}) == FAILURE
+
+    printed, result = capsys.readouterr(), json.loads((tmp_path / "result.json").read_text())
+    assert "cannot read back the records" in printed.err
+    assert "Latency p99" in printed.out and "Not read" in printed.out
+    assert (result["total_messages"], result["verification"]["unread"], result["verification"]["lost"]) == (40, 40, 0)
 
 
 def tick(phase: str, latency_us: int) -> dict[str, Any]:
@@ -320,6 +328,17 @@ def test_late_responses_count_only_in_the_latencies() -> None:
 
     assert (result.latencies.count, result.latencies.max_us) == (2, 9000)
     assert (result.requests, result.requests_per_s) == (1, 1.0)
+
+
+def test_seconds_have_the_failures_of_producers_when_consumers_are_measured() -> None:
+    messages: SimpleQueue[tuple[int, dict[str, Any] | None]] = SimpleQueue()
+    for message in (tick("run", 100), tick("drain", 100), {"kind": "result", "errors": {}}, None):
+        messages.put((0, message))
+        messages.put((1, message and dict(message)))
+
+    result = ResultCollector(2, [1], 0, lambda second: None).collect(messages, 1.0)
+
+    assert [second.failed for second in result.seconds] == [result.failed] == [4]
 
 
 def test_filesystem_of_uses_the_innermost_mount() -> None:

@@ -17,10 +17,11 @@ from millstream.broker.client.topics import create_topic
 from millstream.broker.tools.bench.cluster import BenchError, new_client
 from millstream.broker.tools.bench.load import LoadResult, Second
 from millstream.broker.tools.bench.options import BenchOptions
+from millstream.broker.tools.bench.pauses import LONG_PAUSE_NS, Pause
 from millstream.broker.tools.bench.results import SilentObserver
 from millstream.broker.tools.bench.run import run_benchmark
-from millstream.broker.tools.bench.window import GAPS_MAX, LONG_GAP_NS, Gaps
 from millstream.protocol import ErrorCode
+from millstream.protocol.records import Record, build_batch
 
 MS = 1_000_000
 WRITERS: dict[str, object] = {"acks": -1, "message_count": 60}
@@ -83,6 +84,22 @@ def test_consumer_continues_at_its_offset_when_the_leader_moves() -> None:
 
 
 @pytest.mark.slow
+def test_consumer_continues_when_its_partitions_get_different_leaders() -> None:
+    codes = iter([ErrorCode.NOT_LEADER_OR_FOLLOWER] * 2)
+
+    def move() -> ErrorCode:
+        first.moved[1] = second
+        return next(codes, ErrorCode.NONE)
+
+    with WireServer() as first, WireServer(follow=first) as second:
+        first.topics["bench"] = [[build_batch([Record(0, 1, None, b"x")])] * 20] * 2
+        first.fetch_error = move
+        result = run_benchmark(options_of(first, mode="consume", duration_s=60.0), SilentObserver())
+
+    assert result.total_messages == 40
+
+
+@pytest.mark.slow
 def test_record_stored_without_a_response_is_counted_and_no_duplicate() -> None:
     def keep_and_break(batch: bytes, log: list[bytes]) -> None:
         keep(batch, log)
@@ -97,14 +114,49 @@ def test_record_stored_without_a_response_is_counted_and_no_duplicate() -> None:
 
 
 @pytest.mark.slow
-def test_bench_fails_when_reading_back_makes_no_progress(
+def test_records_are_unread_when_reading_back_makes_no_progress(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("millstream.broker.tools.bench.read_back.STALL_LIMIT_S", 0.0)
     monkeypatch.setattr("support.bench.wire_server._stamped", lambda log, from_offset: b"")
 
-    with WireServer() as server, pytest.raises(BenchError, match="no progress"):
-        produce(server, options_of(server, **WRITERS))
+    with WireServer() as server:
+        found = produce(server, options_of(server, **WRITERS)).verification
+
+    assert "no progress" in found.read_error and not found.is_clean
+    assert (found.unread, found.lost) == (60, 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "changes", mostly_exhaustive([{"in_flight": 3, "idempotent": True}, {"concurrency": 1}]), ids=str
+)
+def test_all_partitions_continue_when_those_of_a_connection_get_different_leaders(changes) -> None:
+    def all_continue() -> bool:
+        return min(map(len, first.topics["bench"])) > 20
+
+    with WireServer() as first, WireServer(follow=first) as second:
+        first.error = at(20, lambda: first.moved.update({2: second, 3: second, 5: second}))
+        options = options_of(first, partitions=6, message_count=0, rate_limit=300.0, **changes)
+        result = run_benchmark(options, SilentObserver(), should_stop=all_continue)
+
+    assert all_continue() and result.is_clean
+    assert set(result.errors) == {str(int(ErrorCode.NOT_LEADER_OR_FOLLOWER))}
+    assert result.longest_pause.has_ended and not result.has_split_requests
+
+
+@pytest.mark.slow
+def test_pause_names_the_partition_that_fails_while_the_others_work() -> None:
+    class Failing(WireServer):
+        def _check(self, data):
+            return ErrorCode.NOT_ENOUGH_REPLICAS if data.index == 2 else ErrorCode.NONE
+
+    with Failing() as server:
+        options = options_of(server, partitions=4, partitions_per_request=4, concurrency=1)
+        result = run_benchmark(options, SilentObserver())
+
+    assert (result.longest_pause.partition, result.longest_pause.has_ended) == (2, False)
+    assert result.partitions_written == 3
 
 
 class NodeInThisProcess(Server):
@@ -166,28 +218,17 @@ def test_failover_fails_when_nothing_is_acknowledged_any_more(tmp_path: Path) ->
             killer.on_second(second_after(GAP_LIMIT_S + 1, records=0))
 
 
-def test_only_long_gaps_are_recorded_up_to_a_limit() -> None:
-    gaps = Gaps(0)
-    gaps.note(LONG_GAP_NS)
-    gaps.note(3 * LONG_GAP_NS)
-    for number in range(GAPS_MAX):
-        gaps.note((5 + 2 * number) * LONG_GAP_NS)
-
-    assert gaps.found[0] == (LONG_GAP_NS, 3 * LONG_GAP_NS)
-    assert len(gaps.found) == GAPS_MAX
-
-
 def test_failover_time_is_the_longest_gap_between_two_kills() -> None:
-    load = LoadResult()
-    load.gaps = [
+    gaps = [
         (100 * MS, 900 * MS),  # before the first kill
         (1990 * MS, 2300 * MS),
         (2400 * MS, 2500 * MS),
         (4990 * MS, 7000 * MS),
     ]
+    load = LoadResult(pauses=[Pause(end - start, start, 0, True) for start, end in gaps])
 
     assert gaps_of_kills(load, [2000 * MS, 5000 * MS]) == [0.31, 2.01]
 
 
 def test_failover_time_is_the_shortest_recorded_gap_when_there_is_none() -> None:
-    assert gaps_of_kills(LoadResult(), [2000 * MS]) == [LONG_GAP_NS / 1e9]
+    assert gaps_of_kills(LoadResult(), [2000 * MS]) == [LONG_PAUSE_NS / 1e9]

@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 from support.bench.wire_server import WireServer
 
+from millstream.broker.tools.bench.accounts import Account
+from millstream.broker.tools.bench.batch_series import BatchSeries
 from millstream.broker.tools.bench.cluster import new_client
-from millstream.broker.tools.bench.payload import IDENTITY
-from millstream.broker.tools.bench.verify import Account, Verification, verify
+from millstream.broker.tools.bench.payload import IDENTITY, Payload
+from millstream.broker.tools.bench.verify import Verification, verify
 from millstream.protocol.records import Compression, Record, build_batch
 
 CLIENT = 7
@@ -27,12 +29,13 @@ def batch(*sequences: int, client: int = CLIENT, compression: Compression = Comp
 
 def read_back(*partitions: list[bytes], sent: int, unknown: tuple[int, ...] = ()) -> Verification:
     """Verify one client that sent `sent` records, when the partitions contain these batches."""
-    account = Account(connection_id=CLIENT, partitions=[], sent=sent, failed={}, unknown=set(unknown))
+    series = BatchSeries(Payload(32), connection_id=CLIENT, senders=1, record_count=1, is_compressed=False)
+    account = Account(stream_id=CLIENT, series=series, partitions=[], sent=sent, failed={}, unknown=set(unknown))
     with WireServer() as server:
         server.topics["bench"] = list(partitions)
         client = new_client(server.bootstrap)
         try:
-            return verify(client, "bench", [account], dict.fromkeys(range(len(partitions)), 0), 1)
+            return verify(client, "bench", [account], dict.fromkeys(range(len(partitions)), 0))
         finally:
             client.close()
 

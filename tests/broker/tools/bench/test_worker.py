@@ -13,7 +13,7 @@ from support.processes.ports import free_ports
 from millstream.broker.tools.bench import worker
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.plans import worker_specs
-from millstream.broker.tools.bench.spec import ConnectionPlan
+from millstream.broker.tools.bench.spec import ConnectionPlan, StreamPlan
 from millstream.broker.tools.python_command import python_command
 
 pytestmark = pytest.mark.slow
@@ -44,7 +44,9 @@ def test_messages_are_complete_when_a_signal_interrupts_a_write() -> None:
 
 def test_worker_prints_an_error_when_the_broker_refuses_the_connection() -> None:
     (port,) = free_ports(1)
-    plans = [ConnectionPlan(connection_id=1, host="127.0.0.1", port=port, partitions=[0])]
+    plans = [
+        ConnectionPlan(connection_id=1, host="127.0.0.1", port=port, streams=[StreamPlan(stream_id=1, partitions=[0])])
+    ]
     (spec,) = worker_specs(BenchOptions(bootstrap_servers=f"127.0.0.1:{port}"), plans)
 
     done = subprocess.run(python_command(worker.__name__), input=spec.to_json() + "\n", capture_output=True, text=True)
