@@ -59,7 +59,7 @@ def consumer_options(arguments: Sequence[str]) -> list[str]:
     _report_settings_in_file(rest, _OF_CONSUMERS)
     if "-e" in rest:  # kcat's -G alone never ends
         rest = [argument for argument in rest if argument != "--follow"]
-    has_format = bool({"-f", "-F", "--format", "-J", "--json"} & set(rest))
+    has_format = bool({"-f", "-F", "--format", "-J", "--json"} & {each.partition("=")[0] for each in rest})
     while rest:
         argument = rest.pop(0)
         if argument == "-f" and rest and "%" in rest[0]:

@@ -16,11 +16,20 @@ _FLAGS, _WITH_VALUE = "CPLQJZequl", "GtpocKkfsrzHbDXF"
 # Flags can be joined, and the last option of a word can have its value attached: -Ceqc5.
 _WORD = re.compile(f"-(?=.)([{_FLAGS}]*)(?:([{_WITH_VALUE}])(.*))?", re.DOTALL)
 _OUR_FLAGS = ("--json", "--tombstones", "--as-written", "--sync", "--")
+# The options whose value is any text, so that it can look like flags. Ids in base64url can begin with a dash.
+_WITH_TEXT = (
+    "--key", "--header", "--group", "--key-separator", "--format", "--file", "--value-file", "--command-config",
+    "--consumer.config", "--producer.config", "--formatter-config", "--reader-config",
+)  # fmt: skip
+_LONG_NAMES = {"-k": "--key", "-H": "--header", "-g": "--group"}
 _OUR_FORMATS = ("value", "key-value", "full", "json")
 
 
 def spelled_out(arguments: Sequence[str]) -> list[str]:
-    """A command line with one of kcat's modes, with a word for each option and value. Others stay as they are."""
+    """A command line with one of kcat's modes, with a word for each option and value.
+
+    Of other command lines, only `with_attached_values` changes the form."""
+    arguments = with_attached_values(arguments)
     options = list(_options(arguments))
     if MODES.isdisjoint(option[0] for option in options):
         return list(arguments)
@@ -32,7 +41,18 @@ def spelled_out(arguments: Sequence[str]) -> list[str]:
             brokers = ["-b", value]  # it comes first, so that -b overrules it
         elif option != ["-p", "-1"]:  # any partition, which is the default
             words += option
-    return brokers + words
+    return with_attached_values(brokers + words)
+
+
+def with_attached_values(arguments: Sequence[str]) -> list[str]:
+    """Replace `--key -Lk3` with `--key=-Lk3`, so that no later step takes the value for options."""
+    words: list[str] = []
+    rest = list(arguments)
+    while rest and rest[0] != "--":
+        word = rest.pop(0)
+        name = _LONG_NAMES.get(word, word)
+        words.append(f"{name}={rest.pop(0)}" if name in _WITH_TEXT and rest and rest[0].startswith("-") else word)
+    return words + rest
 
 
 def with_file_options(arguments: Sequence[str]) -> list[str]:

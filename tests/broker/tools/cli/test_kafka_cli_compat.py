@@ -205,6 +205,24 @@ def test_refusals_say_what_to_type_instead(
     assert instead in unwrapped(capfd.readouterr().err)
 
 
+@pytest.mark.parametrize("value", ["-Lk3xQ9", "-Ceq", "-Gx", "-P", "-e", "-t", "-X", "--", "--topic"])
+@pytest.mark.parametrize(
+    ("typed", "translated"),
+    [
+        ("produce t --key", "t --key"),
+        ("produce t -k", "t --key"),
+        ("produce t --key-separator", "t --key-separator"),
+        ("-P -t t --key", "-P t --key"),
+        ("-t t -Pk", "t -P --key"),
+        ("consume t --follow --group", "t --follow --group"),
+        ("consume t -g", "t --group"),
+    ],
+)
+def test_value_of_an_option_is_not_read_as_flags(typed: str, translated: str, value: str) -> None:
+    command, *arguments = known_command([*typed.split(" "), value])
+    assert translate_options(command, arguments) == f"{translated}={value}".split(" ")
+
+
 def test_registry_of_the_environment_is_enough_for_confluents_clients(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MILLSTREAM_SCHEMA_REGISTRY", "http://h:1")
     assert known_command(["kafka-avro-console-producer", "--topic", "t"]) == ["produce", "--topic", "t"]
