@@ -8,7 +8,9 @@ reverse what follows.
 from __future__ import annotations
 
 import codecs
+import math
 import re
+from decimal import Decimal
 
 # The mark of UTF-32 comes first, because it begins with that of UTF-16.
 _MARKS = {
@@ -72,3 +74,22 @@ def unescaped(separator: str) -> str:
 def with_full_stop(sentence: str) -> str:
     """The sentence with a full stop, unless it is a question."""
     return sentence if sentence.endswith("?") else f"{sentence}."
+
+
+def java_double_text(value: float) -> str:
+    """Format a number as Java's Double.toString does: 0.5, 5.0E-4."""
+    if not math.isfinite(value):
+        return str(value).replace("inf", "Infinity").replace("nan", "NaN")
+    if value == 0 or 1e-3 <= abs(value) < 1e7:
+        return str(value)
+    mantissa, _, exponent = f"{Decimal(repr(value)).normalize():E}".partition("E")
+    return f"{mantissa if '.' in mantissa else mantissa + '.0'}E{int(exponent)}"
+
+
+def java_string_hash(text: str) -> int:
+    """Java's `String.hashCode`: a signed 32-bit hash of the UTF-16 code units."""
+    units = text.encode("utf-16-be", "surrogatepass")
+    value = 0
+    for position in range(0, len(units), 2):
+        value = (value * 31 + (units[position] << 8 | units[position + 1])) & 0xFFFF_FFFF
+    return value - 0x1_0000_0000 if value & 0x8000_0000 else value

@@ -57,12 +57,15 @@ T = TypeVar("T")
 class Bootstrap:
     """Bootstrap servers, and the timeout of each operation. One reachable server is enough.
 
-    `security` is None without TLS and login."""
+    `security` is None without TLS and login. The first connection is tried for `start_wait_s`, for a broker that is
+    starting. `on_start_wait` receives the error with which that wait begins."""
 
     addresses: Sequence[Address]
     timeout_s: float
     security: ClientSecurity | None = None
     client_id: str = CLIENT_ID
+    start_wait_s: float = 0.0
+    on_start_wait: Callable[[Unreachable], None] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +132,21 @@ class Client:
         for connection in self._connections.values():
             if connection.is_usable:
                 return connection
+        deadline_s, notify = monotonic_s() + self._bootstrap.start_wait_s, self._bootstrap.on_start_wait
+        while True:
+            try:
+                return self._connect_to_any()
+            except Unreachable as error:
+                if self._has_connected or not self._bootstrap.start_wait_s:
+                    raise
+                if notify is not None:
+                    notify(error)
+                    notify = None
+                if monotonic_s() >= deadline_s:
+                    raise
+            time.sleep(RETRY_BACKOFF_S)
+
+    def _connect_to_any(self) -> Connection:
         failures: list[Unreachable] = []
         # Brokers known from metadata are tried too, in case all bootstrap servers have stopped.
         for address in dialer.as_looked_up([*self._preferred, *self._bootstrap.addresses, *self._brokers.values()]):

@@ -1,4 +1,4 @@
-"""Reads a topic for a consumer group, with the classic protocol (JoinGroup, SyncGroup, Heartbeat, LeaveGroup).
+"""Reads topics for a consumer group, with the classic protocol (JoinGroup, SyncGroup, Heartbeat, LeaveGroup).
 
 The member supports only the "range" assignor, as every Kafka client does. The coordinator chooses one member as the
 leader, and the leader assigns the partitions to all members.
@@ -60,67 +60,83 @@ REJOIN_CODES = frozenset(
 
 
 class GroupConsumer:
-    """Consumes one topic for a group. Commits the positions every `INTERVAL_S`, before a rebalance, and in `close`.
+    """Consumes topics for a group. Commits the positions every `INTERVAL_S`, before a rebalance, and in `close`.
 
     With `partitions`, it reads those without joining the group. Otherwise it joins the group and reads the partitions
     that are assigned to it. `start_of` returns the start positions of partitions without a committed offset.
+    `commits` is Kafka's enable.auto.commit.
     """
 
     def __init__(
         self,
         client: Client,
         group: str,
-        topic: str,
-        *,
+        *topics: str,
         partitions: Sequence[TopicPartition] | None,
         start_of: Callable[[list[TopicPartition]], dict[TopicPartition, int]],
         follow: bool,
         read_committed: bool,
         until_ms: int | None = None,
+        commits: bool = True,
     ) -> None:
         self._client = client
         self._group = group
         self._start_of = start_of
         self._follow = follow
         self._until_ms = until_ms
-        self._membership = Membership(client, group, topic) if partitions is None else None
+        self._commits = commits
+        self._membership = Membership(client, group, *topics) if partitions is None else None
         self._committed: dict[TopicPartition, int] = {}
         self._next_commit_s = 0.0
         self._partitions = list(partitions or ())
-        self._progress = Progress({}, read_committed=read_committed)
+        self.progress = Progress({}, read_committed=read_committed)
 
     def begin(self) -> Progress:
         """Join the group. Returns the positions. The caller may correct them before `close` commits them."""
         self._resume()
-        return self._progress
+        return self.progress
+
+    def subscribe(self, partitions: Sequence[TopicPartition]) -> None:
+        """Commit, and begin again with these partitions. A member of the group subscribes to their topics."""
+        self._commit_unless_rebalancing()
+        self._partitions = list(partitions)
+        if self._membership is not None:
+            self._membership.topics = sorted({topic for topic, _ in partitions})
+        self._resume()
 
     def batches(self) -> Batches:
         """Yields a partition and its records. They count as read when the caller requests the next batch."""
-        while not self._progress.has_timed_out:
+        while not self.progress.has_timed_out:
             self._commit_and_heartbeat()
-            if partitions := self._progress.unfinished():
-                for batch in fetch_once(self._client, self._progress, partitions):
-                    if self._commit_and_heartbeat():
-                        break  # the fetched partitions may now belong to another member
-                    yield batch
-            elif self._follow:
-                time.sleep(INTERVAL_S)  # no partition is assigned to this member
-                self._progress.idle_s += INTERVAL_S
-            else:
+            if not self._follow and not self.progress.unfinished():
                 return
+            yield from self.poll()
+
+    def poll(self) -> Batches:
+        """Like `batches`, but fetches only once."""
+        self._commit_and_heartbeat()
+        if partitions := self.progress.unfinished():
+            for batch in fetch_once(self._client, self.progress, partitions):
+                if self._commit_and_heartbeat():
+                    break  # the fetched partitions may now belong to another member
+                yield batch
+        else:
+            time.sleep(INTERVAL_S)  # no partition is assigned to this member
+            self.progress.idle_s += INTERVAL_S
 
     def close(self) -> None:
         """Commit and leave the group."""
-        if self._membership is None:
-            self._commit()
-            return
+        self._commit_unless_rebalancing()
+        if self._membership is not None:
+            self._membership.leave()
+
+    def _commit_unless_rebalancing(self) -> None:
         try:
             self._commit()
         except KafkaError as error:
             # During a rebalance the commit is rejected, and other members read the last records again.
-            if error.code not in REJOIN_CODES:
+            if self._membership is None or error.code not in REJOIN_CODES:
                 raise
-        self._membership.leave()
 
     def _commit_and_heartbeat(self) -> bool:
         """Commit and send a heartbeat, at most once every `INTERVAL_S`. Returns whether there was a rebalance."""
@@ -148,14 +164,16 @@ class GroupConsumer:
         self._committed = {one: committed[one] for one in partitions if one in committed}
         first = first_offsets(self._client, self._committed)
         resumed = {one: max(offset, first[one]) for one, offset in self._committed.items()}
-        self._progress.positions = self._start_of(partitions) | resumed
+        uncommitted = [one for one in partitions if one not in resumed]
+        starts = resumed | (self._start_of(uncommitted) if uncommitted else {})
+        self.progress.positions = {one: starts[one] for one in partitions}
         if not self._follow:
-            ends = end_offsets(self._client, partitions, read_committed=self._progress.read_committed)
-            self._progress.ends = ends_before(self._client, ends, self._until_ms)
+            ends = end_offsets(self._client, partitions, read_committed=self.progress.read_committed)
+            self.progress.ends = ends_before(self._client, ends, self._until_ms)
 
     def _commit(self) -> None:
-        moved = {one: at for one, at in self._progress.positions.items() if at != self._committed.get(one)}
-        if not moved:
+        moved = {one: at for one, at in self.progress.positions.items() if at != self._committed.get(one)}
+        if not moved or not self._commits:
             return
         if self._membership is None:
             commit_offsets(self._client, self._group, moved)
@@ -165,15 +183,15 @@ class GroupConsumer:
 
 
 class Membership:
-    """A group member that subscribes to one topic.
+    """A group member that subscribes to `topics` when it joins.
 
     `heartbeat` and `commit` raise KafkaError with one of REJOIN_CODES when the caller must call `join` again.
     """
 
-    def __init__(self, client: Client, group: str, topic: str) -> None:
+    def __init__(self, client: Client, group: str, *topics: str) -> None:
         self._client = client
         self._group = group
-        self._topic = topic
+        self.topics = list(topics)
         self._generation_id = -1
         self._member_id = ""
         # If this member is the leader: the partition counts that it used for the assignment.
@@ -210,6 +228,8 @@ class Membership:
 
     def leave(self) -> None:
         """Leave the group, so that its partitions are reassigned immediately."""
+        if not self._member_id:
+            return
         request = LeaveGroupRequest(
             group_id=self._group, member_id=self._member_id, members=[MemberIdentity(member_id=self._member_id)]
         )
@@ -218,7 +238,7 @@ class Membership:
 
     def _join_and_sync(self) -> list[TopicPartition]:
         coordinator = self._client.coordinator(self._group)
-        subscription = encode_embedded(ConsumerProtocolSubscription(topics=[self._topic]), 0)
+        subscription = encode_embedded(ConsumerProtocolSubscription(topics=self.topics), 0)
         join = JoinGroupRequest(
             group_id=self._group,
             session_timeout_ms=SESSION_TIMEOUT_MS,

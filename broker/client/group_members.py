@@ -22,7 +22,8 @@ from millstream.protocol.messages.groups import (
 class Member:
     """A member of a group.
 
-    `protocol` is the group protocol that the member uses. Only members that read topics have an `assignment`."""
+    `protocol` is the group protocol that the member uses. Only members that read topics have an `assignment`.
+    Only members of a group of the type "consumer" have an `epoch` and a `target_assignment`."""
 
     member_id: str
     instance_id: str | None
@@ -30,6 +31,8 @@ class Member:
     host: str
     protocol: str
     assignment: Sequence[tuple[str, int]]
+    epoch: int | None = None
+    target_assignment: Sequence[tuple[str, int]] = ()
 
 
 class Describe(NamedTuple):
@@ -73,6 +76,8 @@ def members_of(group: Any, protocol: str) -> list[Member]:
             each.client_host,
             CLASSIC_PROTOCOL if getattr(each, "member_type", None) == consumer_groups.CLASSIC_MEMBER else protocol,
             _assigned(group, each, protocol),
+            each.member_epoch if protocol == CONSUMER_PROTOCOL else None,
+            _partitions_in(each.target_assignment) if protocol == CONSUMER_PROTOCOL else (),
         )
         for each in group.members
     ]
@@ -81,7 +86,11 @@ def members_of(group: Any, protocol: str) -> list[Member]:
 def _assigned(group: Any, member: Any, protocol: str) -> list[tuple[str, int]]:
     if protocol == STREAMS_PROTOCOL:
         return list(streams_groups.active_partitions(group, member))
-    return [(topic.topic_name, index) for topic in member.assignment.topic_partitions for index in topic.partitions]
+    return _partitions_in(member.assignment)
+
+
+def _partitions_in(assignment: Any) -> list[tuple[str, int]]:
+    return [(topic.topic_name, index) for topic in assignment.topic_partitions for index in topic.partitions]
 
 
 def classic_members_of(group: DescribedGroup) -> list[Member]:

@@ -49,6 +49,9 @@ class GroupDescription:
     coordinator: str
     members: list[Member]
     recent: Recent | None = None
+    # Classic groups have no epochs.
+    epoch: int | None = None
+    assignment_epoch: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,8 +128,9 @@ def _description(
     connection: Connection, group: Any, protocol_type: str, assignor: str, members: list[Member], recent: Recent | None
 ) -> GroupDescription:
     members.sort(key=lambda member: (member.client_id, member.member_id))
+    epochs = getattr(group, "group_epoch", None), getattr(group, "assignment_epoch", None)
     return GroupDescription(
-        group.group_id, group.group_state, protocol_type, assignor, connection.address, members, recent
+        group.group_id, group.group_state, protocol_type, assignor, connection.address, members, recent, *epochs
     )
 
 

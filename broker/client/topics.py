@@ -1,4 +1,4 @@
-"""Creates, extends and deletes topics."""
+"""Creates, describes, extends and deletes topics."""
 
 from __future__ import annotations
 
@@ -6,7 +6,13 @@ from collections.abc import Mapping, Sequence
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
-from millstream.protocol import ApiKey
+from millstream.protocol import ApiKey, TopicPartition
+from millstream.protocol.messages.describe_topic_partitions import (
+    DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse,
+    DescribeTopicPartitionsResponsePartition,
+    TopicRequest,
+)
 from millstream.protocol.messages.topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
@@ -58,6 +64,22 @@ def create_topic(
     response = client.retry(lambda: client.controller().send(request, CreateTopicsResponse))
     check(response.topics[0].error_code, response.topics[0].error_message, about=f"topic {topic}")
     return response.topics[0]
+
+
+def describe_partitions(
+    client: Client, topics: Sequence[str]
+) -> dict[TopicPartition, DescribeTopicPartitionsResponsePartition]:
+    """The partitions with their eligible leader replicas (KIP-966).
+
+    Topics that the broker cannot describe are left out. Before Kafka 3.8, these are all."""
+    found: dict[TopicPartition, DescribeTopicPartitionsResponsePartition] = {}
+    request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in topics])
+    has_more = bool(topics) and ApiKey.DESCRIBE_TOPIC_PARTITIONS in client.retry(client.any).api_versions
+    while has_more:
+        response = client.send_to_any(request, DescribeTopicPartitionsResponse)
+        found |= {(one.name or "", each.partition_index): each for one in response.topics for each in one.partitions}
+        request.cursor, has_more = response.next_cursor, response.next_cursor is not None
+    return found
 
 
 def add_partitions(client: Client, topic: str, count: int, *, validate_only: bool = False) -> None:

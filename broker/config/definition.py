@@ -11,10 +11,10 @@ import dataclasses
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from decimal import Decimal
 from enum import Enum
 from typing import Any
 
+from millstream.broker.text import java_double_text
 from millstream.protocol.config_numbers import ConfigType
 
 INT_MAX = 2**31 - 1
@@ -211,16 +211,8 @@ def render(value: Value) -> str | None:
     if isinstance(value, tuple):
         return ",".join(value)
     if isinstance(value, float):
-        return _render_double(value)
+        return java_double_text(value)
     return str(value)
-
-
-def _render_double(value: float) -> str:
-    """Format a number as Java's Double.toString does: 0.5, 5.0E-4."""
-    if value == 0 or 1e-3 <= abs(value) < 1e7:
-        return str(value)
-    mantissa, _, exponent = f"{Decimal(repr(value)).normalize():E}".partition("E")
-    return f"{mantissa if '.' in mantissa else mantissa + '.0'}E{int(exponent)}"
 
 
 def setting(type: ConfigType, default: Value, doc: str, **rest: Any) -> Any:

@@ -19,7 +19,6 @@ from millstream.broker.coordination.runtime import (
     CoordinatorRegistry,
     CoordinatorRuntime,
     LazyCoordinator,
-    java_string_hash,
     partition_for,
 )
 
@@ -37,7 +36,6 @@ __all__ = [
     "TimerKey",
     "TransactionalProducer",
     "batches",
-    "java_string_hash",
     "load",
     "partition_for",
 ]

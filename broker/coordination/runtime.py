@@ -13,6 +13,7 @@ from millstream.broker.coordination.partition_runtime import CoordinatorPartitio
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.metadata import TopicImage
 from millstream.broker.platform.clock import Clock
+from millstream.broker.text import java_string_hash
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import ControlType
 
@@ -330,15 +331,6 @@ class CoordinatorRegistry:
 
 
 # --- which partition has a key -------------------------------------------------------------------------------------
-
-
-def java_string_hash(text: str) -> int:
-    """Java's `String.hashCode`: a signed 32-bit hash of the UTF-16 code units."""
-    units = text.encode("utf-16-be", "surrogatepass")
-    value = 0
-    for position in range(0, len(units), 2):
-        value = (value * 31 + (units[position] << 8 | units[position + 1])) & 0xFFFF_FFFF
-    return value - 0x1_0000_0000 if value & 0x8000_0000 else value
 
 
 @lru_cache(_CACHED_MAX)

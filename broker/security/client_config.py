@@ -59,9 +59,9 @@ def read_client_config(path: str) -> ClientSecurity:
     return client_security(client_settings(path), path)
 
 
-def with_librdkafka_settings(path: str | None, given: Mapping[str, str]) -> ClientSecurity:
-    """Like `read_client_config`, with the settings of kcat's -X on top. Raises ConfigError or OSError."""
-    settings = {} if path is None else client_settings(path)
+def with_librdkafka_settings(base: Mapping[str, str] | None, given: Mapping[str, str]) -> ClientSecurity:
+    """Like `client_security`, with the settings of kcat's -X on top of `base`. Raises ConfigError or OSError."""
+    settings = dict(base or {})
     for key, value in given.items():
         name, _, form = key.rpartition(".")
         if name in _LIBRDKAFKA_PEM and form in ("pem", "location"):
@@ -176,13 +176,13 @@ def _librdkafka_tls(settings: SecuritySettings) -> dict[str, str]:
     return {key: value for key, value in wanted.items() if value}
 
 
-def client_settings(path: str) -> dict[str, str]:
-    """All settings in the file, with librdkafka's keys translated to Kafka's. Raises ConfigError."""
+def client_settings(path: str | None, overrides: Mapping[str, str] | None = None) -> dict[str, str]:
+    """All settings in the file and `overrides`, with librdkafka's keys translated to Kafka's. Raises ConfigError."""
     warnings: list[str] = []
-    found = read_properties_file(path, warnings)
+    found = {} if path is None else read_properties_file(path, warnings)
     for warning in warnings:
         logger.warning("%s", warning)
-    return _with_kafka_keys(found, path)
+    return _with_kafka_keys({**found, **(overrides or {})}, path or "the command line")
 
 
 def _with_kafka_keys(found: Mapping[str, str], path: str) -> dict[str, str]:

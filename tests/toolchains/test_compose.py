@@ -96,7 +96,7 @@ def test_container_of_the_example_is_healthy_when_its_setup_is_applied(image: st
     (tmp_path / "override.yaml").write_text(f"services:\n  kafka: {changes}\n")
     files = (f"--file={ROOT}/examples/setup/compose.yaml", f"--file={tmp_path}/override.yaml")
     compose = ("compose", f"--project-name=test-{uuid.uuid4().hex[:8]}", *files)
-    script = "millstream apply /setup/millstream.yaml --dry-run >&2 && kafka-topics --list"
+    script = "millstream apply /setup/millstream.yaml --dry-run >&2 && kafka-topics --list --exclude-internal"
     try:
         started = docker(*compose, "up", "--wait", "--wait-timeout=90")
         assert started.returncode == 0, started.stderr

@@ -1,17 +1,23 @@
 """Runs a `millstream` command and turns exceptions into an error message on stderr and an exit code.
 
 Exit codes: 0 success, 1 failure, 2 wrong command line or broker configuration, 130 interrupted with Ctrl-C.
+Under the names of Kafka's tools, 1 replaces 2.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
+from typing import TYPE_CHECKING
 
 from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.config import ConfigError
 from millstream.broker.tools.cli.output import accept_any_text, os_error_text, say
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 from millstream.wal import StorageError
+
+if TYPE_CHECKING:
+    from millstream.broker.tools.cli.kafka_tools.invocation import KafkaTool
 
 SUCCESS, FAILURE, USAGE_ERROR, INTERRUPTED = 0, 1, 2, 130
 
@@ -52,6 +58,25 @@ def _execute(arguments: Sequence[str]) -> None:
         if options is not None:
             return run_broker(options)
     # Imported late: this imports typer, which a running broker does not need.
+    from millstream.broker.tools.cli.other_names import kafka_tool_of
+
+    tool = kafka_tool_of(arguments)
+    return _call(arguments) if tool is None else _call_as(tool, arguments)
+
+
+def _call_as(tool: KafkaTool, arguments: Sequence[str]) -> None:
+    from millstream.broker.tools.cli.kafka_tools.invocation import TOPICS, running_as
+    from millstream.broker.tools.cli.kafka_tools.topics_output import errors_shown
+
+    def call() -> None:
+        with running_as(tool), errors_shown(tool) if tool.name == TOPICS and tool.has_kafkas_output else nullcontext():
+            _call(arguments)
+
+    exit_code = exit_code_of(call)
+    raise SystemExit(FAILURE if exit_code == USAGE_ERROR else exit_code)
+
+
+def _call(arguments: Sequence[str]) -> None:
     from millstream.broker.tools.cli.commands import app_for
     from millstream.broker.tools.cli.kafka_cli_compat import with_own_command
     from millstream.broker.tools.cli.other_names import known_command
@@ -63,7 +88,6 @@ def _execute(arguments: Sequence[str]) -> None:
         if any(error.filename in (each, each.partition("=")[2]) for each in arguments):
             raise InvalidArgument(os_error_text(error)) from None
         raise
-    return None
 
 
 def _print_error(message: str, exit_code: int) -> int:

@@ -15,6 +15,8 @@ from millstream.broker.client.configs import SOURCES, TYPES, Alterations, alter_
 from millstream.broker.client.errors import check
 from millstream.broker.hosts import host_and_port, parse_host
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.kafka_tools import configs_output
+from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import Json, parse_lists, parse_settings
 from millstream.broker.tools.cli.output import counted, say, show_result, show_rows
 from millstream.protocol.config_numbers import ResourceType
@@ -99,6 +101,9 @@ def describe(
       millstream configs describe broker 1 --all --docs
       millstream configs describe topic orders --key retention.ms --json
     """
+    if (tool := imitated_tool()) and not key and not docs:
+        configs_output.show_configs(client, tool, _TYPES[kind], name, everything=everything)
+        return
     configs = describe_configs(client, _TYPES[kind], name, keys=key, documentation=docs)
     rows = [
         {
@@ -171,6 +176,9 @@ def alter(
     if not count:
         raise typer.BadParameter("no change given: use --set, --delete, --append or --subtract")
     alter_configs(client, _TYPES[kind], name, alterations, validate_only=validate_only)
+    if imitated_tool() and not validate_only:
+        configs_output.show_altered_resource(_TYPES[kind], name)
+        return
     show_result(
         {"kind": kind.value, "name": name, "altered": 0 if validate_only else count},
         "The change is valid; nothing was changed." if validate_only else f"Changed {counted(count, 'setting')}.",

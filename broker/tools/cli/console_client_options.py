@@ -38,9 +38,9 @@ NOT_TUNED = "this command has its own batching, buffers and retries, and --timeo
 _OF_CONSUMERS = {"group.id": "--group", "isolation.level": "--isolation-level", "auto.offset.reset": "--from"}
 _OF_PRODUCERS = {"acks": "--acks", "compression.type": "--compression"}
 _SETTINGS_FILES = ("--command-config", "--consumer.config", "--producer.config")
-_ACKS = {"-1": "all"}
-_STARTS = {"earliest": "beginning", "latest": "end"}
-_STARTS |= {"smallest": "beginning", "beginning": "beginning", "largest": "end", "end": "end"}  # librdkafka's
+ACKS = {"-1": "all"}
+STARTS = {"earliest": "beginning", "latest": "end"}
+STARTS |= {"smallest": "beginning", "beginning": "beginning", "largest": "end", "end": "end"}  # librdkafka's
 _LIBRDKAFKA_NAMES = {"request.required.acks": "acks", "compression.codec": "compression.type"}
 _OF_GROUPS = ("group.id", "auto.offset.reset", "enable.auto.commit", "enable.auto.offset.store")
 # Like kcat, each command passes over the settings of the other, so that both can use one file.
@@ -194,7 +194,7 @@ def _producer_setting(name: str, value: str) -> list[str]:
     if name == "partitioner" and value in ("murmur2", "murmur2_random"):
         return []  # that is ours
     options: Mapping[str, list[str]] = {
-        "acks": ["--acks", _ACKS.get(value, value)],
+        "acks": ["--acks", ACKS.get(value, value)],
         "compression.type": ["--compression", value],
         "bootstrap.servers": ["--bootstrap-server", value],
     }
@@ -203,7 +203,7 @@ def _producer_setting(name: str, value: str) -> list[str]:
 
 def _consumer_setting(name: str, value: str) -> list[str]:
     if name == "auto.offset.reset":
-        return ["--from", _STARTS[value]]
+        return ["--from", STARTS[value]]
     if (name, value) == ("enable.auto.commit", "true"):
         return []  # nothing to add: with a group, our consumer always commits
     options: Mapping[str, list[str]] = {

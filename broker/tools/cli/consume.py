@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from enum import StrEnum
 from typing import Annotated
 
@@ -26,9 +26,19 @@ from millstream.broker.tools.cli.consume_positions import (
     say_if_held_back,
     start_positions,
 )
-from millstream.broker.tools.cli.interrupts import Interrupts
-from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing, parse_time_ms
-from millstream.broker.tools.cli.output import progress_bar, say_no_effect
+from millstream.broker.tools.cli.interrupts import Interrupts, ended_like_ctrl_c
+from millstream.broker.tools.cli.kafka_tools.console_records import Properties, console_formatter
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
+from millstream.broker.tools.cli.kafka_tools.subscription import Subscription, Wanted
+from millstream.broker.tools.cli.options import (
+    ConsoleProperties,
+    Json,
+    SchemaRegistry,
+    needing,
+    parse_pairs,
+    parse_time_ms,
+)
+from millstream.broker.tools.cli.output import progress_bar, say, say_no_effect
 from millstream.broker.tools.cli.record_formats import Format, Formatter, Template, formatter, parse_format
 from millstream.broker.tools.cli.topic_patterns import chosen_topics, pattern_of
 
@@ -99,6 +109,7 @@ def consume_topic(
         typer.Option("--isolation-level", help="read_committed omits records of open and aborted transactions."),
     ] = IsolationLevel.READ_UNCOMMITTED,
     shows_null: Annotated[bool, typer.Option("-Z", hidden=True, help="Print NULL for nothing, as kcat does.")] = False,
+    console_properties: ConsoleProperties = None,
     schema_registry: SchemaRegistry = None,
     as_json: Json = False,
 ) -> None:
@@ -133,18 +144,31 @@ def consume_topic(
     kind = Format.JSON if as_json else parse_format(format)
     if key_separator != "\t" and kind is Format.VALUE:
         say_no_effect("--key-separator", "keys are printed with --format key-value")
-    null = b"NULL" if shows_null else b""
-    line_of = _line_formatter(kind, unescaped(key_separator), _decoder(client, schema_registry), null)
-    read_committed = isolation_level is IsolationLevel.READ_COMMITTED
-    interrupts = Interrupts()
-    topics = chosen_topics(client, None, [pattern_of(topic)], internal=False) if regex else [topic]
+    decode = _decoder(client, schema_registry)
+    properties = Properties(dict(parse_pairs(console_properties or (), option="--formatter-property")))
+    if current_tool() and kind is Format.VALUE and not shows_null:
+        line_of = console_formatter(properties, decode, for_terminal=sys.stdout.isatty())
+    else:
+        line_of = _line_formatter(kind, unescaped(key_separator), decode, b"NULL" if shows_null else b"")
+    wanted = Wanted(topic, regex, partition, start, group, isolation_level is IsolationLevel.READ_COMMITTED)
+    printer = _Printer(line_of, 0 if properties.text("max.messages") else max_messages, timeout_ms)
+    if current_tool() and follow:
+        _consume_like_kafka(client, wanted, properties, printer)
+    else:
+        properties.report_unused()
+        _consume_existing(client, wanted, printer, follow=follow, until_ms=until_ms)
+
+
+def _consume_existing(client: Client, wanted: Wanted, printer: _Printer, *, follow: bool, until_ms: int | None) -> None:
+    """Read the partitions that exist now."""
+    topic, group, start, read_committed = wanted.topic, wanted.group, wanted.start, wanted.read_committed
+    topics = chosen_topics(client, None, [pattern_of(topic)], internal=False) if wanted.is_pattern else [topic]
     if group is not None and len(topics) > 1:
         raise typer.BadParameter(f"it works with one topic, and {len(topics)} match", param_hint="--group")
     topic = topics[0] if len(topics) == 1 else topic
-    grant = ["--consumer", "--topic", topic, *(["--group", group] if group else [])]
-    with needing(client, "READ", topic, grant):
+    with _needing_read(client, topic, group):
         partitions = [
-            (name, number) for name in topics for number in dict.fromkeys(partition or client.partitions(name))
+            (name, number) for name in topics for number in dict.fromkeys(wanted.numbers or client.partitions(name))
         ]
         if read_committed:
             say_if_held_back(client, partitions)
@@ -154,14 +178,13 @@ def consume_topic(
                 client,
                 group,
                 topic,
-                partitions=None if partition is None else partitions,
+                partitions=None if wanted.numbers is None else partitions,
                 start_of=lambda assigned: start_positions(client, assigned, start, read_committed=read_committed),
                 follow=follow,
                 until_ms=until_ms,
                 read_committed=read_committed,
             )
-            # SIGTERM, which service managers send, also commits and leaves the group.
-            interrupts.install(signal.SIGINT, signal.SIGTERM)
+            printer.handle_signals()
         with _ended_well(client, member, follow=follow):
             if member is not None:
                 progress, batches = member.begin(), member.batches()
@@ -169,9 +192,25 @@ def consume_topic(
                 progress = begin(client, partitions, start, follow=follow, read_committed=read_committed)
                 progress.ends = ends_before(client, progress.ends, until_ms)
                 batches = consume(client, progress)
-            if timeout_ms is not None and timeout_ms >= 0:
-                progress.idle_s_max = timeout_ms / 1000
-            _print_records(batches, progress, max_messages, line_of, interrupts)
+            printer.print_all(batches, progress)
+
+
+def _consume_like_kafka(client: Client, wanted: Wanted, properties: Properties, printer: _Printer) -> None:
+    subscription = Subscription(client, wanted, properties)
+    properties.report_unused()
+    if subscription.member is not None:
+        printer.handle_signals()
+    with (
+        _needing_read(client, wanted.topic, wanted.group),
+        _ended_well(client, subscription.member, follow=True),
+        ended_like_ctrl_c(),
+    ):
+        printer.print_all(subscription.batches(), subscription.progress)
+    say(f"Processed a total of {printer.count} messages")
+
+
+def _needing_read(client: Client, topic: str, group: str | None) -> AbstractContextManager[None]:
+    return needing(client, "READ", topic, ["--consumer", "--topic", topic, *(["--group", group] if group else [])])
 
 
 def _decoder(client: Client, schema_registry: str | None) -> Decode:
@@ -213,26 +252,40 @@ def _ended_well(client: Client, member: GroupConsumer | None, *, follow: bool) -
             member.close()
 
 
-def _print_records(
-    batches: Batches, progress: Progress, limit: int | None, line_of: Formatter, interrupts: Interrupts
-) -> None:
-    """Print records until `batches` ends or `limit` is reached."""
-    out = sys.stdout.buffer
-    count = 0
-    # No progress bar if the records are printed to the terminal, or if there is no end.
-    total = None if sys.stdout.isatty() else progress.remaining()
-    with progress_bar("Consuming", total=total) if total else nullcontext(_no_progress) as advance:
-        for (topic, partition), records in batches:
-            taken = records if limit is None else records[: limit - count]
-            lines = b"".join(line_of(topic, partition, record) for record in taken)
-            with interrupts.deferred():
-                out.write(lines)
-                out.flush()
-                progress.positions[topic, partition] = taken[-1].offset + 1
-            count += len(taken)
-            advance(len(taken))
-            if count == limit:
-                break
+class _Printer:
+    """Prints up to `limit` records, and stops if none arrives for `timeout_ms`."""
+
+    def __init__(self, line_of: Formatter, limit: int | None, timeout_ms: int | None) -> None:
+        self._line_of = line_of
+        self._limit = limit
+        self._timeout_ms = timeout_ms
+        self._interrupts = Interrupts()
+        self.count = 0
+
+    def handle_signals(self) -> None:
+        """For a group: SIGTERM, which service managers send, also commits what was printed."""
+        self._interrupts.install(signal.SIGINT, signal.SIGTERM)
+
+    def print_all(self, batches: Batches, progress: Progress) -> None:
+        out, limit, line_of = sys.stdout.buffer, self._limit, self._line_of
+        if limit == 0:
+            return
+        if self._timeout_ms is not None and self._timeout_ms >= 0:
+            progress.idle_s_max = self._timeout_ms / 1000
+        # No progress bar if the records are printed to the terminal, or if there is no end.
+        total = None if sys.stdout.isatty() else progress.remaining()
+        with progress_bar("Consuming", total=total) if total else nullcontext(_no_progress) as advance:
+            for (topic, partition), records in batches:
+                taken = records if limit is None else records[: limit - self.count]
+                lines = b"".join(line_of(topic, partition, record) for record in taken)
+                with self._interrupts.deferred():
+                    out.write(lines)
+                    out.flush()
+                    progress.positions[topic, partition] = taken[-1].offset + 1
+                    self.count += len(taken)
+                advance(len(taken))
+                if self.count == limit:
+                    break
 
 
 def _no_progress(size: int) -> None:

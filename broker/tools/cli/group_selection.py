@@ -11,6 +11,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import list_groups
 from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.tools.cli.coordinators import warn_if_incomplete
+from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 
 AllGroups = Annotated[bool, typer.Option("--all-groups", help="All consumer groups.")]
 
@@ -32,8 +33,14 @@ class ChosenGroups(NamedTuple):
             raise ClientError("groups without a coordinator were left out: run this again when the cluster is healthy")
 
 
+def is_consumer_group(group_type: str, protocol_type: str) -> bool:
+    return group_type.lower() in _TYPES and protocol_type in _PROTOCOLS
+
+
 def chosen_groups(client: Client, names: list[str] | None, *, all_groups: bool) -> ChosenGroups:
-    """The named groups, or with `all_groups` all consumer groups. Raises ClientError if there is none."""
+    """The named groups, or with `all_groups` all consumer groups.
+
+    Raises ClientError if there is none, except for kafka-consumer-groups."""
     if bool(names) == all_groups:
         raise typer.BadParameter("name groups, or give --all-groups")
     if names:
@@ -41,9 +48,9 @@ def chosen_groups(client: Client, names: list[str] | None, *, all_groups: bool) 
     found = [
         group.group_id
         for group in list_groups(client)
-        if (group.group_type or "").lower() in _TYPES and group.protocol_type in _PROTOCOLS
+        if is_consumer_group(group.group_type or "", group.protocol_type)
     ]
     is_complete = not warn_if_incomplete(client, CONSUMER_OFFSETS, "groups may be left out")
-    if not found:
+    if not found and not imitated_tool():
         raise ClientError("there are no consumer groups")
     return ChosenGroups(found, is_complete)

@@ -27,6 +27,8 @@ from millstream.broker.tools.cli.coordinators import warn_if_incomplete
 from millstream.broker.tools.cli.group_causes import Explanation, explain
 from millstream.broker.tools.cli.group_selection import AllGroups, chosen_groups
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.kafka_tools import groups_output
+from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, NamesOnly, parse_partitions
 from millstream.broker.tools.cli.output import (
     counted,
@@ -116,6 +118,9 @@ def list_all(
     ]
     warn_if_incomplete(client, CONSUMER_OFFSETS, "groups may be missing")
     rows = [row for row in rows if all(row[key].lower() in words for key, words in wanted.items() if words)]
+    if tool := imitated_tool():
+        groups_output.show_list(tool, rows)
+        return
     if names:
         show(*(row["group"] for row in rows))
         return
@@ -157,7 +162,12 @@ def describe(
       millstream groups describe billing --members
       millstream groups describe billing shipping --json
     """
-    described = [_described(client, group) for group in chosen_groups(client, groups, all_groups=all_groups).names]
+    names = chosen_groups(client, groups, all_groups=all_groups).names
+    if (tool := imitated_tool()) and not any(is_share_group(client, group) for group in groups or ()):
+        for group in sorted(names):
+            groups_output.show_group(client, tool, group)
+        return
+    described = [_described(client, group) for group in names]
     if as_json:
         show_json([_as_object(*each) | _explained(client, each[0], each[1], each[3]).as_json() for each in described])
         return
@@ -329,7 +339,7 @@ def delete(client: Client, groups: Groups = None, all_groups: AllGroups = False,
     Example:
       millstream groups delete billing
     """
-    deleted, failures = [], []
+    deleted, failures = [], {}
     chosen = chosen_groups(client, groups, all_groups=all_groups)
     for group in chosen.names:
         try:
@@ -339,9 +349,12 @@ def delete(client: Client, groups: Groups = None, all_groups: AllGroups = False,
             delete_group(client, group)
             deleted.append(group)
         except KafkaError as error:
-            failures.append(error)
-    show_result({"deleted": deleted}, f"Deleted: {', '.join(deleted)}." if deleted else "", as_json=as_json)
-    raise_all(failures)
+            failures[group] = error
+    if imitated_tool():
+        groups_output.show_deletions(deleted, failures)
+    else:
+        show_result({"deleted": deleted}, f"Deleted: {', '.join(deleted)}." if deleted else "", as_json=as_json)
+        raise_all(list(failures.values()))
     chosen.require_complete()
 
 
@@ -363,6 +376,10 @@ def delete_committed_offsets(
     chosen = parse_partitions(topic)
     wanted = {name: client.partitions(name) if numbers is None else numbers for name, numbers in chosen.items()}
     if not is_share_group(client, group):
+        if imitated_tool():
+            with groups_output.offset_deletion_shown(group, wanted):
+                delete_offsets(client, group, wanted)
+            return
         delete_offsets(client, group, wanted)
     elif any(chosen.values()):
         raise ClientError(f"{group} is a share group, which can only forget whole topics")

@@ -20,15 +20,15 @@
     kcat -C -t t -c 5                                     millstream consume t --max-messages 5
 
 Options with another meaning are rejected with a message that names the alternative. For those without an effect, the
-command prints a note. One difference remains: kafka-console-consumer starts at the end of the topic and never stops.
-`millstream consume` starts at the beginning and stops at the end.
+command prints a note. The package `kafka_tools` has what applies only under the names of Kafka's tools.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from itertools import takewhile
+from functools import partial
+from itertools import pairwise, takewhile
 from typing import Any
 
 import typer
@@ -45,8 +45,11 @@ from millstream.broker.tools.cli.kafka_cli_options import (
     Translation,
 )
 from millstream.broker.tools.cli.kafka_cli_rewrites import names_quota_entity
+from millstream.broker.tools.cli.kafka_tools.arguments import tool_arguments
+from millstream.broker.tools.cli.kafka_tools.invocation import TIMEOUT_S, current_tool
 from millstream.broker.tools.cli.output import say_no_effect
 
+_PASSWORD_CHANGE = re.compile(r"--(add|delete)-config SCRAM-")
 _EXAMPLE = re.compile(r"Examples?:\n *(.+)")
 # Options that may be given twice; the last value wins. Shell aliases, wrapper scripts and container images often set
 # them already.
@@ -61,7 +64,10 @@ class KafkaCommand(HelpCommand):
     """A command that also accepts the options of Kafka's tool, and refuses an option with two different values."""
 
     def parse_args(self, ctx: typer.Context, args: list[str]) -> list[str]:  # type: ignore[override]
-        arguments = translate_options(_name(ctx), args)
+        translate, tool = partial(translate_options, _name(ctx)), current_tool()
+        arguments = translate(args) if tool is None else tool_arguments(tool, args, translate)
+        if tool is not None and tool.waits_for_broker:
+            ctx.default_map = {"timeout": TIMEOUT_S}
         options = [each for each in self.params if isinstance(each, TyperOption)]
         refuse_repeated_options(options, arguments)
         _report_pointless_options(_name(ctx), options, arguments)
@@ -111,6 +117,8 @@ def with_own_command(arguments: Sequence[str]) -> list[str]:
     rest = list(arguments)
     if rest[:1] == ["configs"] and names_quota_entity(rest):
         rest[0] = "users" if any("SCRAM-" in argument for argument in rest) else "quotas"
+    elif rest[:1] == ["configs"] and any(_PASSWORD_CHANGE.match(" ".join(pair)) for pair in pairwise(rest)):
+        rest[0] = "users"
     return rest
 
 

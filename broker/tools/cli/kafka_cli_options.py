@@ -121,7 +121,7 @@ _SCHEMA_PROPERTIES = {
 _QUOTAS = Translation(flags={"--alter": ()}, options={"--add-config": ()}, rewrite=quota_entities)
 _TOPIC = Translation(options={"--topic": ()})
 _TOPICS = Translation(options={"--topic": ()}, rewrite=names_or_patterns)
-_USER = Translation(options={"--entity-name": ()})
+_USER = Translation(options={"--entity-name": (), "--user": ()})
 _GROUP = Translation(options={"--group": ()})
 _PLAN = Translation(options={"--reassignment-json-file": ()})
 _BROKERS = {"--broker-list": ("--bootstrap-server",)}

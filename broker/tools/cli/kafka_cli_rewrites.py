@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 import typer
 
 from millstream.broker.config.properties import read_properties_file
+from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.output import say_no_effect
 from millstream.broker.tools.cli.reassignment_files import read_partitions, read_topics
 from millstream.protocol.primitives import STRING_SIZE_MAX
@@ -44,7 +45,7 @@ _COMMA = re.compile(r",(?![^\[]*\])")
 
 def names_quota_entity(arguments: Sequence[str]) -> bool:
     """Whether the options of kafka-configs are for users, clients or ips."""
-    values = [value for option in _take(list(arguments), "--entity-type") for value in option.split(",")]
+    values = [value for option in take_option(list(arguments), "--entity-type") for value in option.split(",")]
     options = {argument.partition("=")[0] for argument in arguments}
     return not _QUOTA_ENTITIES.keys().isdisjoint(values) or not _QUOTA_OPTIONS.isdisjoint(options)
 
@@ -60,7 +61,7 @@ def quota_entities(arguments: Sequence[str], *, is_filter: bool = False) -> list
     names: list[str | None] = []
     rest: list[str] = []
     given = list(arguments)
-    quotas = [f"{key}={value}" for path in _take(given, "--add-config-file") for key, value in _in_file(path)]
+    quotas = [f"{key}={value}" for path in take_option(given, "--add-config-file") for key, value in _in_file(path)]
     remaining = iter([*quotas, *given])
     for argument in remaining:
         option, has_value, value = argument.partition("=")
@@ -78,7 +79,7 @@ def quota_entities(arguments: Sequence[str], *, is_filter: bool = False) -> list
             param_hint="--entity-type",
         )
     if is_filter or not names:
-        for entity_type in types[len(names) :] if is_filter else ():
+        for entity_type in types[len(names) :] if is_filter and not imitated_tool() else ():
             say_no_effect(f"--entity-type {entity_type}", "without a name, the quotas of other types are listed, too")
         del types[len(names) :]
     if len(types) != len(names):
@@ -103,10 +104,10 @@ def _in_file(path: str) -> Iterable[tuple[str, str]]:
 def config_entity(arguments: Sequence[str]) -> list[str]:
     """Replace `--entity-type topics --entity-name orders` or `--topic orders` with `topic orders`."""
     rest = list(arguments)
-    types = _take(rest, "--entity-type")
-    names = _take(rest, "--entity-name")
+    types = take_option(rest, "--entity-type")
+    names = take_option(rest, "--entity-name")
     for entity_type in _CONFIG_ENTITIES:
-        if found := _take(rest, f"--{entity_type.removesuffix('s')}"):
+        if found := take_option(rest, f"--{entity_type.removesuffix('s')}"):
             types, names = [entity_type], found
     if "--broker-defaults" in rest:
         rest.remove("--broker-defaults")
@@ -120,11 +121,11 @@ def config_entity(arguments: Sequence[str]) -> list[str]:
         )
     for entity_type in types[1:]:
         say_no_effect(f"--entity-type {entity_type}", f"settings belong to one type, here {types[0]}")
-    for path in _take(rest, "--add-config-file"):
+    for path in take_option(rest, "--add-config-file"):
         for key, value in _in_file(path):
             rest += ["--set", f"{key}={value}"]
     for option, ours in (("--add-config", "--set"), ("--delete-config", "--delete")):
-        for settings in _take(rest, option):
+        for settings in take_option(rest, option):
             for setting in _COMMA.split(settings):
                 key, separator, value = setting.strip().partition("=")
                 rest += [ours, f"{key}{separator}{value.removeprefix('[').removesuffix(']')}"]
@@ -143,27 +144,27 @@ def group_filters(arguments: Sequence[str]) -> list[str]:
 def moved_topics(arguments: Sequence[str]) -> list[str]:
     """Replace `--topics-to-move-json-file` with the topics in the file."""
     rest = list(arguments)
-    return [topic for path in _take(rest, "--topics-to-move-json-file") for topic in read_topics(path)] + rest
+    return [topic for path in take_option(rest, "--topics-to-move-json-file") for topic in read_topics(path)] + rest
 
 
 def moved_partitions(arguments: Sequence[str]) -> list[str]:
     """Replace `--reassignment-json-file` with the partitions in the file."""
     rest = list(arguments)
-    return [name for path in _take(rest, "--reassignment-json-file") for name in read_partitions(path)] + rest
+    return [name for path in take_option(rest, "--reassignment-json-file") for name in read_partitions(path)] + rest
 
 
 def election(arguments: Sequence[str]) -> list[str]:
     """Translate the options of kafka-leader-election. That tool never asks, so an unclean election gets --yes."""
     rest = list(arguments)
-    kinds = {value.lower() for value in _take(rest, "--election-type")}
+    kinds = {value.lower() for value in take_option(rest, "--election-type")}
     for kind in sorted(kinds - {"preferred", "unclean"}):
         say_no_effect(f"--election-type {kind}", "the types are preferred, which is the default, and unclean")
     if "unclean" in kinds:
         rest += ["--unclean", "--yes"]
-    topics, partitions = _take(rest, "--topic"), _take(rest, "--partition")
+    topics, partitions = take_option(rest, "--topic"), take_option(rest, "--partition")
     if len(topics) != len(partitions):
         raise typer.BadParameter("--topic and --partition belong together")
-    files = _take(rest, "--path-to-json-file")
+    files = take_option(rest, "--path-to-json-file")
     names = [f"{topic}:{partition}" for topic, partition in zip(topics, partitions, strict=True)]
     return names + [name for path in files for name in read_partitions(path)] + rest
 
@@ -172,10 +173,10 @@ def feature_levels(arguments: Sequence[str]) -> list[str]:
     """Translate the options of kafka-features. Adds --execute, because that tool applies changes by default."""
     rest = list(arguments)
     # `kafka-features disable` names features without a level, which means level 0.
-    levels = [level if "=" in level else f"{level}=0" for level in _take(rest, "--feature")]
-    for release in _take(rest, "--metadata"):
+    levels = [level if "=" in level else f"{level}=0" for level in take_option(rest, "--feature")]
+    for release in take_option(rest, "--metadata"):
         levels.append(f"metadata.version={_metadata_version(release)}")
-    for release in _take(rest, "--release-version"):
+    for release in take_option(rest, "--release-version"):
         metadata_version = _metadata_version(release)
         levels += [f"metadata.version={metadata_version}", "transaction.version=2", "group.version=1"]
         if metadata_version >= RELEASES["4.2"]:
@@ -197,13 +198,13 @@ def new_voter(arguments: Sequence[str]) -> list[str]:
     rest = list(arguments)
     if any(argument.isdecimal() for argument in rest):
         return rest
-    for path in _take(list(rest), "--command-config"):
+    for path in take_option(list(rest), "--command-config"):
         if node_id := read_properties_file(path).get("node.id"):
             return [node_id, *rest]
     return rest
 
 
-def _take(arguments: list[str], option: str) -> list[str]:
+def take_option(arguments: list[str], option: str) -> list[str]:
     """Remove an option from the arguments. Returns its values."""
     values: list[str] = []
     position = 0

@@ -8,8 +8,9 @@ from __future__ import annotations
 import inspect
 import shlex
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import wraps
 from typing import Annotated, Any, get_type_hints
 
@@ -18,6 +19,7 @@ import typer
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.errors import ClientError, InvalidArgument, NoBroker, TimedOut, UnknownTopic, Unreachable
 from millstream.broker.times import check_milliseconds, iso_milliseconds
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.output import say
 from millstream.protocol import KafkaError, TopicPartition
 
@@ -36,6 +38,9 @@ Throttle = Annotated[
     int | None,
     typer.Option("--throttle", min=1, metavar="BYTES", help="Maximum bytes per second that each node copies."),
 ]
+ConsoleProperties = Annotated[
+    list[str] | None, typer.Option("--console-property", hidden=True, help="NAME=VALUE for Kafka's console tools.")
+]
 
 SCHEMA_REGISTRY_VARIABLE = "MILLSTREAM_SCHEMA_REGISTRY"
 SchemaRegistry = Annotated[
@@ -51,6 +56,9 @@ SchemaRegistry = Annotated[
 
 DEFAULT_BOOTSTRAP = "127.0.0.1:9092"
 DEFAULT_TIMEOUT_S = 15.0
+TIMEOUT_S_MAX = 1_000_000
+# The client settings that limit how long Kafka's tools wait for a broker.
+START_WAIT_SETTINGS = ("default.api.timeout.ms", "max.block.ms")
 # Environment variables that can replace --bootstrap-server and --command-config.
 BOOTSTRAP_VARIABLES = ["MILLSTREAM_BOOTSTRAP_SERVERS", "KAFKA_BOOTSTRAP_SERVERS"]
 COMMAND_CONFIG_VARIABLE = "MILLSTREAM_COMMAND_CONFIG"
@@ -73,7 +81,7 @@ def _cluster_options(
     timeout: Annotated[
         float,
         typer.Option(
-            "--timeout", min=0.1, max=1_000_000, metavar="SECONDS", help="How long to wait for each response."
+            "--timeout", min=0.1, max=TIMEOUT_S_MAX, metavar="SECONDS", help="How long to wait for each response."
         ),
     ] = DEFAULT_TIMEOUT_S,
     command_config: Annotated[
@@ -87,6 +95,9 @@ def _cluster_options(
     ] = None,
     kcat_settings: Annotated[
         list[str] | None, typer.Option("-X", hidden=True, help="The same as NAME=VALUE, as in kcat.")
+    ] = None,
+    client_setting: Annotated[
+        list[str] | None, typer.Option("--client-setting", hidden=True, help="The same as NAME=VALUE, as in Kafka.")
     ] = None,
 ) -> None:
     """Declares the options that `with_client` adds to a command. Their values are passed to `connected`."""
@@ -121,7 +132,7 @@ def with_options(options: Callable[..., Any]) -> Callable[[Callable[..., None]],
     option_hints = get_type_hints(options, include_extras=True)
     kind = option_hints.pop("return")
 
-    def replace(command: Callable[..., None]) -> Callable[..., None]:
+    def decorate(command: Callable[..., None]) -> Callable[..., None]:
         hints = get_type_hints(command, include_extras=True)
         name = next(name for name, hint in hints.items() if hint == kind)
 
@@ -139,7 +150,7 @@ def with_options(options: Callable[..., Any]) -> Callable[[Callable[..., None]],
         _declare(run, parameters, hints | option_hints)
         return run
 
-    return replace
+    return decorate
 
 
 def _declare(command: Callable[..., None], parameters: Sequence[inspect.Parameter], hints: dict[str, Any]) -> None:
@@ -157,19 +168,23 @@ def connected(
     timeout: float = DEFAULT_TIMEOUT_S,
     command_config: str | None = None,
     kcat_settings: Sequence[str] | None = None,
+    client_setting: Sequence[str] | None = None,
 ) -> Iterator[Client]:
     """A client that is closed at the end of the `with` block. Errors say which option may help."""
+    settings: dict[str, str] = {}
     security = None
-    if kcat_settings:
-        from millstream.broker.security.client_config import with_librdkafka_settings
+    if command_config is not None or kcat_settings or client_setting:
+        # Imported late: most commands run without these options.
+        from millstream.broker.security import client_config
 
-        security = with_librdkafka_settings(command_config, dict(parse_pairs(kcat_settings, option="-X")))
-    elif command_config is not None:
-        # Imported late: most commands run without this option.
-        from millstream.broker.security.client_config import read_client_config
-
-        security = read_client_config(command_config)
-    client = Client(Bootstrap(parse_addresses(bootstrap_server), timeout, security))
+        if command_config is not None or client_setting:
+            overrides = dict(parse_pairs(client_setting or (), option="--command-property"))
+            settings = client_config.client_settings(command_config, overrides)
+        if kcat_settings:
+            security = client_config.with_librdkafka_settings(settings, dict(parse_pairs(kcat_settings, option="-X")))
+        else:
+            security = client_config.client_security(settings, command_config or "--command-property")
+    client = Client(_as_kafka_tool(Bootstrap(parse_addresses(bootstrap_server), timeout, security), settings))
     try:
         yield client
     except NoBroker as error:
@@ -183,6 +198,22 @@ def connected(
         raise Unreachable(f"{error}; if it needs TLS or a login, use --command-config") from None
     finally:
         client.close()
+
+
+def _as_kafka_tool(bootstrap: Bootstrap, settings: Mapping[str, str]) -> Bootstrap:
+    """Under the name of one of Kafka's tools, wait for a broker that is starting, and apply further settings."""
+    tool = current_tool()
+    if tool is None:
+        return bootstrap
+    limits_s = [int(settings[name]) / 1000 for name in START_WAIT_SETTINGS if settings.get(name, "").isdecimal()]
+    wait_s = min(limits_s, default=bootstrap.timeout_s) if tool.waits_for_broker else 0.0
+    return replace(
+        bootstrap,
+        timeout_s=max(bootstrap.timeout_s, min(wait_s, TIMEOUT_S_MAX)),
+        client_id=settings.get("client.id", bootstrap.client_id),
+        start_wait_s=wait_s,
+        on_start_wait=lambda error: say(f"Waiting up to {wait_s:g} seconds: {error}."),
+    )
 
 
 @contextmanager

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from millstream.broker.config import ConfigError
 from millstream.broker.tools.cli.console_client_options import REGISTRY_NEEDED, names_registry
+from millstream.broker.tools.cli.kafka_tools.invocation import KafkaTool
 from millstream.broker.tools.cli.kcat_options import CONNECTION_SETTINGS, spelled_out
 from millstream.broker.tools.cli.output import say_no_effect
 
@@ -48,6 +49,15 @@ _SCRIPTS: Mapping[str, Sequence[str]] = {
     "kafka-topics": ["topics"],
     "kafka-transactions": ["transactions"],
 }
+# The classes that scripts start with kafka-run-class, without their package.
+_CLASSES = {
+    "ConfigCommand": "kafka-configs",
+    "ConsoleConsumer": "kafka-console-consumer",
+    "ConsoleProducer": "kafka-console-producer",
+    "ConsumerGroupCommand": "kafka-consumer-groups",
+    "GetOffsetShell": "kafka-get-offsets",
+    "TopicCommand": "kafka-topics",
+}
 # Confluent's console clients for values with a schema.
 _SCHEMA_SCRIPT = re.compile(r"kafka-(?:avro|protobuf|json-schema)-console-(consume|produce)r")
 _SINGULARS = ("topic", "group", "user", "acl", "partition", "transaction", "quota", "mirror", "feature", "record")
@@ -70,15 +80,17 @@ _BROKERS = ("-b", "--bootstrap-server")
 _RPK_BROKERS = re.compile(r"^--brokers(?==|$)")
 
 
+def kafka_tool_of(arguments: Sequence[str]) -> KafkaTool | None:
+    """The tool of Kafka that a command line names, if any."""
+    _, name, rest = _split(arguments)
+    return KafkaTool(name, rest[1:]) if name in _SCRIPTS else None
+
+
 def known_command(arguments: Sequence[str]) -> list[str]:
     """Translate another tool's command to ours. Raises ConfigError with an alternative if it has no equivalent."""
-    rest = list(arguments)
-    brokers: list[str] = []
-    while rest[:1] and rest[0] in _BROKERS and len(rest) > 1:
-        brokers += [rest.pop(0), rest.pop(0)]
-    name = rest[0].removesuffix(".sh") if rest else ""
+    brokers, name, rest = _split(arguments)
     if script := _SCRIPTS.get(name):
-        rest[:1] = script
+        rest[:1] = [] if rest[1:] == ["--version"] else script
     elif found := _SCHEMA_SCRIPT.fullmatch(name):
         # Without a registry, our commands would read and write the bytes as they are.
         if not names_registry(rest) and {"--help", "-h"}.isdisjoint(rest):
@@ -104,6 +116,21 @@ def known_command(arguments: Sequence[str]) -> list[str]:
     end = rest.index("--") if "--" in rest else len(rest)
     options = [_RPK_BROKERS.sub("--bootstrap-server", argument) for argument in rest[:end]]
     return [*options, *brokers, *rest[end:]]
+
+
+def _split(arguments: Sequence[str]) -> tuple[list[str], str, list[str]]:
+    """The addresses before the command, the command's name, and the command with its arguments."""
+    rest = list(arguments)
+    brokers: list[str] = []
+    while rest[:1] and rest[0] in _BROKERS and len(rest) > 1:
+        brokers += [rest.pop(0), rest.pop(0)]
+    name = rest[0].removesuffix(".sh") if rest else ""
+    if name == "kafka-run-class":
+        name = _CLASSES.get("".join(rest[1:2]).rpartition(".")[2], "")
+        if not name:
+            raise ConfigError(f"there is no Java here, so kafka-run-class only knows {', '.join(_CLASSES)}", key=None)
+        rest[:2] = [name]
+    return brokers, name, rest
 
 
 def _from_kcat(arguments: list[str]) -> list[str]:

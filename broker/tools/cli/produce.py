@@ -18,8 +18,16 @@ from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.line_files import LINE_BYTES_MAX, LineChecks, read_lines
 from millstream.broker.client.producer import Producer
 from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat
+from millstream.broker.tools.cli.kafka_tools.console_records import ConsoleReader, Properties
 from millstream.broker.tools.cli.line_import import LineImport
-from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing, parse_pairs, with_options
+from millstream.broker.tools.cli.options import (
+    ConsoleProperties,
+    Json,
+    SchemaRegistry,
+    needing,
+    parse_pairs,
+    with_options,
+)
 from millstream.broker.tools.cli.output import counted, progress_bar, say_no_effect, show_result, warn
 from millstream.broker.tools.cli.produce_input import input_parser, whole_files
 from millstream.protocol import KafkaError
@@ -140,6 +148,7 @@ def produce(
         typer.Option("--as-written", help="Take each line as a record: also a blank one, or a part of JSON or CSV."),
     ] = False,
     like_kcat: Annotated[bool, typer.Option("-P", hidden=True, help="Read the input as kcat does.")] = False,
+    console_properties: ConsoleProperties = None,
     *,
     schemas: Schemas | None,
     as_json: Json = False,
@@ -174,6 +183,13 @@ def produce(
     parse = input_parser(
         format, encoders, typed_separator=key_separator, key=key, tombstones=tombstones, like_kcat=like_kcat
     )
+    if console_properties:
+        if schemas or key or key_separator or tombstones or format is InputFormat.JSON:
+            raise typer.BadParameter(
+                "they cannot be combined with options for keys, null values, JSON or schemas",
+                param_hint="parse.headers, null.marker and ignore.error",
+            )
+        parse = ConsoleReader(Properties(dict(parse_pairs(console_properties, option="--reader-property"))))
     keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
     checks = LineChecks(
         "add --as-written",

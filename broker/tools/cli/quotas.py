@@ -10,6 +10,8 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, alter_quotas, comparable, describe_quotas
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.kafka_tools import configs_output
+from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import Json, parse_settings, with_options
 from millstream.broker.tools.cli.output import counted, say, show_result, show_rows, warn
 from millstream.protocol import KafkaError
@@ -67,6 +69,9 @@ def list_quotas(
       millstream quotas list --user alice
       millstream quotas list --client-defaults --json
     """
+    if tool := imitated_tool():
+        configs_output.show_quotas(client, tool, entity)
+        return
     show_rows(list(_rows(describe_quotas(client, entity))), columns=COLUMNS, as_json=as_json, empty="No quotas.")
 
 
@@ -137,6 +142,8 @@ def _alter(client: Client, entity: Entity, changes: Mapping[str, float | None]) 
     if not entity:
         raise typer.BadParameter("name a user, a client id or an IP address, such as --user alice")
     alter_quotas(client, entity, changes)
+    if imitated_tool():
+        configs_output.show_altered_quotas(entity)
 
 
 def _items(arguments: Sequence[str]) -> list[str]:

@@ -61,7 +61,7 @@ def formatter(
     def shown(data: bytes | None) -> bytes:
         if data is None:
             return null
-        return _for_terminal(data) if for_terminal else data
+        return terminal_text(data) if for_terminal else data
 
     def content(record: Record, side: Side) -> bytes:
         decoded = decode(record, side)
@@ -82,7 +82,7 @@ def formatter(
             return lambda topic, partition, record: _json(topic, partition, record, decode)
 
 
-def _for_terminal(data: bytes) -> bytes:
+def terminal_text(data: bytes) -> bytes:
     """The data with escapes for what would change the terminal. Line breaks and tabs stay."""
     text = data.decode("utf-8", "backslashreplace")
     return text.encode() if text.isprintable() else _LINE_PARTS.sub(lambda part: plain_text(part[0]), text).encode()

@@ -11,13 +11,15 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.dead_letters import has_redrive_progress
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.groups import describe_group, is_share_group
+from millstream.broker.client.groups import GroupDescription, describe_group, is_share_group
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.client.spreadsheets import harmless
 from millstream.broker.metadata import name_some
 from millstream.broker.text import plain_text
 from millstream.broker.tools.cli.group_selection import AllGroups, chosen_groups
+from millstream.broker.tools.cli.kafka_tools import groups_output
+from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.offset_files import GroupOffsets, line_of, offsets_of, read_group_offsets
 from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, named_partitions, parse_partitions, with_options
 from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows, warn
@@ -100,6 +102,9 @@ def reset_offsets(
         _report_missing_groups(stored, chosen.names)
     resets = []
     for group in chosen.names:
+        if execute and imitated_tool() and (active := _if_active(client, group)):
+            groups_output.show_not_reset(active)
+            continue
         try:
             if all_groups and has_redrive_progress(client, group):
                 raise NoOffsets(f"{group} has the progress of `millstream groups redrive`")
@@ -108,10 +113,10 @@ def reset_offsets(
             else:
                 resets.append(_to_stored(client, group, offsets_of(group, stored), share=share))
         except NoOffsets as error:
-            if not all_groups:
+            if not all_groups and not (all_topics and imitated_tool()):
                 raise
             say(f"Left out a group: {error}.")
-    if not resets:
+    if not resets and not imitated_tool():
         raise ClientError("there is no group with offsets to reset")
     if execute:
         _commit(client, resets)
@@ -202,7 +207,7 @@ def _commit(client: Client, resets: Sequence[Reset]) -> None:
 
 def _export(resets: Sequence[Reset], *, is_one: bool, as_written: bool) -> None:
     rows = [(None if is_one else each.group, *one) for each in resets for one in each.after.items()]
-    show(*(line_of(*row, as_written=as_written) for row in rows))
+    show(*(line_of(*row, as_written=as_written) for row in rows), *([""] if imitated_tool() else []))
     names = {plain_text(name) for group, (topic, _), _ in rows for name in (group or "", topic)}
     if not as_written and (guarded := [name for name in names if harmless(name) != name]):
         warn(
@@ -216,24 +221,32 @@ def _show(resets: Sequence[Reset], *, is_one: bool, executed: bool, as_json: boo
     if as_json:
         results = [{"group": each.group, "executed": executed, "offsets": each.rows()} for each in resets]
         show_json(results[0] if is_one else results)
+        return
+    if imitated_tool():
+        groups_output.show_resets({each.group: each.after for each in resets})
     else:
         rows = [{"group": each.group, **row} for each in resets for row in each.rows()]
         show_rows(rows, columns=COLUMNS if is_one else {"group": "GROUP", **COLUMNS}, as_json=False)
-        if not executed:
-            say("This was a dry run. To change the offsets, add --execute.")
+    if not executed:
+        say("This was a dry run. To change the offsets, add --execute.")
 
 
 def _require_no_members(client: Client, group: str) -> None:
     """Raises ClientError if the group has members.
 
     Members would overwrite the new offsets with their next commit. A group that does not exist is accepted."""
+    if description := _if_active(client, group):
+        names = ", ".join(sorted({member.client_id for member in description.members}))
+        count = counted(len(description.members), "member")
+        raise ClientError(f"group {group} has {count} ({names}); stop them before you reset the offsets")
+
+
+def _if_active(client: Client, group: str) -> GroupDescription | None:
+    """The group, if it exists and has members."""
     try:
         description = describe_group(client, group)
     except KafkaError as error:
         if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
             raise
-        return
-    if description.members:
-        names = ", ".join(sorted({member.client_id for member in description.members}))
-        count = counted(len(description.members), "member")
-        raise ClientError(f"group {group} has {count} ({names}); stop them before you reset the offsets")
+        return None
+    return description if description.members else None

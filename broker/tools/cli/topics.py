@@ -13,11 +13,13 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError, UnknownTopic, check
 from millstream.broker.client.offsets import end_offsets, first_offsets, list_offsets
-from millstream.broker.client.reassignments import running_moves
+from millstream.broker.client.reassignments import reassignments
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.client.topics import create_topic as send_create
 from millstream.broker.client.topics import delete_topics as send_delete
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
+from millstream.broker.tools.cli.kafka_tools.topics_output import Moves, show_creation, show_topics
 from millstream.broker.tools.cli.options import (
     Json,
     NamesOnly,
@@ -38,7 +40,7 @@ from millstream.broker.tools.cli.topic_patterns import (
     matching_topics,
     partition_range,
 )
-from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.messages.configs import DescribeConfigsResourceResult
 from millstream.protocol.messages.list_offsets import EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, MAX_TIMESTAMP
@@ -71,6 +73,9 @@ def list_topics(
       millstream topics list --internal --json
       millstream topics list --matching 'orders.*'
     """
+    if tool := imitated_tool():
+        show(*matching_topics(client, matching or [".*"], internal=not tool.has("--exclude-internal")) or [""])
+        return
     wanted = set(matching_topics(client, matching, internal=internal) if matching else ())
     rows = [
         {
@@ -131,18 +136,26 @@ def create_topic(
     assignment = [] if replica_assignment is None else _parse_assignment(replica_assignment)
     if assignment and (partitions, replication_factor) != (-1, -1):
         raise typer.BadParameter("it replaces --partitions and --replication-factor", param_hint="--replica-assignment")
-    existing = {found.name for found in client.topics(None)} if if_not_exists else set()
-    if topic not in existing:
-        send_create(
-            client,
-            topic,
-            partitions=partitions,
-            replication_factor=replication_factor,
-            assignment=assignment,
-            configs=settings,
-            validate_only=validate_only,
-        )
-    created = topic not in existing and not validate_only
+    created = False
+    if not (if_not_exists and _existing(client, [topic])):
+        try:
+            send_create(
+                client,
+                topic,
+                partitions=partitions,
+                replication_factor=replication_factor,
+                assignment=assignment,
+                configs=settings,
+                validate_only=validate_only,
+            )
+            created = not validate_only
+        except KafkaError as error:
+            # Several scripts that have waited for the broker create their topics at the same time.
+            if not if_not_exists or error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise
+    if imitated_tool():
+        show_creation(topic, created=created)
+        return
     show_result(
         {"topic": topic, "created": created},
         f"Created topic {topic}." if created else f"Topic {topic} was not created.",
@@ -193,7 +206,8 @@ def describe_topics(
         found = [topic for topic in found if _id_text(topic) == topic_id]
         if not found and not if_exists:
             raise UnknownTopic(f"no topic has the id {topic_id}")
-    adding = _adding_replicas(client) if only.under_replicated else {}
+    moves = _moves(client) if only.under_replicated or imitated_tool() else {}
+    adding = {one: move.adding_replicas for one, move in moves.items()}
     configs = describe_topics_configs(client, [topic.name or "" for topic in found])
     described: list[dict[str, Any]] = [
         {
@@ -207,8 +221,20 @@ def describe_topics(
     ]
     if only.is_chosen:
         described = [topic for topic in described if topic["partitions"]]
-    if with_overrides:
-        described = [topic for topic in described if topic["configs"]]
+    if imitated_tool():
+        show_topics(
+            client,
+            described,
+            configs,
+            moves,
+            with_summaries=not only.is_chosen,
+            with_partitions=only.is_chosen or not with_overrides,
+        )
+    else:
+        _show_described(client, [each for each in described if each["configs"] or not with_overrides], as_json=as_json)
+
+
+def _show_described(client: Client, described: list[dict[str, Any]], *, as_json: bool) -> None:
     for topic in described:
         if topic["configs"].get("remote.storage.enable") == "true":
             _add_first_offsets(client, topic["topic"], topic["partitions"])
@@ -238,10 +264,12 @@ def _id_text(topic: MetadataResponseTopic) -> str:
     return base64.urlsafe_b64encode(topic.topic_id).decode().rstrip("=")
 
 
-def _adding_replicas(client: Client) -> Mapping[TopicPartition, Collection[int]]:
-    """The replicas that reassignments add. Like Kafka's tool, assume none if the user may not list them."""
+def _moves(client: Client) -> Moves:
+    """The running reassignments. Like Kafka's tool, assume none if the user may not list them."""
+    if ApiKey.LIST_PARTITION_REASSIGNMENTS not in client.retry(client.any).api_versions:
+        return {}
     try:
-        return running_moves(client)
+        return reassignments(client)
     except KafkaError as error:
         if error.code is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
             raise
@@ -429,6 +457,11 @@ def offsets(
     wanted = [one for one in wanted if any(one[1] in numbers for numbers in ranges)]
     if not wanted:
         raise ClientError("no partition matches")
+    if imitated_tool():
+        found = list_offsets(client, wanted, LATEST if timestamp is None else timestamp)
+        ordered = sorted(wanted, key=lambda one: f"{one[0]}-{one[1]}")  # as text, like Kafka's tool
+        show(*(f"{one[0]}:{one[1]}:{found[one].offset}" for one in ordered if found[one].offset >= 0))
+        return
     if timestamp is None:
         earliest, latest = first_offsets(client, wanted), end_offsets(client, wanted)
         rows = [

@@ -19,6 +19,8 @@ from millstream.broker.config.text_files import TextFileError, decode_text
 from millstream.broker.security import ITERATIONS_MAX, ITERATIONS_MIN
 from millstream.broker.text import marked_encoding
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.kafka_tools import configs_output
+from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import say, say_no_effect, show_rows
 
@@ -157,7 +159,10 @@ def alter_user(
     if not changes and not deleted:
         raise typer.BadParameter("no change given: use --add-config or --delete-config")
     _alter(client, user, set=changes, delete=[Mechanism(name) for name in deleted])
-    say(f"Changed user {user}.")
+    if imitated_tool():
+        configs_output.show_altered("user", user)
+    else:
+        say(f"Changed user {user}.")
 
 
 def _alter(

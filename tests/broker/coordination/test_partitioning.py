@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.coordination import java_string_hash, partition_for
+from millstream.broker.coordination import partition_for
+from millstream.broker.text import java_string_hash
 
 
 @pytest.mark.parametrize(

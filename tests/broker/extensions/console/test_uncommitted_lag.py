@@ -68,7 +68,7 @@ def test_consumer_that_never_commits_has_all_records_as_its_lag(
 
         lags = lags_everywhere(cluster, console, name, capfd)
         group, metrics = console.view(f"/groups/{name}"), metrics_of(cluster, name)
-        assert run(["kafka-consumer-groups", "--describe", "--group", name, "-b", cluster.bootstrap]) == 0
+        assert run(["groups", "--describe", "--group", name, "-b", cluster.bootstrap]) == 0
 
     assert lags == dict.fromkeys(lags, 3 * RECORDS)
     assert [(each["committed_offset"], each["lag"]) for each in group["partitions"]] == [(None, RECORDS)] * 3

@@ -119,8 +119,9 @@ def test_defaults_of_brokers_are_changed(command):
     assert "987654321" in command("kafka-configs --describe --entity-type brokers --entity-default")
 
 
-def test_consumer_reads_all_topics_that_match(command):
-    assert sorted(command("kafka-console-consumer --include web-.* --from-beginning").split()) == ["web-a", "web-c"]
+@pytest.mark.parametrize("consumer", ["consume", "kafka-console-consumer --max-messages 2"])
+def test_consumer_reads_all_topics_that_match(command, consumer):
+    assert sorted(command(f"{consumer} --include web-.* --from-beginning").split()) == ["web-a", "web-c"]
 
 
 @pytest.mark.parametrize("options", ["", "--group waiting --partition 0"])

@@ -71,7 +71,8 @@ def test_pattern_never_deletes_internal_topics(millstream, broker):
 
 def test_mistakes_get_a_sentence(millstream):
     assert "no topic matches the regular expression @x.*" in millstream("kafka-topics --describe --topic @x.*", 1)
-    assert "Any text is `.*`" in millstream("kafka-topics --delete --topic *", 2)
+    assert "Any text is `.*`" in millstream("topics --delete --topic *", 2)
+    assert "Any text is `.*`" in millstream("kafka-topics --delete --topic *", 1)
     assert "not a valid name" in millstream("topics describe @a.*", 1)
     assert "name a topic" in millstream("topics delete", 2)
     assert json.loads(millstream("kafka-topics --delete --if-exists --topic @x.* --json")) == {"deleted": []}

@@ -1,0 +1,201 @@
+"""Under their own names, Kafka's tools print, exit and wait like those of Kafka 4.4."""
+
+import json
+import os
+import signal
+import sys
+from contextlib import ExitStack, closing
+
+import pytest
+from support.processes.broker_process import BrokerProcess
+from support.processes.ports import free_ports
+from support.tool_transcript import recorded_steps, replayed_steps
+
+from millstream.broker.client.client import Bootstrap, Client
+from millstream.broker.client.offsets import commit_offsets, committed_offsets
+from millstream.broker.client.producer import Producer
+from millstream.broker.client.records import delete_records
+from millstream.broker.client.topics import create_topic, delete_topic
+from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.kafka_tools import subscription
+from millstream.broker.tools.cli.kafka_tools.console_records import Properties
+from millstream.broker.tools.cli.kafka_tools.subscription import Subscription, Wanted
+from millstream.broker.tools.cli.options import connected
+
+pytestmark = pytest.mark.slow
+
+# The broker has its own words for these errors.
+OWN_REASONS = ("--replication-factor 3", "--config no.such=1", "user.events --partitions 2")
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory):
+    with BrokerProcess(tmp_path_factory.mktemp("broker"), {"group.initial.rebalance.delay.ms": "0"}) as running:
+        yield running
+
+
+@pytest.fixture
+def client(broker):
+    with connected(broker.bootstrap) as client:
+        yield client
+
+
+@pytest.fixture
+def tool(capfd, tmp_path, monkeypatch):
+    """Runs a command with its standard input. Returns its exit code and standard output."""
+    handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
+
+    def call(words, typed=""):
+        (tmp_path / "typed").write_text(typed)
+        with (tmp_path / "typed").open() as file, monkeypatch.context() as patch:
+            patch.setattr(sys, "stdin", file)
+            return run(words.split() if isinstance(words, str) else words), capfd.readouterr().out
+
+    yield call
+    for number, handler in handlers.items():
+        signal.signal(number, handler)
+
+
+def write(client, topic, value):
+    producer = Producer(client, topic)
+    producer.add(None, value, [], partition=0)
+    producer.flush()
+
+
+def comparable(step):
+    lines = [line for line in step.split("\n") if " is deprecated and " not in line]
+    return [line.partition(" : ")[0] for line in lines] if lines[0].endswith(OWN_REASONS) else lines
+
+
+@pytest.mark.exhaustive
+def test_output_and_exit_codes_are_the_recorded_ones_of_kafka(tool, tmp_path):
+    with BrokerProcess(tmp_path, {"group.initial.rebalance.delay.ms": "0"}) as fresh:
+        found = [comparable(step) for step in replayed_steps(tool, fresh.bootstrap, tmp_path)]
+
+    pairs = zip(map(comparable, recorded_steps()), found, strict=True)
+    different = ["\n".join(["Kafka:", *kafkas, "Millstream:", *ours]) for kafkas, ours in pairs if kafkas != ours]
+    assert not different, "\n\n".join(different)
+
+
+def test_json_and_our_own_forms_keep_their_output(tool, broker, client, topic):
+    write(client, topic, b"a")
+    commit_offsets(client, topic, {(topic, 0): 0})
+    server = f"-b {broker.bootstrap}"
+
+    assert json.loads(tool(f"kafka-consumer-groups --describe --group {topic} --json {server}")[1])[0]["lag"] == 1
+    assert tool(f"kafka-consumer-groups --describe --group missing --json {server}") == (1, "")
+    assert tool(f"kafka-topics describe {topic} {server}") == tool(f"topics describe {topic} {server}")
+    assert tool(f"groups --describe --group {topic} {server}")[1].startswith(f"{topic}  Empty")
+
+
+def test_tool_runs_under_the_name_of_its_class(tool, broker, client, topic):
+    write(client, topic, b"a")
+
+    line = f"kafka-run-class.sh kafka.tools.GetOffsetShell --broker-list {broker.bootstrap} --topic {topic}"
+    assert tool(line) == (0, f"{topic}:0:1\n")
+
+
+def test_client_waits_for_a_broker_that_starts_after_the_first_attempt(tmp_path):
+    [port] = free_ports(1)
+    with ExitStack() as stack:
+        late = BrokerProcess(tmp_path, port=port)
+        waiting = Bootstrap(
+            [("127.0.0.1", port)], 60, start_wait_s=60, on_start_wait=lambda _: stack.enter_context(late)
+        )
+
+        assert stack.enter_context(closing(Client(waiting))).brokers() == [1]
+
+
+@pytest.mark.parametrize(
+    ("line", "waits"),
+    [
+        ("kafka-topics --list --timeout 0.1", True),
+        ("kafka-consumer-groups --describe --group g --timeout 1000", True),
+        ("kafka-console-producer --topic t --max-block-ms 1", True),
+        ("kafka-console-consumer --topic t --group g --timeout-ms 1", True),
+        ("kafka-broker-api-versions", False),
+        ("topics --list", False),
+    ],
+)
+def test_command_fails_when_no_broker_starts_in_time(line, waits, capfd, tool):
+    assert run([*line.split(), "-b", f"127.0.0.1:{free_ports(1)[0]}"]) == 1
+
+    errors = capfd.readouterr().err
+    assert "cannot connect" in errors
+    assert ("Waiting" in errors) == waits
+
+
+def test_consumer_applies_the_settings_of_a_pipe(tool, broker, client, topic):
+    write(client, topic, b"a")
+
+    def consume(settings):
+        reading, writing = os.pipe()
+        with open(writing, "w") as pipe:
+            pipe.write(f"group.id={topic}\nauto.offset.reset=earliest\n{settings}")
+        with open(reading):
+            options = f"--max-messages 1 --consumer.config /dev/fd/{reading} -b {broker.bootstrap}"
+            return tool(f"kafka-console-consumer --topic {topic} {options}")
+
+    assert consume("security.protocol=SSL") == (1, "")
+    assert consume("auto.offset.reset=none") == (1, "")
+    assert consume("no.such=1") == (0, "a\n")
+    assert committed_offsets(client, topic) == {(topic, 0): 1}
+
+
+@pytest.fixture(params=["alone", "in a group"])
+def subscribe(request, broker, topic, monkeypatch):
+    monkeypatch.setattr(subscription, "PARTITIONS_CHECK_S", 0)
+    group = None if request.param == "alone" else topic
+    with connected(broker.bootstrap) as own:
+        yield lambda name, start: Subscription(
+            own, Wanted(name, "*" in name, None, start, group, False), Properties({})
+        )
+
+
+def poll_in_vain(reader):
+    reader.progress.idle_s_max = 0
+    assert list(reader.batches()) == []
+    reader.progress.idle_s_max = 60
+
+
+def next_value(batches):
+    _, [record] = next(batches)
+    return record.value
+
+
+def test_consumer_gets_the_first_record_of_a_topic_that_appears_later(subscribe, client, topic):
+    reader = subscribe(topic, "end")
+    poll_in_vain(reader)
+
+    write(client, topic, b"first")
+
+    assert next_value(reader.batches()) == b"first"
+
+
+def test_consumer_follows_the_topics_that_match(subscribe, client, topic):
+    write(client, f"{topic}-a", b"old")
+    reader = subscribe(f"{topic}-.*", "end")
+    poll_in_vain(reader)
+    batches = reader.batches()
+
+    write(client, f"{topic}-b", b"new")
+    assert next_value(batches) == b"new"
+
+    write(client, f"{topic}-a", b"last")
+    assert next_value(batches) == b"last"
+
+
+def test_consumer_continues_when_its_records_or_its_topic_are_deleted(subscribe, client, topic):
+    write(client, topic, b"a")
+    batches = subscribe(topic, "beginning").batches()
+    assert next_value(batches) == b"a"
+
+    write(client, topic, b"b")
+    write(client, topic, b"c")
+    delete_records(client, {(topic, 0): 2})
+    assert next_value(batches) == b"c"
+
+    delete_topic(client, topic)
+    create_topic(client, topic)
+    write(client, topic, b"d")
+    assert next_value(batches) == b"d"
