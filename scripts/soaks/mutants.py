@@ -43,7 +43,11 @@ from soaks._mistakes import KINDS, PROBE, Mistake, mistakes_in, with_probes
 ROOT = Path(__file__).resolve().parents[2]
 PRODUCT = ("broker/", "protocol/", "raft/", "wal/")
 PACKAGES = ("partition", "replication", "coordination", "durability")
-SOURCES = (*(f"broker/{each}/*.py" for each in (*PACKAGES, "log/producers")), "broker/fetching/replica_*.py")
+DATA_PATH = (*(f"broker/{each}/*.py" for each in (*PACKAGES, "log/producers")), "broker/fetching/replica_*.py")
+# Their tests are in the folders of the same names.
+OTHER_PACKAGES = ("controller", "groups", "groups/*", "extensions/tiering")
+SOURCES = (*DATA_PATH, *(f"broker/{each}/*.py" for each in OTHER_PACKAGES))
+# The tests of DATA_PATH.
 TESTS = (
     *(f"tests/broker/{each}" for each in (*PACKAGES, "handlers/produce")),
     "tests/broker/fetching/test_replica_*.py",
@@ -172,12 +176,12 @@ def _module_of(path: str) -> ModuleType:
 
 
 def tests_of(sources: list[str]) -> set[str]:
-    """TESTS for the usual sources, and the folder of its package for any other."""
-    usual, tests = _matching(SOURCES), set[str]()
+    """TESTS for a source in DATA_PATH, and the folder of its package for any other."""
+    data_path, tests = _matching(DATA_PATH), set[str]()
     for path in sources:
         folder = next(each for each in Path("tests", path).parents if each.is_dir())
-        tests.update(TESTS if path in usual else [str(folder)])
-    return tests
+        tests.update(TESTS if path in data_path else [str(folder)])
+    return {each for each in tests if tests.isdisjoint(map(str, Path(each).parents))}
 
 
 def _matching(patterns: Iterable[str]) -> list[str]:

@@ -82,6 +82,14 @@ def test_module_is_tried_with_the_tests_of_its_own_package(monkeypatch):
     assert mutants.tests_of(["broker/partition/leader.py"]) == set(mutants.TESTS)
 
 
+def test_default_run_includes_the_controller_groups_and_tiering(monkeypatch):
+    monkeypatch.chdir(ROOT)
+
+    tests = mutants.tests_of(mutants._matching(mutants.SOURCES))
+
+    assert tests - set(mutants.TESTS) == {f"tests/broker/{x}" for x in ("controller", "groups", "extensions/tiering")}
+
+
 @pytest.mark.exhaustive
 def test_failure_and_hang_find_a_mistake_also_in_a_compiled_module(tmp_path):
     path = "broker/partition/offset_waiters.py"
