@@ -17,6 +17,11 @@
     scripts/soak cluster --large                                 write most appends only to the segments, as large ones
     scripts/soak cluster --scarcity                              overload a cluster in which nothing fails
     scripts/soak cluster --maintenance                           stop nodes, move leaders and restart proxies
+    scripts/soak cluster --failovers                             kill and move leaders under careless clients
+    scripts/soak cluster --repairs                               damage replicas, and leave the repair to the nodes
+    scripts/soak cluster --plain                                 draw no flush mode, free space or delays, as most tests
+
+Without a switch, the seeds take turns between general faults, --failovers and --repairs.
 
 Each seed simulates a cluster of three brokers in one process (tests/simulation/scenario.py). The production code runs
 with a simulated clock, network and disks. Faults are injected, and a checker compares the clients' histories with
@@ -26,6 +31,7 @@ tests/simulation/test_cluster_scenarios.py.
 
 from __future__ import annotations
 
+import logging
 from functools import partial
 
 from simulation.availability_scenario import run_availability_seed
@@ -35,17 +41,20 @@ from simulation.layout_scenario import run_layout_seed
 from simulation.maintenance_scenario import run_maintenance_seed
 from simulation.mirrored_topics import start_mirror_clients
 from simulation.operator_scenario import run_operator_seed
+from simulation.repair_scenario import RepairScenario
 from simulation.scarcity_scenario import run_scarcity_seed
-from simulation.scenario import run_cluster_seed
+from simulation.scenario import Scenario
 from simulation.share_groups import SHARE_SETTINGS, start_share_members, start_workers
 from simulation.soak import soak
 from simulation.tiered_topics import TIERED_SETTINGS, start_tiered_clients
 from simulation.transactional_workload import start_transactional_clients
 from simulation.users import SECURE_SETTINGS, start_users
-from simulation.workload import start_clients
+from simulation.varied_scenario import FailoverScenario, VariedScenario
 from simulation.wrong_clocks import run_clock_seed
 
 from millstream.broker.durability import commit_way
+
+IN_TURN = (VariedScenario, FailoverScenario, RepairScenario)
 
 
 def run_seed(
@@ -66,6 +75,9 @@ def run_seed(
     layouts: bool,
     scarcity: bool,
     maintenance: bool,
+    failovers: bool,
+    repairs: bool,
+    plain: bool,
     large: bool,
     verbose: bool,
 ) -> int:
@@ -83,28 +95,37 @@ def run_seed(
         return run_scarcity_seed(seed, verbose=verbose).faults
     if maintenance:
         return run_maintenance_seed(seed, verbose=verbose).faults
-    if users:
-        run = partial(run_cluster_seed, start_clients=start_users, settings=SECURE_SETTINGS)
+    kind = Scenario if plain else VariedScenario
+    if failovers:
+        new = partial(FailoverScenario)
+    elif repairs:
+        new = partial(RepairScenario)
+    elif users:
+        new = partial(kind, start_clients=start_users, settings=SECURE_SETTINGS)
     elif groups:
-        run = partial(run_cluster_seed, start_clients=start_group_members, settings=GROUP_SETTINGS)
+        new = partial(kind, start_clients=start_group_members, settings=GROUP_SETTINGS)
     elif sharing:
-        run = partial(run_cluster_seed, start_clients=start_share_members, settings=SHARE_SETTINGS)
+        new = partial(kind, start_clients=start_share_members, settings=SHARE_SETTINGS)
     elif queues:
-        run = partial(run_cluster_seed, start_clients=start_workers, settings=SHARE_SETTINGS)
+        new = partial(kind, start_clients=start_workers, settings=SHARE_SETTINGS)
     elif tiered:
-        run = partial(run_cluster_seed, start_clients=start_tiered_clients, settings=TIERED_SETTINGS)
+        new = partial(kind, start_clients=start_tiered_clients, settings=TIERED_SETTINGS)
     elif expiring:
-        run = partial(run_cluster_seed, start_clients=start_expiring_clients, settings=EXPIRING_SETTINGS)
+        new = partial(kind, start_clients=start_expiring_clients, settings=EXPIRING_SETTINGS)
     elif mirrors:
-        run = partial(run_cluster_seed, start_clients=start_mirror_clients)
+        new = partial(kind, start_clients=start_mirror_clients)
+    elif transactions:
+        new = partial(kind, start_clients=start_transactional_clients)
     else:
-        run = partial(run_cluster_seed, start_clients=start_transactional_clients if transactions else start_clients)
-    return run(seed, faults_max=faults_max, verbose=verbose).faults
+        new = partial(Scenario if plain else IN_TURN[seed % len(IN_TURN)])
+    scenario = new(seed, faults_max=faults_max)
+    if verbose:
+        scenario.internal_errors.setLevel(logging.INFO)
+    return scenario.run().faults
 
 
 if __name__ == "__main__":
     kinds = ("transactions", "users", "groups", "sharing", "queues", "tiered", "mirrors", "operator", "availability")
-    switches = dict.fromkeys(
-        (*kinds, "expiring", "clocks", "layouts", "scarcity", "maintenance", "large", "verbose"), False
-    )
+    more_kinds = ("expiring", "clocks", "layouts", "scarcity", "maintenance", "failovers", "repairs")
+    switches = dict.fromkeys((*kinds, *more_kinds, "plain", "large", "verbose"), False)
     soak(run_seed, about=__doc__, amounts={"faults_max": 8, **switches})

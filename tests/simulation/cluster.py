@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from itertools import permutations
 
+from millstream.broker.metadata import MetadataImage
 from millstream.broker.transactions import TransactionState
 from simulation.simulated_broker import SimulatedBroker
 from simulation.simulated_clock import SimulatedClock
@@ -126,14 +127,17 @@ class SimulatedCluster:
     def running_nodes(self) -> list[SimulatedBroker]:
         return [node for node in self.nodes.values() if node.is_running]
 
+    @property
+    def newest_image(self) -> MetadataImage:
+        return max((broker.image for broker in self.brokers.values()), key=lambda image: image.metadata_offset)
+
     def is_healed(self) -> bool:
         """Whether all brokers run and all replicas are in sync."""
         if not self.is_ready():
             return False
-        image = max((broker.image for broker in self.brokers.values()), key=lambda image: image.metadata_offset)
         return all(
             set(partition.isr) == set(partition.replicas) and partition.leader >= 0 and not partition.adding_replicas
-            for topic in image.topics_by_id.values()
+            for topic in self.newest_image.topics_by_id.values()
             for partition in topic.partitions
         )
 

@@ -219,6 +219,8 @@ class Endpoint(asyncio.Transport):
 
     def transmit(self, data: bytes) -> None:
         latency_s = self._network.latency_s(self.machine, self.peer.machine)
+        if delays_s := self._network.delays_s:
+            latency_s += delays_s.get((self.machine.name, self.peer.machine.name, min(self.port, self.peer.port)), 0)
         self._arrives_s = max(self._arrives_s, self._world.now_s + latency_s)
         self._world.at(self._arrives_s, self._arrive, data)
 

@@ -110,6 +110,26 @@ class Faults:
             self.record(f"kill -9 of {broker}")
             broker.kill()
 
+    def _kill_with_uncommitted_records(self) -> None:
+        """A broker is cut off from the others before it is killed, so only it has its last records."""
+        if (broker := self._any_broker()) is not None:
+            restore, cut_s = SILENT_FAULTS["cut_off"](self.cluster, broker, self.rng), self.rng.uniform(0.3, 2)
+            self.record(f"{broker} is cut off, and killed after {cut_s:.1f} s")
+            self.world.after(cut_s, self._unless_healed, self._kill_and_restore, (broker, restore))
+
+    def _kill_and_restore(self, broker: SimulatedBroker, restore: Callable[[], None]) -> None:
+        if broker.is_running:
+            for link in self.cluster.links:
+                if broker.machine.name in link:
+                    self.network.break_connections(*link)
+            broker.kill()
+        restore()
+
+    def _kill_all(self) -> None:
+        self.record("kill -9 of all nodes")
+        for broker in self.cluster.running_nodes:
+            broker.kill()
+
     def _power_loss(self) -> None:
         if (broker := self._any_broker()) is not None:
             self.record(f"{broker} loses power")

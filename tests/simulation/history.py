@@ -68,7 +68,7 @@ class SeenRecord(NamedTuple):
 
 @dataclass(slots=True, frozen=True)
 class Fetch:
-    """A successful fetch. `leader_epoch` is the epoch in the request; other leaders reject it."""
+    """A successful fetch. `leader_epoch` is the epoch in the request, which other leaders reject, or -1."""
 
     client: str
     node_id: int
@@ -96,6 +96,28 @@ class Loss:
     leader_epoch: int
     offset: int
     why: str
+    at: Moment
+
+
+@dataclass(slots=True, frozen=True)
+class Reset:
+    """A consumer got OFFSET_OUT_OF_RANGE from `node_id`, and has moved its position to the end of the partition."""
+
+    client: str
+    node_id: int
+    partition: TopicPartition
+    offset: int
+    new_offset: int
+    at: Moment
+
+
+@dataclass(slots=True, frozen=True)
+class ClientError:
+    """The error in the response to a valid produce or fetch request."""
+
+    client: str
+    partition: TopicPartition
+    code: ErrorCode
     at: Moment
 
 
@@ -271,6 +293,8 @@ class History:
     sends: list[Send] = field(default_factory=list)
     fetches: list[Fetch] = field(default_factory=list)
     losses: list[Loss] = field(default_factory=list)
+    resets: list[Reset] = field(default_factory=list)
+    errors: list[ClientError] = field(default_factory=list)
     leader_views: list[LeaderView] = field(default_factory=list)
     commits: list[Commit] = field(default_factory=list)
     committed_reads: list[CommittedRead] = field(default_factory=list)
@@ -290,6 +314,8 @@ class History:
     restrictions: list[Restriction] = field(default_factory=list)
     # The final positions of copiers, by transactional id.
     copied_up_to: dict[str, int] = field(default_factory=dict)
+    # The offset that each stopping consumer must reach.
+    final_offsets: dict[tuple[str, TopicPartition], int] = field(default_factory=dict)
     # Consumers that have read all acknowledged records.
     finished: set[tuple[str, TopicPartition]] = field(default_factory=set)
     producer_ids: list[tuple[str, TopicPartition, int]] = field(default_factory=list)
@@ -316,6 +342,14 @@ class History:
     def end_send(self, send: Send, outcome: Outcome, base_offset: int = -1) -> None:
         assert send.outcome is Outcome.PENDING, f"already ended: {send}"
         send.outcome, send.base_offset, send.ended = outcome, base_offset, self.moment()
+
+    def add_error(self, client: str, partition: TopicPartition, code: ErrorCode) -> None:
+        # Not a new moment: their numbers are part of some records, and so of the seed's meaning.
+        self.errors.append(ClientError(client, partition, code, Moment(self._moments, self.now_s())))
+
+    def acknowledged_values(self, partition: TopicPartition) -> list[bytes]:
+        sends = (send for send in self.sends if send.partition == partition and send.outcome is Outcome.ACKNOWLEDGED)
+        return [value for send in sends for value in send.values]
 
     def acknowledged_end(self, partition: TopicPartition) -> int:
         """The offset after the last acknowledged record of the partition."""
@@ -356,13 +390,7 @@ class History:
             if (record.group, record.partition) == (group, partition)
             and record.accepted in (Outcome.ACKNOWLEDGED, Outcome.UNKNOWN)
         }
-        return [
-            value
-            for send in self.sends
-            if send.partition == partition and send.outcome is Outcome.ACKNOWLEDGED
-            for value in send.values
-            if value not in accepted
-        ]
+        return [value for value in self.acknowledged_values(partition) if value not in accepted]
 
     def missing_dead_letters(self) -> set[bytes]:
         """Rejected records that are not in the dead letter queue."""

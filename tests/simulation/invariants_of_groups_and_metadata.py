@@ -112,12 +112,12 @@ def one_leader_per_epoch(run_result: RunResult) -> str | None:
 
 
 def one_node_serves_an_epoch(run_result: RunResult) -> str | None:
-    """Consumers fetch with their known leader epoch. Only the leader of this epoch may respond."""
+    """If a consumer sends its known leader epoch, only the leader of this epoch may respond."""
     served: dict[tuple[TopicPartition, int], tuple[int, str]] = {}
     for fetch in run_result.history.fetches:
         text = f"node {fetch.node_id} to {fetch.client} at {fetch.ended}"
         before = served.setdefault((fetch.partition, fetch.leader_epoch), (fetch.node_id, text))
-        if before[0] != fetch.node_id:
+        if before[0] != fetch.node_id and fetch.leader_epoch >= 0:
             return f"epoch {fetch.leader_epoch} of {name_of(fetch.partition)} was served by {before[1]} and by {text}"
     return None
 

@@ -277,6 +277,8 @@ def the_high_watermark_of_a_leader_never_decreases(run_result: RunResult) -> str
     """For all clients together: a fetch that starts after another one ended returns the same or a higher value."""
     by_leader: dict[tuple[TopicPartition, int, int], list[tuple[int, int, int, str]]] = {}
     for fetch in run_result.history.fetches:
+        if fetch.leader_epoch < 0:
+            continue  # a follower may have answered
         answers = by_leader.setdefault((fetch.partition, fetch.leader_epoch, fetch.node_id), [])
         text = f"{fetch.high_watermark} to {fetch.client} at {fetch.ended}"
         answers.append((fetch.began.number, fetch.ended.number, fetch.high_watermark, text))

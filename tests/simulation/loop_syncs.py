@@ -16,6 +16,7 @@ EXCEPTIONS = {
     "TransactionIndex.replace": "the read that finds the index damaged needs the new one",
     "Housekeeping._open_offline": "it is the recovery of a start, which uses the event loop's open files",
     "LogManager._set_aside_offline": "the sizes of offline logs must not apply to a new log of the same name",
+    "LogManager.set_aside_failed": "the same, before an offline replica is copied again",
     "ClusterIdentity._on_image_change": "it happens once, when a new controller learns the id of its cluster",
 }
 

@@ -77,6 +77,8 @@ class Network:
         self.backs_off = False
         # By source and target. All other links have no limit.
         self.narrow_links: dict[tuple[str, str], NarrowLink] = {}
+        # By source, target and the listener's port: the further latency of data, in requests and responses.
+        self.delays_s: dict[tuple[str, str, int], float] = {}
         # A firewall answers new connections from a source to a target and port with a reset.
         self.refusing: set[tuple[str, str, int]] = set()
         self.proxies: list[Proxy] = []

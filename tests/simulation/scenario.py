@@ -100,7 +100,7 @@ class Scenario:
     ) -> None:
         self.seed = seed
         self._start_clients = start_clients
-        self.soak_switch = SOAK_SWITCHES.get(start_clients.__name__, "")
+        self.soak_switch = SOAK_SWITCHES.get(start_clients.__name__, "") + " --plain"
         self.world = World(seed)
         self.rng = random.Random(self.world.rng.getrandbits(64))
         self.settings = {**self._settings(), **(settings or {})}
@@ -153,7 +153,10 @@ class Scenario:
         world.run_until(cluster.is_ready, within_s=READY_WITHIN_S, what="the cluster starts")
         clients = self._start_clients(cluster, self.history, self.rng)
         self._disturb()
-        world.poll_until(cluster.is_healed, within_s=HEALED_WITHIN_S, what="the cluster heals")
+        self._recover(clients)
+
+    def _recover(self, clients: Clients) -> None:
+        self.world.poll_until(self.cluster.is_healed, within_s=HEALED_WITHIN_S, what="the cluster heals")
         clients.stop()
         self._wait_for(clients)
         self._check_end()

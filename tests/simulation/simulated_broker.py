@@ -125,6 +125,8 @@ class SimulatedBroker:
         self.inode = "original"
         # An operator has changed files since the broker ran. Until it has joined, the in-sync sets do not show that.
         self.has_changed_files = False
+        # This share of the crashes during a disk operation are power failures. The others are kills.
+        self.power_loss_share = 0.5
         # Writing a reserve would slow every simulated start.
         self.reserve_bytes_max = 0
         # Replaces the `WorkingClock`, which ends slices of long work at random.
@@ -205,7 +207,7 @@ class SimulatedBroker:
         """The disk crashed during an operation. The process stops at once, and the machine in the next event."""
         assert self.process is not None
         self.process.end()
-        self.world.after(0, self._found_dead, self.process, self.machine.rng.random() < 0.5)
+        self.world.after(0, self._found_dead, self.process, self.machine.rng.random() < self.power_loss_share)
 
     def _found_dead(self, process: Process, loses_power: bool) -> None:
         if self.machine.process is process:

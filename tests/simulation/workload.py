@@ -72,9 +72,10 @@ class RunningClients:
         self._configs = configs
         self._tasks: list[asyncio.Task[None]] = []
 
-    def start(self) -> None:
+    def start(self, machine_prefix: str = "client") -> None:
         processes = [
-            self._cluster.world.machine(f"client-{number}").start_process() for number in range(1, MACHINES + 1)
+            self._cluster.world.machine(f"{machine_prefix}-{number}").start_process()
+            for number in range(1, MACHINES + 1)
         ]
         for number, client in enumerate(self._clients):
             self._tasks.append(processes[number % MACHINES].spawn(self.run(client), name=client.name))

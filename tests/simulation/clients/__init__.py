@@ -7,6 +7,7 @@ from simulation.clients.admin import (
     admin_elect_unclean,
     admin_move_replicas,
 )
+from simulation.clients.careless import BatchingCopier, CarelessConsumer
 from simulation.clients.client import Client, ClientContext, ClientStuck
 from simulation.clients.connection import Address, Connection, Disconnected, NeverSent
 from simulation.clients.consumer import Consumer
@@ -25,6 +26,8 @@ from simulation.clients.voters import admin_add_voter, admin_remove_voter
 
 __all__ = [
     "Address",
+    "BatchingCopier",
+    "CarelessConsumer",
     "Client",
     "ClientContext",
     "ClientStuck",

@@ -47,7 +47,7 @@ class Consumer(Client):
             await self.retry(f"to fetch {self.partition} from {self.position}", self.fetch)
             await self.pause(self.rng.expovariate(1 / self.pause_s))
         # Other producers may continue, so later records are not awaited.
-        end = self.history.acknowledged_end(self.partition)
+        end = self.history.final_offsets[self.name, self.partition] = self.history.acknowledged_end(self.partition)
         while self.position < end:
             await self.retry(f"to fetch {self.partition} from {self.position} to {end}", self._fetch_more)
         self.history.finished.add((self.name, self.partition))
@@ -98,6 +98,7 @@ class Consumer(Client):
                 Loss(self.name, node_id, self.recorded_partition, epoch, self.position, why, now)
             )
         if error is not ErrorCode.NONE:
+            self.history.add_error(self.name, self.partition, error)
             self.forget_leader(self.partition)
             return error.name
         data = bytes(answer.records or b"")

@@ -17,6 +17,7 @@ from millstream.protocol.messages.committed_offsets import (
     TxnOffsetCommitRequestPartition,
     TxnOffsetCommitRequestTopic,
 )
+from millstream.protocol.messages.produce import PartitionProduceResponse
 from millstream.protocol.messages.transactions import (
     AddOffsetsToTxnRequest,
     AddPartitionsToTxnRequest,
@@ -207,6 +208,11 @@ class Copier(Producer):
             await self.retry(
                 f"to add partitions to a transaction of {self.application}", lambda: self._add(list(by_partition))
             )
+        await self._write_batches(transaction, by_partition, is_interrupted=is_interrupted)
+
+    async def _write_batches(
+        self, transaction: Transaction, by_partition: dict[TopicPartition, list[int]], *, is_interrupted: bool
+    ) -> None:
         async with asyncio.TaskGroup() as tasks:
             writes = [
                 tasks.create_task(self._write_to(transaction, partition, numbers), name=f"{self.name}-{partition}")
@@ -246,6 +252,14 @@ class Copier(Producer):
         self, transaction: Transaction, partition: TopicPartition, numbers: list[int]
     ) -> ErrorCode | None:
         """Write one batch. Returns the error if the producer cannot continue."""
+        records, send = self._new_batch(transaction, partition, numbers)
+        fatal: list[ErrorCode] = []
+        await self.retry(
+            f"to write {send.values[0]!r} to {partition}", lambda: self._try_to_write(partition, records, send, fatal)
+        )
+        return fatal[0] if fatal else None
+
+    def _new_batch(self, transaction: Transaction, partition: TopicPartition, numbers: list[int]) -> tuple[bytes, Send]:
         values = tuple(f"{transaction.label} input {number} ".encode() for number in numbers)
         sequence = self._next_sequences.get(partition, 0)
         self._next_sequences[partition] = sequence + len(values)
@@ -258,11 +272,7 @@ class Copier(Producer):
         )
         send = self.history.begin_send(self.name, partition, values)
         transaction.sends.append(send)
-        fatal: list[ErrorCode] = []
-        await self.retry(
-            f"to write {values[0]!r} to {partition}", lambda: self._try_to_write(partition, records, send, fatal)
-        )
-        return fatal[0] if fatal else None
+        return records, send
 
     def new_record(self, offset: int, value: bytes) -> Record:
         """Each record has a key of its own, because the topic may be compacted."""
@@ -277,6 +287,10 @@ class Copier(Producer):
         except Disconnected:
             self.forget_leader(partition)
             raise
+        return self._learn(answer, send, fatal)
+
+    def _learn(self, answer: PartitionProduceResponse, send: Send, fatal: list[ErrorCode]) -> str | None:
+        """Returns the reason for a retry, if the batch needs one."""
         code = ErrorCode(answer.error_code)
         if code in (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER):
             self.history.end_send(send, Outcome.ACKNOWLEDGED, answer.base_offset if code is ErrorCode.NONE else -1)
@@ -285,7 +299,8 @@ class Copier(Producer):
             self.history.end_send(send, Outcome.UNKNOWN)
             fatal.append(code)
             return None
-        self.forget_leader(partition)
+        self.history.add_error(self.name, send.partition, code)
+        self.forget_leader(send.partition)
         return code.name
 
     # --- offsets, and the end of a transaction ---

@@ -207,6 +207,8 @@ class _PartitionProducer:
                 offset = answer.base_offset if answer.error_code == ErrorCode.NONE else -1
                 producer.history.end_send(batch.send, Outcome.ACKNOWLEDGED, offset)
             else:
+                if not refused:  # after a refused batch, the next ones are out of order
+                    producer.history.add_error(producer.name, self._topic_partition, ErrorCode(answer.error_code))
                 refused.append(ErrorCode(answer.error_code).name)
         if self._unacknowledged:
             producer.forget_leader(self._topic_partition)
