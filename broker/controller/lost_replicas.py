@@ -15,7 +15,7 @@ files, too, the partition must still wait for the files of the in-sync replica.
 
 A follower also reports a leader that lacks records below the follower's high watermark, for example after a power
 failure. It replaces that leader only as a member of the in-sync set, because the leader then commits nothing without
-it. To become a member, it acknowledges the records that both logs share, and the leader admits it by the usual rules.
+it. To become a member, it acknowledges the records that both logs share, and the leader admits it.
 """
 
 from __future__ import annotations

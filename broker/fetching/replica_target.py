@@ -94,6 +94,11 @@ class ReplicaTarget:
             return True
         return bool(role.committed) or self.has_consumers or self.partition.readers.was_watched
 
+    @property
+    def offers_to_lead(self) -> bool:
+        """Whether the follower has committed records after its fetch offset, see `controller/lost_replicas.py`."""
+        return self.request.fetch_offset < self.request.high_watermark < UNKNOWN_HIGH_WATERMARK
+
     def role_ended(self) -> None:
         self._begin_again()
         self._has_stale_role = True

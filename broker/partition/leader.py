@@ -319,6 +319,15 @@ class LeaderRole:
             self.isr_or_config_changed()
         return self.advance_high_watermark()
 
+    def offered_to_lead(self, node_id: int, shared_end_offset: int, now_ms: int) -> None:
+        """Let a follower join that has committed records which this log lacks, while this leader cannot commit.
+
+        It would never catch up with the uncommitted records here, because it has others at their offsets."""
+        follower = self.followers.get(node_id)
+        has_committed = shared_end_offset >= max(self.committed.progress, self.epoch_start_offset)
+        if follower is not None and has_committed and self.under_min_isr and node_id not in self.isr:
+            follower.caught_up_ms, follower.repeats = now_ms, 0
+
     def stopped_fetching(self, node_id: int, session: FollowerSession) -> None:
         """The follower cannot join the isr before its next fetch, because it may replace its log meanwhile."""
         follower = self.followers.get(node_id)

@@ -26,10 +26,10 @@ ROLLED = {
 }
 
 
-async def produce(cluster: SimulatedCluster, key: bytes, value: bytes | None) -> None:
+async def produce(cluster: SimulatedCluster, key: bytes, value: bytes | None, acks: int = -1) -> None:
     records = build_batch([Record(0, 0, key, value, [])])
     topic = TopicProduceData(name=TOPIC, partition_data=[PartitionProduceData(index=0, records=records)])
-    request = ProduceRequest(acks=-1, timeout_ms=10_000, topic_data=[topic])
+    request = ProduceRequest(acks=acks, timeout_ms=10_000, topic_data=[topic])
     connection = await Connection.open(address_of(cluster, leader_of(cluster)), "client", 0)
     response = await connection.call(request, version=9, within_s=10)
     connection.close()

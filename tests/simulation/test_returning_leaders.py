@@ -39,9 +39,9 @@ def restart_without(cluster, absent):
     )
 
 
-def cluster_whose_isr_has_lost_a_record():
+def cluster_whose_isr_has_lost_a_record(settings=SETTINGS):
     """Two disks are replaced by snapshots, which nothing reveals. Also returns the stopped node that has the record."""
-    cluster = cluster_with_topic(SETTINGS)
+    cluster = cluster_with_topic(settings)
     write(cluster, b"first")
     complete = leader_of(cluster)
     snapshots = {each: each.machine.disk.snapshot() for each in cluster.running if each is not complete}
@@ -88,6 +88,19 @@ def test_replica_with_committed_records_takes_over_when_its_leader_has_committed
     cluster.world.poll_until(cluster.is_quiet, within_s=30, what="the replicas agree")
 
     assert [values(broker) for broker in cluster.running] == [[b"first", b"committed"]] * 3
+    cluster.world.close()
+
+
+def test_replica_with_committed_records_takes_over_from_a_leader_with_others_that_it_cannot_commit():
+    cluster, complete = cluster_whose_isr_has_lost_a_record(SETTINGS | {"min.insync.replicas": "2"})
+    leader = leader_of(cluster)
+    next(each for each in cluster.running if each is not leader).kill()
+    run(cluster, produce(cluster, None, b"uncommitted", acks=1))
+
+    complete.start()
+    cluster.world.poll_until(lambda: b"committed" in values(leader), within_s=30, what="the record is copied")
+
+    assert values(leader) == values(complete) == [b"first", b"committed"]
     cluster.world.close()
 
 

@@ -310,3 +310,16 @@ def test_leader_does_not_resume_with_metadata_that_lacks_an_in_sync_replica(scri
     lose_lease_and_fetch_again(orders)
 
     assert orders.produce(batch(b"b")).error is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def test_follower_that_lacks_uncommitted_records_joins_only_if_it_has_committed_others(scripted_node):
+    orders = scripted_node().create("orders", isr=[1])
+    orders.configure("min.insync.replicas", 2)
+    orders.produce(batch(b"a"), acks=1)
+
+    follower = orders.follower(2)
+    follower.fetch(0, high_watermark=0)
+    assert orders.assigned.isr == (1,)
+
+    follower.fetch(0, high_watermark=1)
+    assert orders.assigned.isr == (1, 2)
