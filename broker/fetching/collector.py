@@ -192,9 +192,13 @@ class Collector:
             return None  # another request has changed or closed the session during a pause
         if self._is_filled and target.behind is not None:
             return plain_partition(target.request.partition, target.behind, self._is_committed)
+        partition = None
         try:
-            return self._read_partition(target, self._consumer.find(target))
+            partition = self._consumer.find(target)
+            return self._read_partition(target, partition)
         except (KafkaError, StorageError) as error:
+            if partition is not None and partition.following is not None and not partition.log.is_open:
+                return self._failed(target, KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER))
             return self._failed(target, error)
 
     def _failed(self, target: FetchTarget, error: KafkaError | StorageError) -> PartitionData:
@@ -419,7 +423,9 @@ def require_readable(partition: Partition, version: int, request: FetchPartition
         raise KafkaError(error)
     if (role := partition.following) is not None:
         log, epoch = partition.log, request.last_fetched_epoch
-        if not role.is_in_sync or role.is_stalled or not log.is_open:
+        # A member of the ISR still serves the records that it has, because the leader sends consumers of its rack here.
+        is_at_end = not log.log_start_offset <= request.fetch_offset < partition.high_watermark
+        if not role.is_in_sync or (is_at_end and (role.is_stalled or not log.is_open)):
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if request.fetch_offset > log.log_end_offset or (epoch >= 0 and epoch > log.leader_epochs.latest):
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)

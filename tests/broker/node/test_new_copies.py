@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+
 import pytest
 from support.scripted.peers import copied
 
@@ -136,6 +138,9 @@ def test_follower_sends_consumers_to_the_leader_when_its_log_has_failed(orders):
     orders.node.run(1.5)
     assert 1 in orders.assigned.isr
 
+    assert orders.fetch(3).error is ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert len(orders.consume()) == 3, "the leader would send a consumer of this rack back"
+    orders.node.disk.fail("read", errno.EIO, path_part="orders-0", times=-1)
     assert orders.fetch().error is ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
