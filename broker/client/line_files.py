@@ -283,8 +283,11 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, check
     blanks: list[bytes] = []
     for lines, size in chunks:
         if count == 0 and checks.joins_json and _is_commented_json(lines):
-            yield from _indented_json(chain([(lines, size)], chunks), file, 0, checks)
-            return
+            more, more_size = next(chunks, ([], 0))  # a last line without a line break is a chunk of its own
+            lines, size = lines + more, size + more_size
+            if _is_commented_json(lines):
+                yield from _indented_json(chain([(lines, size)], chunks), file, 0, checks)
+                return
         found: list[bytes | None] = []
         for index, line in enumerate(lines):
             text = line.strip(b" \t\r\x1a")  # old Windows tools end a file with Ctrl-Z
@@ -319,9 +322,18 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, check
 
 
 def _is_commented_json(lines: list[bytes]) -> bool:
-    """Whether these lines begin with comments, followed by a value of JSON that takes several lines."""
+    """Whether these lines begin with comments, followed by a value of JSON that takes several lines.
+
+    False if other text follows that value. The file is then a log or a document, and the comment is its heading."""
     comments = _FIRST_COMMENTS.match(text := b"\n".join(lines))
-    return comments is not None and _json_lines(text[comments.end() :].split(b"\n")) > 1
+    if comments is None:
+        return False
+    rest = text[comments.end() :].split(b"\n")
+    if (count := _json_lines(rest)) <= 1:
+        return False
+    after = b"\n".join(rest[count:]).replace(codecs.BOM_UTF8, b"").decode("latin-1")
+    gap = _BEFORE_VALUE.match(after)
+    return gap is None or after.startswith(("[", "{", "/*"), gap.end())
 
 
 def _json_lines(lines: list[bytes]) -> int:

@@ -178,6 +178,7 @@ def warnings(file):
         ("r.txt", "a\n\nb\n \n", 3, "line 4: skipped 1 blank line"),
         ("r.json", "Result:\n" + json.dumps(ORDERS, indent=2), 9, "line 2: each line of the indented JSON"),
         ("r.txt", 'a\nb\norder = {\n  "id": 1}', 4, "line 3: each line of the indented JSON"),
+        ("r.md", '# Notes\n{\n  "id": 1\n}\nis an order', 5, "line 2: each line of the indented JSON"),
         ("r.CSV", 'a\n1,"b\nc"\n2,"d\ne"', 3, "line 2: a quoted cell has a line break"),
         ("r.csv", '1,"a\n2,b\n', 2, "line 1: a quoted cell is not closed"),
         ("r.csv", '1,"a\n2,"b\n', 2, "line 1: a quoted cell is not closed"),
