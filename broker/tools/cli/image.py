@@ -32,7 +32,7 @@ from millstream.broker.tools.cli.health import DEFAULT_PORT, PORT_FILE
 from millstream.broker.tools.cli.image_volumes import Volumes
 from millstream.wal import OsFilesystem
 
-_MOUNTED_FILES = ("bitnami/kafka/config/server.properties", "mnt/shared/config/server.properties")
+_MOUNTED_FILES = ("mnt/shared/config/server.properties", "bitnami/kafka/config/server.properties")
 # Kafka's installations have a server.properties in these directories. It is read only if the command names it.
 _OTHER_CONFIG_DIRECTORIES = (
     "opt/bitnami/kafka/config",
@@ -113,7 +113,7 @@ def _users_variables(environ: Mapping[str, str], warnings: list[str]) -> dict[st
 def _mounted_file(root: Path, warnings: list[str]) -> str | None:
     for directory in _OTHER_CONFIG_DIRECTORIES:
         if os.path.isfile(file := root / directory / "server.properties"):
-            warnings.append(f"{file} is not read. To use it, mount it on {root / _MOUNTED_FILES[-1]}")
+            warnings.append(f"{file} is not read. To use it, mount it on {root / _MOUNTED_FILES[0]}")
     return next((str(root / name) for name in _MOUNTED_FILES if os.path.isfile(root / name)), None)
 
 

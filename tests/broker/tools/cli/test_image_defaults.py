@@ -154,6 +154,16 @@ def test_admin_port_of_the_file_is_used_and_recorded_for_the_health_check(contai
     assert container.config.admin_port == int((container.root / PORT_FILE[1:]).read_text()) == 9700
 
 
+def test_file_in_the_shared_directory_outranks_one_in_a_volume_of_bitnami(container):
+    container.write("bitnami/kafka/config/server.properties", "num.partitions=3")
+    container.start()
+    assert container.config.num_partitions == 3
+
+    container.write(MOUNTED_FILE, "num.partitions=7")
+    container.start()
+    assert container.config.num_partitions == 7
+
+
 def test_file_in_another_directory_is_reported(container):
     container.write("opt/kafka/config/server.properties", "num.partitions=7")
     container.start()
