@@ -43,6 +43,6 @@ VOLUME /data
 EXPOSE 9092
 # On SIGTERM the broker completes the requests in progress and closes its logs.
 STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=10s --timeout=5s --start-period=5s --retries=3 CMD ["millstream", "health"]
+HEALTHCHECK --interval=10s --timeout=5s --start-period=120s --retries=3 CMD ["millstream", "health"]
 # No entry point: Testcontainers sets only the command.
 CMD ["/etc/kafka/docker/run"]
