@@ -30,8 +30,6 @@ from millstream.wal import StorageError
 logger = logging.getLogger(__name__)
 
 NEW_COPIES_CHECK_S = 1.0
-# What the WAL may hold of the copies, in addition to their segments.
-JOURNALLED_BYTES_MAX = 1024 * 1024 * 1024
 # Each copy that fails leaves one more directory.
 FORMER_DIRECTORIES_MAX = 4
 
@@ -86,7 +84,7 @@ class NewCopies:
     def _obstacle(self, key: TopicIdPartition, size_bytes: int) -> str:
         if len(self._logs.disk.leftovers.former.get(key, ())) >= FORMER_DIRECTORIES_MAX:
             return "earlier copies have failed"
-        needed_bytes = self._logs.space.needed_for_repair(size_bytes + min(size_bytes, JOURNALLED_BYTES_MAX))
+        needed_bytes = self._logs.space.needed_for_repair(size_bytes)
         return f"needs {size_text(needed_bytes)} of free space" if needed_bytes else ""
 
     def _begin(self, key: TopicIdPartition, size_bytes: int) -> None:

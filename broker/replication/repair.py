@@ -359,6 +359,7 @@ class Repair:
 _OTHER_BATCHES = "has other batches at these offsets"
 _REFUSALS: dict[int, str] = {
     ErrorCode.CORRUPT_MESSAGE: "is damaged there, too",
+    ErrorCode.NOT_LEADER_OR_FOLLOWER: "has not opened its replica",
     ErrorCode.OFFSET_OUT_OF_RANGE: "does not have these offsets",
 }
 

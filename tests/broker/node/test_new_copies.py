@@ -81,7 +81,7 @@ def test_former_directory_stays_in_health_when_the_copy_lacks_one_of_its_records
 
 
 def test_copy_waits_for_room_and_deletes_nothing(orders):
-    take_offline(orders, free_bytes=400_000)
+    take_offline(orders, free_bytes=300_000)
 
     assert "orders-0 (needs" in orders.node.findings()[Kind.COPY_WAITS]
     assert orders.node.disk.size(orders.segment_path()) == len(A + B + C)
