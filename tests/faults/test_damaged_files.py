@@ -50,7 +50,7 @@ def fill(broker: BrokerProcess) -> None:
 
 def await_checkpoint(broker: BrokerProcess) -> None:
     """Wait until the checkpoint file contains the end of `t-0`. The broker does not report checkpoints elsewhere."""
-    points = broker.data_directory / "recovery-point-offset-checkpoint"
+    points = broker.data_directory / "logs-checkpoint"  # it is written last, and a start prefers it
     while not points.exists() or f"t 0 {len(VALUES)}" not in points.read_text():
         assert broker.is_running
 
