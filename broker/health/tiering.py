@@ -13,7 +13,12 @@ from millstream.broker.partition import Partition, StoreWork, TieredStorage
 _ADVICE = "Its log has the whole error. Check the store, and the address and keys in rsm.config.*."
 _NEEDS = "Expired objects stay. Its log has the whole error. Check the store, and that the key may {} objects."
 _GIVE_UP = "Only if they are lost for good, use `millstream records delete`, which also deletes all earlier records."
-_NOT_FOUND = f"Uploads wait. Check rsm.config.url, mount its directory, or put the objects back. {_GIVE_UP}"
+_NOT_FOUND = (
+    "All uploads wait. Either the store is the wrong one: check rsm.config.url, and mount its directory. Or the "
+    "objects were deleted, for example with their topic after a backup: put them back. Only if they are lost for good, "
+    "set remote.storage.enable=false and remote.log.delete.on.disable=true for their topics, which keeps only the "
+    "local records. Turn tiering on again when this warning has ended."
+)
 _MISSING = f"Its log names their offsets. Put the objects back. {_GIVE_UP}"
 _UNKNOWN = "Its log names them. Keep them: they may be the only copy of records of this cluster or another one."
 _INHERITED = (

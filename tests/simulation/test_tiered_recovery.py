@@ -481,7 +481,7 @@ def test_restored_cluster_uploads_although_the_objects_of_its_backup_are_gone(re
     cluster.world.close()
 
 
-def test_restored_cluster_uploads_nothing_to_a_store_without_any_of_its_objects():
+def test_restored_cluster_uploads_nothing_to_an_empty_store_until_its_objects_are_given_up():
     cluster = start(nodes=1, replicas=1)
     store = cluster.world.object_store
     write_and_upload(cluster, 0, 3)
@@ -492,6 +492,16 @@ def test_restored_cluster_uploads_nothing_to_a_store_without_any_of_its_objects(
     cluster.world.run_for(5)
 
     assert not store.objects
+    assert Kind.REMOTE_UPLOADS_FAIL in findings(cluster)
+
+    first_local = local_start(leader_of(cluster))
+    alter_configs(cluster, RESOURCE_TOPIC, TOPIC, remote_storage_enable="false", remote_log_delete_on_disable="true")
+    until(cluster, "the warning ends", lambda: Kind.REMOTE_UPLOADS_FAIL not in findings(cluster))
+    alter_configs(cluster, RESOURCE_TOPIC, TOPIC, remote_storage_enable="true")
+    write_and_upload(cluster, 5, 7)
+
+    assert store.objects
+    assert keys(leader_of(cluster)) == numbers(first_local, 7)
     cluster.world.close()
 
 

@@ -1,6 +1,7 @@
 """Checks after a start that the object store is the cluster's, and not a wrong bucket or an unmounted directory.
 
-Until then, a broker uploads and deletes nothing. One object of any topic is enough.
+Until then, a broker uploads and deletes nothing. One object of any topic is enough. A store whose objects were all
+deleted looks like a wrong one, so the check then waits until the operator has given up the missing segments.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from millstream.broker.extensions.tiering.object_store import (
     segment_of_key,
 )
 from millstream.broker.metadata import MetadataPublisher, RemoteSegment, is_own, owner_of
-from millstream.broker.partition import Partition, PartitionTable
+from millstream.broker.partition import PartitionTable
 from millstream.broker.platform.clock import ExpiryClock
 
 logger = logging.getLogger(__name__)
@@ -40,14 +41,9 @@ class StoreCheck:
         self._partitions = partitions
         self._clock = clock
         self.has_passed = False
-        # Why the last check did not pass: the store had none of the objects, or it failed with this cause.
-        self.found_nothing = False
+        # Why the last check did not pass: the store had none of these uploads, or it failed with this cause.
+        self.missing: list[Upload] = []
         self.cause: str | None = None
-        # The only topic with uploads, if they are inherited and missing. The original may have deleted that topic.
-        self._lone_topic_id: bytes | None = None
-
-    def allows(self, partition: Partition) -> bool:
-        return self.has_passed or self._lone_topic_id not in (None, partition.topic_id)
 
     async def run(self) -> None:
         """Repeat it until `has_passed`."""
@@ -61,16 +57,14 @@ class StoreCheck:
                 )
             self.cause = error.cause
             return
-        if not self.has_passed and not self.found_nothing:
+        if not self.has_passed and not self.missing:
             logger.error(
                 "the object store has none of the copies that the cluster made, for example %s. So segments stay on "
-                "this disk. Check rsm.config.url, and whether the folder is mounted",
+                "this disk. Check rsm.config.url, and whether the folder is mounted. If the objects were deleted, "
+                "`millstream cluster health` says how to go on",
                 object_key(*sought[0], LOG),
             )
-        self.found_nothing, self.cause = not self.has_passed, None
-        topic_ids = {topic_id for topic_id, _, _ in sought}
-        has_own = any(is_own(self._publisher.image, segment.owner) for _, _, segment in sought)
-        self._lone_topic_id = topic_ids.pop() if len(topic_ids) == 1 and not has_own else None
+        self.missing, self.cause = [] if self.has_passed else sought, None
 
     def _latest_uploads(self) -> list[Upload]:
         """The latest ones, because the original of a copy may have deleted older ones."""
@@ -78,7 +72,7 @@ class StoreCheck:
         uploads = [(*key, log.segments[-1]) for key, log in image.remote_logs.items() if log.segments]
         for topic_id, index, segment in sorted(uploads, key=lambda each: -each[2].copied_ms):
             is_wanted = topic_id in image.topics_by_id and counts[topic_id] < SOUGHT_PER_TOPIC
-            if is_wanted and not self._has_expired_in_original(topic_id, segment):
+            if is_wanted and self._is_expected(topic_id, segment):
                 counts[topic_id] += 1
                 sought.append((topic_id, index, segment))
         return sought[:SOUGHT_MAX]
@@ -100,10 +94,9 @@ class StoreCheck:
             raise refusal
         return False
 
-    def _has_expired_in_original(self, topic_id: bytes, segment: RemoteSegment) -> bool:
-        """Whether the owner of an inherited segment may have deleted it for its age, so that its absence is no sign."""
+    def _is_expected(self, topic_id: bytes, segment: RemoteSegment) -> bool:
+        """False if tiering was turned off, or if the owner of an inherited segment may have deleted it for its age."""
         image = self._publisher.image
-        if is_own(image, segment.owner):
-            return False
         config = self._partitions.log_config_of(image.topics_by_id[topic_id].name)
-        return config.delete and 0 <= config.retention_ms < self._clock.expiry_ms() - segment.age_timestamp
+        has_expired = config.delete and 0 <= config.retention_ms < self._clock.expiry_ms() - segment.age_timestamp
+        return config.remote_storage_enable and (is_own(image, segment.owner) or not has_expired)

@@ -160,13 +160,8 @@ class Tiering:
         return True
 
     def failures(self) -> Iterator[StoreFailure]:
-        check = self._store_check
-        if check.found_nothing or check.cause is not None:
-            waiting = [each for each in self._partitions if _uploads(each) and not check.allows(each)]
-            if waiting:
-                yield StoreFailure(
-                    StoreWork.FIND if check.cause is None else StoreWork.READ_BACK, waiting, check.cause or ""
-                )
+        if not self._store_check.has_passed:
+            yield from self._check_failures()
         found = [self._partitions.find_by_id(*key) for key in self.reader.unreadable()]
         if unreadable := [each for each in {*found, *self._outdated.blocked} if each is not None]:
             yield StoreFailure(StoreWork.READ, unreadable, self.reader.failure_cause)
@@ -178,6 +173,17 @@ class Tiering:
                 yield StoreFailure(
                     work, [each for each in subjects if not isinstance(each, bytes)], operation.failures.cause
                 )
+
+    def _check_failures(self) -> Iterator[StoreFailure]:
+        check, waiting = self._store_check, list(filter(_uploads, self._partitions))
+        if check.cause is not None:
+            if waiting:
+                yield StoreFailure(StoreWork.READ_BACK, waiting, check.cause)
+        elif check.missing:
+            # The advice is for the partitions that lack objects, so those that only wait are not listed.
+            found = [self._partitions.find_by_id(topic_id, index) for topic_id, index, _ in check.missing]
+            if (lacking := [each for each in found if each is not None and each.is_leader]) or waiting:
+                yield StoreFailure(StoreWork.FIND, lacking, "")
 
     def missing_objects(self) -> list[Partition]:
         return [partition for partition, led in self._led.items() if led.cleanup.lacks_objects]
@@ -240,7 +246,7 @@ class Tiering:
                 # Delete local records below the remote log's start offset. This is repeated at each check, because it
                 # does nothing on a follower whose high watermark is still below that offset.
                 partition.delete_below(remote_log.log_start_offset)
-                if self._store_check.allows(partition) and partition.is_leader:
+                if self._store_check.has_passed and partition.is_leader:
                     led = self._maintenance_of(partition)
                     await self._begin(led.cleanup, self._cleanup_limit)
                     await self._begin(led, self._limit)

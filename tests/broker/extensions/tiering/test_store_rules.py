@@ -150,11 +150,21 @@ def test_missing_objects_of_the_latest_uploads_stop_no_other_topic(tiered):
 
 
 @pytest.mark.parametrize("is_copy", [False, True])
-def test_empty_store_is_reported_and_stops_new_topics_unless_an_original_may_have_emptied_it(tiered, is_copy):
-    tiered.store.objects.clear()
+@pytest.mark.parametrize("others", ["", "ab"])
+def test_empty_store_stops_all_uploads_until_one_object_returns(tiered, is_copy, others):
+    lacking = [tiered.node.create(name) for name in others]
+    for each in lacking:
+        record = RemoteSegmentRecord(each.topic_id, 0, own_segment(tiered, b"a", 0), RemoteState.COPIED)
+        tiered.node.metadata.run(tiered._propose([record]))
+    mounted, tiered.store.objects = tiered.store.objects, {}
     if is_copy:
         become_a_copy(tiered)
+    new = tiered.node.create("new")
 
     assert not uploads(tiered, tiered.partition)
-    assert [each.work for each in tiered.tiering.failures()] == [StoreWork.FIND]
-    assert uploads(tiered, tiered.node.create("new")) is is_copy
+    assert not uploads(tiered, new)
+    [failure] = tiered.tiering.failures()
+    assert (failure.work, set(failure.partitions)) == (StoreWork.FIND, {tiered.partition, *lacking})
+
+    tiered.store.objects = mounted
+    assert uploads(tiered, new)
