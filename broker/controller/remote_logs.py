@@ -30,7 +30,7 @@ from millstream.broker.metadata import (
     RemoteState,
     RemoveRemoteSegmentsRecord,
     finalized,
-    is_own,
+    is_from_clone,
     is_recovered,
     new_owner_records,
     recovered_end_offset,
@@ -83,9 +83,9 @@ def decide_remote_log(image: MetadataImage, request: RemoteLogChange) -> list[Me
 
 def decide_newer_segment(image: MetadataImage, request: RemoteLogChange, random_bytes: bytes) -> list[ConfigRecord]:
     """Decide on REPORT_NEWER. A cluster is a copy if a later segment exists, although it never began that upload."""
-    log, found = image.remote_logs.get((request.topic_id, request.partition), EMPTY_REMOTE_LOG), request.segment
-    assert found is not None, "the handler checks the fields"
-    return new_owner_records(image, random_bytes) if log.is_continued_by(found) and is_own(image, found.owner) else []
+    assert request.segment is not None, "the handler checks the fields"
+    has_clone = is_from_clone(image, (request.topic_id, request.partition), request.segment)
+    return new_owner_records(image, random_bytes, has_clone=True) if has_clone else []
 
 
 def _check_leader(image: MetadataImage, request: RemoteLogChange) -> None:

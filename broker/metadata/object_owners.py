@@ -25,10 +25,12 @@ import msgspec
 from millstream.broker.config.tiering_settings import DELETE_INHERITED
 from millstream.broker.metadata.image import NO_CONFIGS, MetadataImage
 from millstream.broker.metadata.records import RESOURCE_BROKER, ConfigRecord
-from millstream.broker.metadata.remote_logs import EMPTY_REMOTE_LOG, NO_OWNER, OWNER_MAX
+from millstream.broker.metadata.remote_logs import EMPTY_REMOTE_LOG, NO_OWNER, OWNER_MAX, RemoteSegment
 
 OBJECT_OWNER = (RESOURCE_BROKER, "objects")
 _OWNER = "owner"
+# A cluster that notices a clone draws its new number from a block of this size, which their shared number selects.
+_BLOCK = 30_000  # the square root of OWNER_MAX
 
 
 class Place(msgspec.Struct, frozen=True):
@@ -50,7 +52,7 @@ class Place(msgspec.Struct, frozen=True):
 
 def owner_of(image: MetadataImage) -> int:
     """The number that this cluster gives to new objects."""
-    return int(_stored(image).get(_OWNER) or _number(image.cluster_id.encode()))
+    return int(_stored(image).get(_OWNER) or crc32(image.cluster_id.encode()) % OWNER_MAX + 1)
 
 
 def is_own(image: MetadataImage, owner: int) -> bool:
@@ -58,14 +60,21 @@ def is_own(image: MetadataImage, owner: int) -> bool:
     return _OWNER not in _stored(image) if owner == NO_OWNER else owner == owner_of(image)
 
 
+def is_from_clone(image: MetadataImage, partition: tuple[bytes, int], found: RemoteSegment) -> bool:
+    """Whether another cluster uploaded this segment, and has this cluster's number or gave it up for a clone."""
+    is_related = is_own(image, found.owner) or (found.owner - 1) // _BLOCK == owner_of(image) % _BLOCK
+    return is_related and image.remote_logs.get(partition, EMPTY_REMOTE_LOG).is_continued_by(found)
+
+
 def has_used_tiering(image: MetadataImage) -> bool:
     return bool(image.remote_logs or _stored(image))
 
 
-def new_owner_records(image: MetadataImage, random_bytes: bytes) -> list[ConfigRecord]:
+def new_owner_records(image: MetadataImage, random_bytes: bytes, *, has_clone: bool = False) -> list[ConfigRecord]:
     """The records that make a cluster a copy. A hand-over to its original does not count for it."""
+    base, count = (owner_of(image) % _BLOCK * _BLOCK, _BLOCK) if has_clone else (0, OWNER_MAX)
     return [
-        ConfigRecord(*OBJECT_OWNER, _OWNER, str(_number(random_bytes))),
+        ConfigRecord(*OBJECT_OWNER, _OWNER, str(base + crc32(random_bytes) % count + 1)),
         *[ConfigRecord(*OBJECT_OWNER, key, None) for key in _stored(image) if key.isdecimal() or key[:4] == "end."],
         *map(recovered_record, _topics_awaiting_uploads(image)),
         *[
@@ -114,7 +123,3 @@ def _topics_awaiting_uploads(image: MetadataImage) -> Iterator[bytes]:
 
 def _stored(image: MetadataImage) -> Mapping[str, str]:
     return image.configs.get(OBJECT_OWNER, NO_CONFIGS)
-
-
-def _number(seed: bytes) -> int:
-    return crc32(seed) % OWNER_MAX + 1

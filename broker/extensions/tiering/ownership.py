@@ -20,7 +20,7 @@ from millstream.broker.extensions.tiering.object_store import (
     segment_of_key,
 )
 from millstream.broker.extensions.tiering.remote_log_requests import RemoteLogRequests
-from millstream.broker.metadata import EMPTY_REMOTE_LOG, MetadataPublisher, RemoteLog, RemoteSegment, is_own, owner_of
+from millstream.broker.metadata import MetadataPublisher, RemoteLog, RemoteSegment, is_from_clone, is_own, owner_of
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -64,7 +64,7 @@ class Ownership:
         return not all(map(self.may_delete, (*remote_log.segments[:1], *remote_log.deleting[:1])))
 
     async def list_folder(self, folder: str) -> list[str]:
-        """List a topic or a partition, and give up all objects if another cluster uploads under this one's number.
+        """List a topic or a partition, and give up all objects if it has an upload of a clone or of the original.
 
         This finds copies whose place tells nothing, such as cloned machines. Raises KafkaError or ObjectStoreError."""
         keys = await self._store.list(folder)
@@ -72,11 +72,12 @@ class Ownership:
         for name in [key.removesuffix(LOG) for key in keys if key.endswith(LOG)]:
             if name[-32:] in known or name + INDEXES not in listed or not (found := segment_of_key(name + LOG)):
                 continue
-            if (partition := partition_of_key(name)) not in seen:
+            image, partition = self._publisher.image, partition_of_key(name)
+            if partition not in seen and partition in image.remote_logs:
                 seen.add(partition)
-                known.update(each.segment_id.hex() for each in self._log_of(partition).attempts)
+                known.update(each.segment_id.hex() for each in image.remote_logs[partition].attempts)
             # A listing can still show a segment that this cluster has deleted.
-            if self._is_sign(partition, found) and await self._store.head(name + LOG) is not None:
+            if is_from_clone(image, partition, found) and await self._store.head(name + LOG) is not None:
                 await self._report(partition, found)
         return keys
 
@@ -94,15 +95,9 @@ class Ownership:
                     await self.list_folder(partition_prefix(*partition))
             self._compared_ms = self._clock.monotonic_ms()
 
-    def _log_of(self, partition: tuple[bytes, int]) -> RemoteLog:
-        return self._publisher.image.remote_logs.get(partition, EMPTY_REMOTE_LOG)
-
-    def _is_sign(self, partition: tuple[bytes, int], found: RemoteSegment) -> bool:
-        return is_own(self._publisher.image, found.owner) and self._log_of(partition).is_continued_by(found)
-
     async def _report(self, partition: tuple[bytes, int], found: RemoteSegment) -> None:
         await self._requests.report_newer(*partition, found)
-        if self._is_sign(partition, found):
+        if is_from_clone(self._publisher.image, partition, found):
             raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, "this cluster may be a copy; upgrade its controllers")
         if not is_own(self._publisher.image, found.owner):
             logger.warning("the object store is newer than the metadata, so this cluster counts as a copy")

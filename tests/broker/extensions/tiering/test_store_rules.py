@@ -16,8 +16,10 @@ from millstream.broker.metadata import (
     METADATA_VERSION,
     NEWEST_LEVEL,
     FeatureLevelRecord,
+    MetadataDelta,
     RemoteSegmentRecord,
     RemoteState,
+    is_from_clone,
     new_owner_records,
     owner_of,
     writer_of,
@@ -112,6 +114,39 @@ def test_clone_deletes_nothing_when_its_original_uploads_after_its_start(tiered,
 
     assert not deletes_first_segment(tiered)
     assert tiered.tiering.inherited_objects() == [tiered.partition]
+
+
+def upload_under_new_number(tiered, *, has_clone):
+    """Another cluster with the same metadata takes a new number, and uploads a segment."""
+    image = tiered.node.metadata.publisher.image
+    delta = MetadataDelta(image)
+    delta.replay_all(new_owner_records(image, b"other", has_clone=has_clone))
+    later = replace(own_segment(tiered, b"b", RECORDS), writer=writer_of(owner_of(delta.complete(10**6)), 0))
+    tiered.store.objects |= dict.fromkeys(object_keys(tiered.partition.topic_id, 0, later), b"x")
+    return later
+
+
+def test_clone_deletes_nothing_when_its_original_has_noticed_it_first(tiered):
+    later = upload_under_new_number(tiered, has_clone=True)
+
+    assert not deletes_first_segment(tiered)
+    assert not is_from_clone(tiered.node.metadata.publisher.image, (tiered.partition.topic_id, 0), later)
+
+
+def test_original_that_has_noticed_its_clone_stays_recognisable_for_it(tiered):
+    image_of_clone, topic_id = tiered.node.metadata.publisher.image, tiered.partition.topic_id
+    tiered.store.objects |= dict.fromkeys(object_keys(topic_id, 0, own_segment(tiered, b"b", RECORDS)), b"x")
+    check(tiered)
+
+    assert uploads(tiered, tiered.partition)
+    latest = tiered.tiering.remote_log_of(tiered.partition).segments[-1]
+    assert latest.owner != owner_of(image_of_clone)
+    assert is_from_clone(image_of_clone, (topic_id, 0), latest)
+
+
+def test_original_deletes_its_objects_although_a_restored_copy_uploads(tiered):
+    upload_under_new_number(tiered, has_clone=False)
+    assert deletes_first_segment(tiered)
 
 
 def test_incomplete_uploads_and_those_of_other_clusters_stop_no_deletion(tiered):
