@@ -45,6 +45,8 @@ _OTHER_CONFIG_DIRECTORIES = (
 _DIRECTORY_VARIABLES = ("KAFKA_LOG_DIRS", "KAFKA_LOG_DIR", "KAFKA_CFG_LOG_DIRS", "KAFKA_CFG_LOG_DIR")
 _OPEN_CONSOLE = {"admin.host": "0.0.0.0", "admin.console.remote.enable": "true"}
 _KAFKA_PORT = 9092
+_KAFKA_LISTENER = f"PLAINTEXT://0.0.0.0:{_KAFKA_PORT}"
+_ONLY_PLAINTEXT = re.compile(r"\s*PLAINTEXT://[^,]*", re.IGNORECASE)
 _DEFAULT_LISTENER = re.compile(rf"(^|,)\s*PLAINTEXT://(0\.0\.0\.0|\[::])?:{_KAFKA_PORT}\b", re.IGNORECASE)
 
 
@@ -121,7 +123,9 @@ def _default_listeners(given: GivenSettings, warnings: list[str]) -> dict[str, s
     """The node listens on all interfaces. Unless the user gives an address, clients connect to localhost:9092."""
     values = given.values
     if advertised := values.get("advertised.listeners"):
-        return {"listeners": on_every_interface(advertised)}
+        # A variable has already set `listeners`. Otherwise Kafka's default applies, if it has the advertised name.
+        fits_default = _ONLY_PLAINTEXT.fullmatch(advertised)
+        return {"listeners": _KAFKA_LISTENER if fits_default else on_every_interface(advertised)}
     if "listeners" in values and (given.variable_of("listeners") or not _DEFAULT_LISTENER.search(values["listeners"])):
         return {}
     # Compose files for Kafka 2 give the address in two settings.
@@ -135,7 +139,7 @@ def _default_listeners(given: GivenSettings, warnings: list[str]) -> dict[str, s
                 f"set KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://NAME-OF-THIS-SERVICE:{_KAFKA_PORT}"
             )
     address = host_and_port(host, int(port) if port.isdecimal() else _KAFKA_PORT)
-    return {"listeners": f"PLAINTEXT://0.0.0.0:{_KAFKA_PORT}", "advertised.listeners": f"PLAINTEXT://{address}"}
+    return {"listeners": _KAFKA_LISTENER, "advertised.listeners": f"PLAINTEXT://{address}"}
 
 
 def _is_open_to_everybody(config: BrokerConfig) -> bool:

@@ -5,7 +5,8 @@ The first of these is used:
 1. `log.dirs` from a variable or the command line
 2. the directory that 0.8.0 chose, if it has data. That release ignored `log.dirs` in a file, and knew fewer volumes
 3. `log.dirs` from the configuration file
-4. a volume on one of USUAL_VOLUMES, preferably one with data
+4. a volume on one of USUAL_VOLUMES, preferably one with data. The user's volume on /data outranks those that have no
+   data and that 0.8.0 did not know
 5. /data
 
 This module never moves or changes data.
@@ -40,7 +41,7 @@ _SUBDIRECTORY = "millstream"
 # Two of these names identify a data directory, even a damaged one. A directory of Kafka or of the user may have one.
 _OWN_NAMES = ("meta.properties", "metadata", "journal", BACKUP_LOCK_FILE)
 
-_ANONYMOUS_VOLUME = re.compile(r"/[0-9a-f]{64}/_data$")
+_ANONYMOUS_VOLUME = re.compile(r"/[0-9a-f]{64}/_data$|/volumes/[0-9a-f]{64}$")  # of Docker, and of containerd
 _NEVER_DATA = re.compile(r"(proc|sys|dev|run|etc|var/log)(/|$)|tmp$|.*\b(config|secrets|certs)$")
 _NAME_OF_DATA = re.compile(r"data|(kafka|kraft).*logs")
 
@@ -91,6 +92,8 @@ class Volumes:
     def _usual_directory(self, known: Collection[Path], former: Path) -> Path:
         others = [each for each in self._usual if _directory_in(each) != former]
         with_data = [each for each in others if _may_have_data(_directory_in(each))]
+        if not (with_data or known) and self._default in self._mounted and os.access(self._default, os.W_OK):
+            return self._default
         # 0.8.0 started beside the other volumes, so one that is not writable only gets a warning.
         usable = with_data or [each for each in self._usual if each in known or os.access(each, os.W_OK)]
         return _directory_in(usable[0]) if usable else self._default

@@ -92,6 +92,26 @@ def test_directory_with_data_of_0_8_0_stays_until_the_user_moves_it(container, v
     assert container.directory == wanted
 
 
+@pytest.mark.parametrize(
+    ("other", "has_data", "directory"),
+    [("kafka", False, "data"), ("kafka", True, "kafka/millstream"), ("bitnami", False, "bitnami/millstream")],
+)
+def test_users_volume_on_data_outranks_an_unused_one_that_0_8_0_did_not_know(container, other, has_data, directory):
+    container.mount("data")
+    container.mount(other)
+    if has_data:
+        container.add_data(f"{other}/millstream")
+    container.start()
+    assert container.directory == directory
+
+
+def test_anonymous_volume_of_containerd_outranks_no_volume_of_the_user(container):
+    container.write("proc/self/mountinfo", f"2 1 8:1 /containers/c/volumes/{'b' * 64} /data rw - ext4 /dev/sda1 rw\n")
+    container.mount("kafka")
+    container.start()
+    assert container.directory == "kafka/millstream"
+
+
 def test_other_files_in_the_default_directory_do_not_count_as_data(container):
     container.write(MOUNTED_FILE, f"log.dirs={container.root}/data/kafka-1")
     container.write("data/metadata/users.csv", "")
@@ -134,7 +154,7 @@ def test_unused_volume_is_reported_when_it_may_be_meant_for_data(container, volu
     ("line", "variables", "advertised", "bound_port"),
     [
         ("", {}, ("localhost", 9092), 9092),
-        ("advertised.listeners=PLAINTEXT://a:1", {}, ("a", 1), 1),
+        ("advertised.listeners=PLAINTEXT://a:1", {}, ("a", 1), 9092),
         ("advertised.listeners=PLAINTEXT://a:1", {"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://b:2"}, ("b", 2), 2),
         ("listeners=PLAINTEXT://a:1", {}, ("a", 1), 1),
         ("listeners=PLAINTEXT://:9092", {}, ("localhost", 9092), 9092),
@@ -146,6 +166,13 @@ def test_default_address_counts_only_without_one_of_the_user(container, line, va
     container.start(**variables)
     assert container.config.advertised_endpoints({}) == {"PLAINTEXT": advertised}
     assert [listener.port for listener in container.config.listeners] == [bound_port]
+
+
+def test_several_advertised_listeners_of_a_file_bind_their_own_ports(container):
+    container.write(MOUNTED_FILE, "advertised.listeners=PLAINTEXT://a:29092,HOST://localhost:9092\n")
+    container.write(MOUNTED_FILE, "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,HOST:PLAINTEXT\n")
+    container.start()
+    assert [listener.port for listener in container.config.listeners] == [29092, 9092]
 
 
 def test_admin_port_of_the_file_is_used_and_recorded_for_the_health_check(container):
