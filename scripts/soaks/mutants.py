@@ -27,6 +27,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from glob import glob
 from importlib import import_module
 from itertools import zip_longest
@@ -168,6 +169,8 @@ def _replace_code(mistakes: list[Mistake], source: str) -> None:
         for name in function.split("."):
             found = vars(found)[name]
             [code] = [each for each in code.co_consts if isinstance(each, CodeType) and each.co_name == name]
+        if isinstance(found, cached_property):
+            found = found.func
         inspect.unwrap(found.fget if isinstance(found, property) else found).__code__ = code
 
 

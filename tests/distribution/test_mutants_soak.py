@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 from soaks import mutants
@@ -88,6 +89,18 @@ def test_default_run_includes_the_controller_groups_and_tiering(monkeypatch):
     tests = mutants.tests_of(mutants._matching(mutants.SOURCES))
 
     assert tests - set(mutants.TESTS) == {f"tests/broker/{x}" for x in ("controller", "groups", "extensions/tiering")}
+
+
+def test_mistake_takes_effect_in_a_cached_property(monkeypatch):
+    source = "import functools\nclass Sample:\n @functools.cached_property\n def value(self):\n  return min(1, 2)\n"
+    module = ModuleType("millstream.sample")
+    module.__file__ = "sample.py"
+    exec(source, vars(module))
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+
+    mutants._replace_code(list(mistakes_in("sample.py", source)), source.replace("min", "max"))
+
+    assert module.Sample().value == 2
 
 
 @pytest.mark.exhaustive
