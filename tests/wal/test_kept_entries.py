@@ -90,6 +90,16 @@ def add_segment(journal, owners):
     journal.end_segment()
 
 
+def test_kept_entries_count_as_held_when_the_copy_of_a_later_segment_fails():
+    journal = filled(disk := SimulatedFilesystem())
+    disk.fail("create", errno.ENOSPC, path_part=".kept", skip=1)
+
+    with pytest.raises(StorageError):
+        journal.trim(10, A)
+
+    assert journal.held_bytes >= disk.size(f"journal/{1:020}.kept") > 0
+
+
 def with_large_segment(owners, free_bytes):
     journal = Journal.open(disk := SimulatedFilesystem(), "journal", replace(LIMITS, segment_bytes=4 * MIB))
     add_segment(journal, owners)
