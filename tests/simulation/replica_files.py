@@ -17,6 +17,8 @@ from simulation.simulated_filesystem import SimulatedFilesystem
 from simulation.stored_files import contents
 
 LEFTOVER_SUFFIXES = ("-stray", "-stray.new", ".damaged", ".set-aside", ".kept", ".tmp")
+# No repair leaves this file. A checkpoint does on a full disk, and the next one overwrites it.
+CHECKPOINT_SUFFIX = "-checkpoint.tmp"
 
 
 class StoredBatch(NamedTuple):
@@ -60,6 +62,6 @@ def leftovers(disk: SimulatedFilesystem) -> dict[str, int]:
         name = path.removeprefix(f"{DATA_DIRECTORY}/")
         if name.partition("/")[0].endswith(LEFTOVER_SUFFIXES):
             name = name.partition("/")[0]
-        if name.endswith(LEFTOVER_SUFFIXES) and data:
+        if name.endswith(LEFTOVER_SUFFIXES) and data and not name.endswith(CHECKPOINT_SUFFIX):
             sizes[name] += len(data)
     return dict(sizes)
