@@ -465,8 +465,8 @@ def _report(image: MetadataImage, report: PartitionReport) -> list[MetadataRecor
         )
     records = _raise_epoch(report.topic_id, partition, report.source_epoch) if report.source_epoch >= 0 else []
     if report.accepts_loss:
-        epoch = partition.leader_epoch + 1
-        records.append(LeaderEpochRecord(report.topic_id, report.partition, epoch, is_unclean=True))
+        epoch = report.source_epoch + EPOCH_STEP if records else partition.leader_epoch + 1
+        records = [LeaderEpochRecord(report.topic_id, report.partition, epoch, is_unclean=True)]
     former, known = mirrored.state_of(report.partition), mirrored.partition(report.partition)
     if report.status is None or report.status in (known, msgspec.structs.replace(known, state=former)):
         return records

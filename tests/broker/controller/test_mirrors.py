@@ -138,6 +138,13 @@ def test_leader_epoch_rises_before_the_source_reaches_it(cluster: Cluster) -> No
     assert cluster.leader_epoch(1) == 8 + EPOCH_STEP
 
 
+def test_leader_epoch_rises_once_when_a_report_has_both_a_loss_and_a_newer_source(cluster: Cluster) -> None:
+    before = cluster.image.topics_by_id[SOURCE_ID].partitions[1]
+    cluster.decide(PartitionReport(before.leader, SOURCE_ID, 1, before.leader_epoch, source_epoch=8, accepts_loss=True))
+    after = cluster.image.topics_by_id[SOURCE_ID].partitions[1]
+    assert after.leader_epoch == after.unclean_leader_epoch == 8 + EPOCH_STEP
+
+
 def test_topic_is_writable_when_all_partitions_have_ended_their_transactions(cluster: Cluster) -> None:
     cluster.decide(SetTopicState("main", [SOURCE_ID], MirrorState.STOPPING))
     for partition in (0, 1):
