@@ -463,23 +463,36 @@ def _report(image: MetadataImage, report: PartitionReport) -> list[MetadataRecor
             ErrorCode.FENCED_LEADER_EPOCH,
             f"broker {report.broker_id} does not lead {topic.name}-{report.partition} in epoch {report.leader_epoch}",
         )
-    records = _raise_epoch(report.topic_id, partition, report.source_epoch) if report.source_epoch >= 0 else []
-    if report.accepts_loss:
-        epoch = report.source_epoch + EPOCH_STEP if records else partition.leader_epoch + 1
-        records = [LeaderEpochRecord(report.topic_id, report.partition, epoch, is_unclean=True)]
     former, known = mirrored.state_of(report.partition), mirrored.partition(report.partition)
+    # The user has failed over or paused since the leader noticed the loss, so the copy keeps its records.
+    if report.accepts_loss and former not in (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION):
+        raise _changed_meanwhile(former)
+    records = _new_epoch(report, partition, known)
     if report.status is None or report.status in (known, msgspec.structs.replace(known, state=former)):
         return records
     state = MirrorState(mirrored.state if report.status.state < 0 else report.status.state)
     if state is not former and former not in _PARTITION_CHANGES.get(state, ()):
-        raise KafkaError(ErrorCode.INVALID_REQUEST, f"the state changed to {former.name} in the meantime")
+        raise _changed_meanwhile(former)
     records.append(MirrorPartitionRecord(report.topic_id, report.partition, report.status))
-    if state is MirrorState.STOPPING and known.end_offset < 0:
-        # The partition is about to become writable. Raise its leader epoch, so that records of local producers get an
-        # epoch that no record of the source has.
-        above = max(partition.leader_epoch + 1, report.status.leader_epoch + EPOCH_STEP)
-        records.append(LeaderEpochRecord(report.topic_id, report.partition, above))
     return [*records, *_completed(mirrored, len(topic.partitions), report.partition, state)]
+
+
+def _changed_meanwhile(state: MirrorState) -> KafkaError:
+    return KafkaError(ErrorCode.INVALID_REQUEST, f"the state changed to {state.name} in the meantime")
+
+
+def _new_epoch(report: PartitionReport, partition: PartitionImage, known: MirrorPartition) -> list[MetadataRecord]:
+    """Returns at most one record, with a leader epoch that is high enough for everything in the report."""
+    epoch = partition.leader_epoch + 1
+    if report.status is not None and known.end_offset < 0 <= report.status.end_offset:
+        # The partition is about to become writable. Records of local producers need an epoch that no record of the
+        # source has.
+        epoch = max(epoch, report.status.leader_epoch + EPOCH_STEP)
+    elif not report.accepts_loss:
+        return _raise_epoch(report.topic_id, partition, report.source_epoch) if report.source_epoch >= 0 else []
+    if report.source_epoch >= 0:
+        epoch = max(epoch, report.source_epoch + EPOCH_STEP)
+    return [LeaderEpochRecord(report.topic_id, report.partition, epoch, is_unclean=report.accepts_loss)]
 
 
 def _completed(mirrored: MirrorTopic, partitions: int, reported: int, state: MirrorState) -> list[MetadataRecord]:

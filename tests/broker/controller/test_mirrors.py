@@ -19,6 +19,7 @@ from millstream.broker.controller.mirrors import (
     SourceTopic,
     decide_mirror_change,
 )
+from millstream.broker.extensions.mirrors.mirrored_partition import with_event
 from millstream.broker.metadata import (
     EMPTY_IMAGE,
     METADATA_VERSION,
@@ -27,6 +28,7 @@ from millstream.broker.metadata import (
     FeatureLevelRecord,
     MetadataDelta,
     MetadataImage,
+    MirrorEventKind,
     MirrorPartition,
     MirrorState,
     PartitionRecord,
@@ -39,6 +41,7 @@ CONFIG = load_config(environ={})
 SOURCE_ID, FRESH_ID = b"s" * 16, b"f" * 16
 MIRROR = SetMirror("main", "source", {"bootstrap.servers": "h:1"}, is_new=True)
 ORDERS = SourceTopic("orders", SOURCE_ID, [7, 0])
+CUT = with_event(MirrorPartition(), MirrorEventKind.CUT, 3, 9, 0)
 
 
 class Cluster:
@@ -143,6 +146,31 @@ def test_leader_epoch_rises_once_when_a_report_has_both_a_loss_and_a_newer_sourc
     cluster.decide(PartitionReport(before.leader, SOURCE_ID, 1, before.leader_epoch, source_epoch=8, accepts_loss=True))
     after = cluster.image.topics_by_id[SOURCE_ID].partitions[1]
     assert after.leader_epoch == after.unclean_leader_epoch == 8 + EPOCH_STEP
+
+
+@pytest.mark.parametrize("state", [MirrorState.STOPPING, MirrorState.PAUSED])
+def test_loss_is_refused_when_the_user_has_stopped_the_copy_meanwhile(cluster: Cluster, state: MirrorState) -> None:
+    before = cluster.leader_epoch(1)
+    cluster.decide(SetTopicState("main", [SOURCE_ID], state))
+    with pytest.raises(KafkaError, match=f"changed to {state.name}"):
+        cluster.report(1, CUT, accepts_loss=True)
+    assert cluster.leader_epoch(1) == before
+
+
+@pytest.mark.parametrize("states", [[], [MirrorState.FAILED, MirrorState.LOG_TRUNCATION]])
+def test_loss_is_accepted_while_the_source_is_read(cluster: Cluster, states: list[MirrorState]) -> None:
+    before = cluster.leader_epoch(1)
+    for state in states:
+        cluster.decide(SetTopicState("main", [SOURCE_ID], state))
+    cluster.report(1, CUT, accepts_loss=True)
+    assert cluster.image.topics_by_id[SOURCE_ID].partitions[1].unclean_leader_epoch == before + 1
+
+
+def test_late_event_does_not_count_as_the_end_of_a_stopping_copy(cluster: Cluster) -> None:
+    before = cluster.leader_epoch(1)
+    cluster.decide(SetTopicState("main", [SOURCE_ID], MirrorState.STOPPING))
+    cluster.report(1, CUT)
+    assert (cluster.leader_epoch(1), cluster.state(1)) == (before, MirrorState.STOPPING)
 
 
 def test_topic_is_writable_when_all_partitions_have_ended_their_transactions(cluster: Cluster) -> None:
