@@ -23,6 +23,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain, islice, repeat
 
@@ -51,6 +52,10 @@ _COMMENT = r"/\*(?s:.*?)\*/|(?://|#|--).*"
 # Comments before a list, or before an object with a key. A block of a shell script begins with a brace, too.
 _FIRST_COMMENTS = re.compile(rf"""(?>(?:\s*(?:{_COMMENT}))+)\s*(?=\[|\{{\s*(?:["'/}}]|\w+:))""".encode())
 _BEFORE_VALUE = re.compile(rf"(?>(?:[ \t\r\n,\x1a]+|{_COMMENT})*)(?=.)")
+# The end of an indented value, which also shows where an invalid one ends.
+_LAST_BRACKETS = re.compile(r"^[\]}]+", re.MULTILINE)
+# What can follow such brackets in a file of JSON. The line of a log, as in `[INFO] started`, cannot.
+_MORE_JSON = re.compile(r'[{}\]]|/\*|"[^"\n]*" *:|\[ *(?:$|[\[\]{"]|(?:[-0-9.]+|true|false|null) *[,\]])', re.MULTILINE)
 # A line break after the start of an object, or of a list of objects.
 _JSON_FRAGMENT = re.compile(rb'\n(?:(?<=\{\n)[ \t]*+"[^"\n]++" *:|(?<=\[\n)[ \t]*+\{ *["\n])')
 _INDENTATION = re.compile(r"[\r\n][ \t\r\n]*")
@@ -324,16 +329,24 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, check
 def _is_commented_json(lines: list[bytes]) -> bool:
     """Whether these lines begin with comments, followed by a value of JSON that takes several lines.
 
-    False if other text follows that value. The file is then a log or a document, and the comment is its heading."""
+    False if other text follows a value, even an invalid one. The file is then a log or a document with a heading."""
     comments = _FIRST_COMMENTS.match(text := b"\n".join(lines))
     if comments is None:
         return False
-    rest = text[comments.end() :].split(b"\n")
-    if (count := _json_lines(rest)) <= 1:
-        return False
-    after = b"\n".join(rest[count:]).replace(codecs.BOM_UTF8, b"").decode("latin-1")
-    gap = _BEFORE_VALUE.match(after)
-    return gap is None or after.startswith(("[", "{", "/*"), gap.end())
+    rest = text[comments.end() :]
+    return _json_lines(rest.split(b"\n")) > 1 and not _has_other_text(rest.replace(codecs.BOM_UTF8, b""))
+
+
+def _has_other_text(data: bytes) -> bool:
+    """Whether something other than JSON or a comment follows one of the values with which `data` begins."""
+    text = data.decode("latin-1")
+    ends: list[int] = []
+    with suppress(json.JSONDecodeError, RecursionError):
+        for _, end in _json_spans(text, 0, len(text)):
+            ends.append(end)
+    ends += [found.end() for found in _LAST_BRACKETS.finditer(text, max(ends, default=0))]
+    gaps = (_BEFORE_VALUE.match(text, end) for end in ends)
+    return any(gap and not _MORE_JSON.match(text, gap.end()) for gap in gaps)
 
 
 def _json_lines(lines: list[bytes]) -> int:

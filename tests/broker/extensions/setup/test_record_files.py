@@ -104,6 +104,27 @@ def test_comments_without_indented_json_are_records(saved, text):
     assert not warnings(saved(text))
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        '# Notes\n{\n  "id": ...\n}\nis an order',
+        '# Notes\n{\n  "id": 1\n}\n{\n  "id": 2\n}\nare orders',
+        '-- log\n{\n  "id": 1\n}\n[2026-01-31 12:00:00] started',
+        '-- log\n{\n  "id": 1\n}\n[17] started',
+    ],
+)
+def test_lines_are_records_when_other_text_follows_commented_json(saved, text):
+    assert values(saved(text)) == text.encode().splitlines()
+    assert "line 2: each line of the indented JSON" in warnings(saved(text))[0]
+
+
+@pytest.mark.parametrize("indent", [0, 2])
+def test_commented_json_stays_whole_when_it_is_longer_than_two_chunks(saved, indent):
+    orders = [{"item": {"name": "a" * 1000}, "id": number} for number in range(3 * CHUNK_BYTES // 1000)]
+    file = saved("# orders\n" + json.dumps(orders, indent=indent))
+    assert [json.loads(each) for each in values(file)] == orders
+
+
 def test_indented_values_keep_their_bytes_and_each_has_its_own_line_number(saved):
     file = saved(b'[\n 1.10, "\xe9\xc3\xa0", {\n "a":\n 1e999\n },\n 4\n]')
 
@@ -131,6 +152,7 @@ REFUSED = {
     "comment": ('\n{\n  // the first\n  "id": 1\n}\n', "line 2: each record needs a line"),
     "heading": ("// orders\n" + LINES + json.dumps(ORDERS, indent=2), "line 4: each record needs a line"),
     "viewer": ('/* 1 */\n{\n  "_id": ObjectId("7")\n}\n', "line 1: each record needs a line.*mistake in line 3"),
+    "two of a viewer": ('/* 1 */\n{\n  "n": Long(7)\n}\n\n/* 2 */\n{\n  "n": Long(8)\n}\n', "mistake in line 3"),
     "open comment": ("/* 1 */\n[\n 1\n]\n/* 2\n[\n 2\n]", "mistake in line 5"),
     "later": (LINES + json.dumps(ORDERS[0], indent=2)[:-1], "line 3: each record needs a line"),
     "gzip": (gzip.compress(b"a"), "gzip"),
