@@ -34,7 +34,7 @@ class DirectoryLock:
     def __init__(self, directory: str) -> None:
         """Lock the directory if it was used before. Raises DirectoryInUse."""
         self._directory = directory
-        _require_writable(directory)
+        require_writable(directory)
         self._fd = self._lock() if os.path.exists(os.path.join(directory, LOCK_FILE)) else None
         self._backup_fd: int | None = None
         self._changes = 0
@@ -120,7 +120,7 @@ def no_changed_files(directory: str, *, wait_s: float) -> Iterator[None]:
         os.close(fd)
 
 
-def _require_writable(directory: str) -> None:
+def require_writable(directory: str) -> None:
     """Raises DirectoryInUse unless the directory is writable. If it is missing, checks its nearest existing parent."""
     existing = os.path.abspath(directory)
     while not os.path.lexists(existing):

@@ -8,8 +8,9 @@ The first of these sources that has a setting counts:
 4. the special variables of other Kafka images (image_environment.py)
 5. the image's defaults for the listeners, the admin port and the data directory
 
-The only exception is a data directory that is already in use (image_volumes.py). The image's scripts set
-MILLSTREAM_IMAGE, which makes `serve` and `storage format` use this module.
+The exceptions keep the containers of 0.8.0 working: a data directory that is already in use (image_volumes.py), and an
+unusable `log.dirs` or `advertised.listeners` in the file. The image's scripts set MILLSTREAM_IMAGE, which makes `serve`
+and `storage format` use this module.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from millstream.broker.cluster import was_used, write_first_cluster_id, write_first_users
-from millstream.broker.config import BrokerConfig, clients_need_login
+from millstream.broker.config import BrokerConfig, ConfigError, clients_need_login
 from millstream.broker.config.image_environment import cluster_id_of, settings_of_image, without_own_variables
 from millstream.broker.config.listeners import on_every_interface
 from millstream.broker.config.startup_sources import GivenSettings, read_settings, without_harmless_typos
@@ -87,6 +88,7 @@ def plan_start(
     warnings: list[str] = []
     variables = _users_variables(environ, warnings)
     given = read_settings(config_file or _mounted_file(root, warnings), variables, settings)
+    given = _without_invalid_address(given, warnings)
     derived = settings_of_image(environ, given.values)
     defaults = {"admin.port": str(DEFAULT_PORT), **_default_listeners(given, warnings)}
     volumes = Volumes(root)
@@ -117,6 +119,19 @@ def _mounted_file(root: Path, warnings: list[str]) -> str | None:
         if os.path.isfile(file := root / directory / "server.properties"):
             warnings.append(f"{file} is not read. To use it, mount it on {root / _MOUNTED_FILES[0]}")
     return next((str(root / name) for name in _MOUNTED_FILES if os.path.isfile(root / name)), None)
+
+
+def _without_invalid_address(given: GivenSettings, warnings: list[str]) -> GivenSettings:
+    """Drop an invalid PLAINTEXT address of the file, such as 0.0.0.0. Release 0.8.0 ignored it, and started."""
+    key = "advertised.listeners"
+    is_from_file = not (given.is_argument(key) or given.variable_of(key))
+    if is_from_file and not given.variable_of("listeners") and _ONLY_PLAINTEXT.fullmatch(given.values.get(key, "")):
+        try:
+            BrokerConfig.from_properties({"listeners": _KAFKA_LISTENER, key: given.values[key]})
+        except ConfigError as error:
+            warnings.append(f"{key} of the configuration file is ignored: {error}")
+            return given.without(key)
+    return given
 
 
 def _default_listeners(given: GivenSettings, warnings: list[str]) -> dict[str, str]:

@@ -4,7 +4,7 @@ The first of these is used:
 
 1. `log.dirs` from a variable or the command line
 2. the directory that 0.8.0 chose, if it has data. That release ignored `log.dirs` in a file, and knew fewer volumes
-3. `log.dirs` from the configuration file
+3. `log.dirs` from the configuration file. If it is unusable and has no data, 0.8.0's directory replaces it
 4. a volume on one of USUAL_VOLUMES, preferably one with data. The user's volume on /data outranks those that have no
    data and that 0.8.0 did not know
 5. /data
@@ -20,7 +20,10 @@ from collections.abc import Collection
 from pathlib import Path
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.platform.data_directory import BACKUP_LOCK_FILE
+from millstream.broker.cluster import was_used
+from millstream.broker.config import BrokerConfig, ConfigError
+from millstream.broker.node.start_checks import KAFKAS_NAMES
+from millstream.broker.platform.data_directory import BACKUP_LOCK_FILE, DirectoryInUse, require_writable
 
 _VOLUMES_OF_0_8 = ("bitnami/kafka", "bitnami", "tmp/kraft-combined-logs", "var/lib/kafka/data")
 # Where compose files mount Kafka's data, by priority. docker/image/install-links creates these directories.
@@ -52,7 +55,8 @@ class Volumes:
     def __init__(self, root: Path) -> None:
         self._root = root
         self._default = root / "data"
-        self._mounted = _mounted_directories(root)
+        self._mount_points = _mount_points(root)
+        self._mounted = [each for each in self._mount_points if os.path.isdir(each)]
         self._usual = self._mounted_among(USUAL_VOLUMES)
 
     def choose_directory(self, configured: str, warnings: list[str]) -> str:
@@ -62,7 +66,11 @@ class Volumes:
         known = self._mounted_among(_VOLUMES_OF_0_8)
         former = known[0] / _SUBDIRECTORY if known else self._default
         chosen = Path(configured) if configured else self._usual_directory(known, former)
-        if chosen.resolve() != former.resolve() and _may_have_data(former):
+        problem = _why_unusable(configured) if configured else ""
+        if problem and (replacement := self._replacement(configured, former, self._usual_directory(known, former))):
+            warnings.append(f"log.dirs of the configuration file is ignored, and {replacement} is used: {problem}")
+            chosen = replacement
+        elif chosen.resolve() != former.resolve() and _may_have_data(former):
             warnings.append(self._how_to_move(former, chosen))
             chosen = former
         volume = self._volume_of(chosen)
@@ -98,6 +106,21 @@ class Volumes:
         usable = with_data or [each for each in self._usual if each in known or os.access(each, os.W_OK)]
         return _directory_in(usable[0]) if usable else self._default
 
+    def _replacement(self, configured: str, former: Path, usual: Path) -> Path | None:
+        """The directory to use instead of an unusable one. None if that could hide the data in `configured`."""
+        if _may_have_data(former):
+            return former
+        names = [name.strip(" \"'") for name in configured.split(",")]
+        if any(self._may_have_been_used(Path(name)) for name in names if name):
+            return None
+        return usual if _may_have_data(usual) else former
+
+    def _may_have_been_used(self, directory: Path) -> bool:
+        if os.access(directory, os.R_OK | os.X_OK):
+            return was_used(str(directory)) and not _is_kafkas(directory)
+        # An unreadable directory, such as one in /root, can only have data if it is on a volume.
+        return _may_have_data(directory) and any(map(directory.resolve().is_relative_to, self._mount_points))
+
     def _volume_of(self, directory: Path) -> Path | None:
         path = directory.resolve()
         return next((each for each in (path, *path.parents) if each in self._mounted), None)
@@ -119,7 +142,7 @@ class Volumes:
         return has_data or bool(_NAME_OF_DATA.search(volume.name)) or not os.listdir(volume)
 
 
-def _mounted_directories(root: Path) -> list[Path]:
+def _mount_points(root: Path) -> list[Path]:
     """The mount points, without the anonymous volume that the engine creates on /data for each new container."""
     try:
         lines = os.fsdecode((root / "proc/self/mountinfo").read_bytes()).split("\n")
@@ -130,7 +153,21 @@ def _mounted_directories(root: Path) -> list[Path]:
         source, target = line.split(" ")[3:5]
         if target != "/" and not (target == "/data" and _ANONYMOUS_VOLUME.search(source)):
             found.add(root / re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), target[1:]))
-    return sorted(filter(os.path.isdir, found))
+    return sorted(found)
+
+
+def _why_unusable(configured: str) -> str:
+    """Why a node cannot start with this value of `log.dirs`. Empty if it can."""
+    try:
+        directory = BrokerConfig.from_properties({"log.dirs": configured}).data_directory
+        require_writable(directory)
+    except (ConfigError, DirectoryInUse) as error:
+        return str(error)
+    return f"{directory} is a data directory of Apache Kafka" if _is_kafkas(Path(directory)) else ""
+
+
+def _is_kafkas(directory: Path) -> bool:
+    return not _is_data_directory(directory) and any(os.path.exists(directory / name) for name in KAFKAS_NAMES)
 
 
 def _directory_in(volume: Path) -> Path:

@@ -1,10 +1,12 @@
 """The defaults of the Docker image rank below the user's settings, and never abandon data."""
 
+import os
 import re
 
 import pytest
 from style.source_files import ROOT
 
+from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError, load_config
 from millstream.broker.tools.cli.health import PORT_FILE
 from millstream.broker.tools.cli.image import plan_start
@@ -105,6 +107,51 @@ def test_users_volume_on_data_outranks_an_unused_one_that_0_8_0_did_not_know(con
     assert container.directory == directory
 
 
+@pytest.mark.parametrize("value", ["{0}/a,{0}/b", '"{0}/a"', "$HOME/a", "{0}/file/a", "{0}/of-kafka"])
+def test_unusable_directory_of_the_file_is_a_warning_when_it_has_no_data(container, value):
+    for name in ("file", "of-kafka/meta.properties", "of-kafka/bootstrap.checkpoint"):
+        container.write(name, "")
+    container.write(MOUNTED_FILE, f"log.dirs={value.format(container.root)}")
+    container.start()
+    assert container.directory == "data"
+    assert "log.dirs of the configuration file is ignored, and /data is used" in container.log
+
+
+@pytest.mark.parametrize("directory", ["data", "kafka/millstream"])
+def test_unusable_directory_of_the_file_is_replaced_by_one_with_data(container, directory):
+    container.mount("kafka")
+    container.add_data(directory)
+    container.write(MOUNTED_FILE, "log.dirs=$HOME/a")
+    container.start()
+    assert container.directory == directory
+
+
+@pytest.mark.parametrize("value", ["{0}/a,{0}/b", '"{0}/b"'])
+def test_unusable_directory_of_the_file_stops_the_start_when_it_has_data(container, value):
+    container.write("b/meta.properties", "")
+    container.write(MOUNTED_FILE, f"log.dirs={value.format(container.root)}")
+    with pytest.raises(ConfigError, match=r"log\.dirs"):
+        container.start()
+
+
+def test_volume_of_another_user_stops_the_start_only_when_it_has_data(container, monkeypatch):
+    container.mount("records")
+    container.write(MOUNTED_FILE, f"log.dirs={container.root}/records")
+    # Root may write everywhere, so permissions cannot show this.
+    access, user = os.access, os.getuid() + 1
+    monkeypatch.setattr(os, "getuid", lambda: user)
+    monkeypatch.setattr(
+        os, "access", lambda path, mode: access(path, mode) and not (mode & os.W_OK and str(path).endswith("records"))
+    )
+    container.start()
+    assert container.directory == "data"
+    assert "Run it as the owner" in container.log
+
+    container.add_data("records")
+    with pytest.raises(ClientError, match="Run it as the owner"):
+        container.start()
+
+
 def test_anonymous_volume_of_containerd_outranks_no_volume_of_the_user(container):
     container.write("proc/self/mountinfo", f"2 1 8:1 /containers/c/volumes/{'b' * 64} /data rw - ext4 /dev/sda1 rw\n")
     container.mount("kafka")
@@ -166,6 +213,27 @@ def test_default_address_counts_only_without_one_of_the_user(container, line, va
     container.start(**variables)
     assert container.config.advertised_endpoints({}) == {"PLAINTEXT": advertised}
     assert [listener.port for listener in container.config.listeners] == [bound_port]
+
+
+def test_invalid_plaintext_address_of_the_file_is_a_warning(container):
+    container.write(MOUNTED_FILE, "advertised.listeners=PLAINTEXT://0.0.0.0:9092")
+    container.start()
+    assert container.config.advertised_endpoints({}) == {"PLAINTEXT": ("localhost", 9092)}
+    assert "advertised.listeners of the configuration file is ignored" in container.log
+
+
+@pytest.mark.parametrize(
+    ("line", "variables"),
+    [
+        ("advertised.listeners=SSL://0.0.0.0:9092", {}),
+        ("advertised.listeners=PLAINTEXT://0.0.0.0:9092", {"KAFKA_LISTENERS": "PLAINTEXT://:9092"}),
+        ("", {"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://0.0.0.0:9092"}),
+    ],
+)
+def test_invalid_address_stops_the_start_with_tls_or_a_variable_for_listeners(container, line, variables):
+    container.write(MOUNTED_FILE, line)
+    with pytest.raises(ConfigError, match="clients cannot connect"):
+        container.start(**variables)
 
 
 def test_several_advertised_listeners_of_a_file_bind_their_own_ports(container):
