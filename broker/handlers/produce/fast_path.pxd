@@ -3,6 +3,8 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from millstream.broker.handlers.produce.pending cimport PendingProduce
+from millstream.broker.log.replica.pending_batches cimport PendingBatches
+from millstream.broker.network.connection cimport Connection
 from millstream.protocol.produce_bytes cimport produce_response, read_produce
 
 cdef int ACKS_ALL
@@ -17,13 +19,13 @@ cdef class FastProduce(PendingProduce):
     cdef dict corrections
     cdef int64_t request_bytes, throttle_ms
 
-    @cython.locals(place=Py_ssize_t, is_late=bint, partitions=dict, span=tuple)
+    @cython.locals(place=Py_ssize_t, is_late=bint, partitions=dict, pending=PendingBatches, span=tuple)
     cdef list append_all(self, data, list batches, dict local)
     cdef tuple _append_general(self, place, partition, data, tuple span, now_ms)
     cdef _find(self, topic, index)
     cpdef complete(self)
 
 @cython.locals(spans=tuple, acks=int, batches=list, span=tuple, local=dict, request=FastProduce)
-cpdef begin(services, connection, encode, correlation_id, version, data, int64_t position, int64_t end)
+cpdef begin(services, Connection connection, encode, correlation_id, version, data, int64_t position, int64_t end)
 
 cdef bint _may_write(authorizer, session, topic, dict partitions) except -1

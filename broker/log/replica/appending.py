@@ -436,7 +436,7 @@ def _roll_timestamp(
     if first < 0:
         # The first batch has no timestamp. Use the file's modification time, which for a new file is its creation.
         first = active.disk.modified_ms(active.log_path)
-    return first + config.roll_ms - _jitter_ms(f"{log_name}:{active.base_offset}", config)
+    return min(first + config.roll_ms - _jitter_ms(f"{log_name}:{active.base_offset}", config), LONG_MAX)
 
 
 def _jitter_ms(segment_name: str, config: LogConfig) -> int:

@@ -1,4 +1,4 @@
-# The C types of pending_batches.py. Offsets and timestamps stay Python's integers: their sums can exceed 64 bits.
+# The C types of pending_batches.py. Offsets stay Python's integers, because their sums can exceed 64 bits.
 cimport cython
 from libc.stdint cimport int64_t
 
@@ -11,25 +11,26 @@ cdef object crc32c, pack_unchecked
 cdef class PendingBatches:
     cdef readonly list buffers
     cdef readonly int64_t count, size_bytes
-    cdef public int64_t leader_epoch, segment_bytes_left
-    cdef public object end_offset, roll_timestamp
+    cdef public int64_t leader_epoch, roll_timestamp, segment_bytes_left
+    cdef public object end_offset
     cdef list _indexed
     cdef bint _needs_keys
     cdef int64_t _index_interval_bytes, _merged_bytes, _plain_batch_bytes_max, _unindexed_bytes
-    cdef object _indexed_timestamp, _last_offset_max, _producers, _timestamp_after_max_ms
+    cdef int64_t _indexed_timestamp, _timestamp_after_max_ms
+    cdef object _last_offset_max, _producers
 
-    cpdef bint fits(self, last_offset, int64_t size, timestamp) except -1
+    cpdef bint fits(self, last_offset, int64_t size, int64_t timestamp) except -1
 
     cpdef list to_index(self)
 
     @cython.locals(distance=int64_t)
-    cpdef add(self, last_offset, int64_t size, timestamp, head=*, rest=*)
+    cpdef add(self, last_offset, int64_t size, int64_t timestamp, head=*, rest=*)
 
-    @cython.locals(size=int64_t, plain=tuple)
-    cpdef append_plain(self, bytes data, int64_t start, int64_t end, int64_t leader_epoch, now_ms)
+    @cython.locals(size=int64_t, plain=tuple, timestamp=int64_t, is_too_new=bint)
+    cpdef append_plain(self, bytes data, int64_t start, int64_t end, int64_t leader_epoch, int64_t now_ms)
 
     @cython.locals(
-        position=int64_t, end=int64_t, copy=bytes, at=int64_t, header=Fields, base_offset=object, timestamp=object,
+        position=int64_t, end=int64_t, copy=bytes, at=int64_t, header=Fields, base_offset=object, timestamp=int64_t,
         length=int64_t, size=int64_t, epoch=int64_t, magic=int64_t, crc=int64_t, checksum=int64_t, _=int64_t,
     )
     cpdef int64_t append_run(self, records, int64_t start, int64_t latest_epoch) except -1

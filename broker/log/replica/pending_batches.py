@@ -132,7 +132,9 @@ class PendingBatches:
         checked, crc, timestamp, producer_id, producer_epoch, sequence, last_offset_delta = plain
         base_offset = self.end_offset
         last_offset = base_offset + last_offset_delta
-        if timestamp - now_ms > self._timestamp_after_max_ms or not self.fits(last_offset, size, timestamp):
+        # The first comparison keeps the difference within 64 bits.
+        is_too_new = timestamp > now_ms and timestamp - now_ms > self._timestamp_after_max_ms
+        if is_too_new or not self.fits(last_offset, size, timestamp):
             return NOT_PLAIN
         if producer_id >= 0:
             states = self._producers.states

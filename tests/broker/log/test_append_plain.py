@@ -86,6 +86,21 @@ def test_fast_path_leaves_the_same_state_as_the_general_path(sent: list[bytes], 
     assert state(quick) == state(general)
 
 
+@pytest.mark.parametrize("timestamp", [-(2**63), -1, NOW_MS + 3_600_000, NOW_MS + 3_600_001, 2**63 - 1])
+@pytest.mark.parametrize("limit_ms", [3_600_000, 2**63 - 2])
+def test_fast_path_takes_the_same_extreme_timestamps_as_the_general_path(timestamp, limit_ms):
+    config = LogConfig(segment_ms=max(limit_ms, 10**7), message_timestamp_after_max_ms=limit_ms)
+    quick, general = LogOnDisk(config), LogOnDisk(config)
+    for on_disk in (quick, general):
+        append_generally(on_disk, batch(b"first"))
+    data = batch(b"extreme", timestamp=timestamp)
+
+    is_taken = append_plain(quick, data) != NOT_PLAIN
+
+    assert is_taken == (append_generally(general, data) >= 0)
+    assert state(quick) == state(general)
+
+
 @settings(max_examples=40, deadline=None)
 @given(
     sent=st.lists(st.tuples(BATCHES, st.sampled_from([0, 0, 5]), st.sampled_from([0, 0, 0, 1])), max_size=20),
