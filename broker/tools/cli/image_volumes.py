@@ -107,7 +107,9 @@ class Volumes:
         return _directory_in(usable[0]) if usable else self._default
 
     def _replacement(self, configured: str, former: Path, usual: Path) -> Path | None:
-        """The directory to use instead of an unusable one. None if that could hide the data in `configured`."""
+        """The directory to use instead of an unusable one.
+
+        Data in `former` stays in use, as under 0.8.0. Otherwise returns None if `configured` may have data."""
         if _may_have_data(former):
             return former
         names = [name.strip(" \"'") for name in configured.split(",")]
