@@ -1,7 +1,7 @@
 """Benchmark suite: compares Millstream with Apache Kafka, and updates docs/PERFORMANCE.md and the README.
 
-Run it as `scripts/bench suite`. Each scenario is saved when it ends. The others keep their results, and each table
-names the runs of its rows. So `--only` can complete an interrupted run, or measure some loads again.
+Run it as `scripts/bench suite`. Each scenario is saved when it ends, so `--only` can complete an interrupted run. The
+pages change only when all their loads were measured on one day, with one commit, one Python and the same options.
 """
 
 from __future__ import annotations
@@ -9,12 +9,13 @@ from __future__ import annotations
 import datetime
 import os
 import platform
+import shutil
 import signal
 import subprocess
 import sys
 import sysconfig
 import tempfile
-from contextlib import closing
+from contextlib import closing, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -23,41 +24,19 @@ import typer
 
 from laboratory import results
 from laboratory.builds import BUILD_HELP, optimisations_of, python_of
+from laboratory.free_memory import warm_free_memory
 from laboratory.noise import exit_unless_on_disk, filesystem_of
 from laboratory.peer import KAFKA_VERSION, java_version, why_no_peer
-from laboratory.performance_page import (
-    missing,
-    render,
-    render_applications,
-    render_consumers,
-    render_single_records,
-    render_speed,
-    render_volume,
-)
-from laboratory.scenarios import (
-    ALL_SCENARIOS,
-    APPLICATION_SCENARIOS,
-    COMPARISONS,
-    CONSUMER_SCENARIOS,
-    SCENARIOS,
-    SIDES,
-    SINGLE_RECORD_SCENARIOS,
-    VOLUME_SCENARIOS,
-    Scenario,
-)
+from laboratory.performance_page import missing, render
+from laboratory.scenarios import BY_NAME, COMPARISONS, ON_REQUEST, PUBLISHED, SIDES, Scenario
 from laboratory.suite import Suite
 from millstream.protocol import IS_COMPILED
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = (ROOT / "docs" / "PERFORMANCE.md", ROOT / "README.md")
-# Each file of results, with its scenarios and the function that fills their tables.
-GROUPS = (
-    (ROOT / "docs" / "performance.json", SCENARIOS, render),
-    (ROOT / "docs" / "performance-applications.json", APPLICATION_SCENARIOS, render_applications),
-    (ROOT / "docs" / "performance-single-records.json", SINGLE_RECORD_SCENARIOS, render_single_records),
-    (ROOT / "docs" / "performance-consumers.json", CONSUMER_SCENARIOS, render_consumers),
-    (ROOT / "docs" / "performance-volume.json", VOLUME_SCENARIOS, render_volume),
-)
+RESULTS = ROOT / "docs" / "performance.json"
+# The results of the latest run, which may be incomplete.
+COLLECTED = ROOT / ".tools" / "performance.json"
 # The source folders. The commit is marked if one of them has uncommitted changes.
 MEASURED = ("millstream", "broker", "protocol", "raft", "wal")
 
@@ -68,7 +47,7 @@ def main(
     against: Annotated[str, typer.Option(help="kafka, or none to measure only Millstream.")] = "kafka",
     only: Annotated[list[str] | None, typer.Option(help="The name of a scenario. Can be repeated.")] = None,
     baseline: Annotated[str, typer.Option(metavar="BUILD", help=f"Also measure another Millstream. {BUILD_HELP}")] = "",
-    rounds: Annotated[int, typer.Option(min=1, help="How often each side gets each load; `event` 3 × as often.")] = 3,
+    rounds: Annotated[int, typer.Option(min=1, help="How often each side gets each load.")] = 3,
     seconds: Annotated[int, typer.Option(min=2, help="How long a load is measured; some have a minimum.")] = 3,
     list_only: Annotated[bool, typer.Option("--list", help="List the scenarios, and exit.")] = False,
     write: Annotated[bool, typer.Option("--write/--no-write", help="Save the results, and update the pages.")] = True,
@@ -76,13 +55,14 @@ def main(
     """Run benchmark scenarios on Millstream and Apache Kafka, and update docs/PERFORMANCE.md."""
     # Exit normally on SIGTERM, so that the brokers are stopped, too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    if unknown := set(only or ()) - {each.name for each in ALL_SCENARIOS}:
+    if unknown := set(only or ()) - set(BY_NAME):
         raise typer.BadParameter(f"no scenario {', '.join(sorted(unknown))}; --list shows all scenarios")
     if against not in ("kafka", "none"):
         raise typer.BadParameter(f"invalid --against {against}: use kafka or none")
-    scenarios = [each for each in ALL_SCENARIOS if not only or each.name in only]
+    scenarios = [each for each in BY_NAME.values() if each.name in only] if only else list(PUBLISHED)
     if list_only:
-        say("\n".join(f"{each.name:<14}{each.title}" for each in scenarios))
+        for each in scenarios if only else BY_NAME.values():
+            say(f"{each.name:<14}{each.title}{' (runs only with --only)' if each in ON_REQUEST else ''}")
         return
     for scenario in scenarios.copy():
         if needed := scenario.missing_on_machine():
@@ -101,15 +81,18 @@ def main(
     sides = [name for name, side in SIDES.items() if side.broker not in left_out]
     suite = Suite(sides=sides, rounds=rounds, duration_s=seconds, say=say, baseline=baseline)
     about, has_failed = {**machine(), "rounds": rounds, "duration_s": seconds}, False
-    with closing(suite.run(scenarios)) as outcomes:
+    write = write and any(each in PUBLISHED for each in scenarios)
+    if write and only and results.load(COLLECTED)["about"] not in ({}, about):
+        say(f"{COLLECTED} is from another commit, day or options, so this run replaces its results.")
+    writes_much = any(each.writes_much for each in scenarios)
+    with warm_free_memory() if writes_much else nullcontext(), closing(suite.run(scenarios)) as outcomes:
         for scenario, found in outcomes:
             if found is None:
                 has_failed = True
                 continue
             print_ratios(scenario, found)
-            if write:
-                path = next(path for path, group, _ in GROUPS if scenario in group)
-                results.save(path, about, scenario.name, found)
+            if write and scenario in PUBLISHED:
+                results.save(COLLECTED, about, scenario.name, found)
     if has_failed:
         raise typer.Exit(2)
     if write:
@@ -126,16 +109,13 @@ def print_ratios(scenario: Scenario, found: results.Rounds) -> None:
 
 
 def write_pages() -> None:
-    for path, scenarios, fill in GROUPS:
-        stored = results.load(path)
-        if names := missing(stored, scenarios):
-            say(f"Some tables stay as they are until the rest is measured: --only {' --only '.join(names)}")
-            continue
-        for page in PAGES:
-            page.write_text(fill(page.read_text(), stored))
-    files = [results.load(path) for path, _, _ in GROUPS]
+    stored = results.load(COLLECTED)
+    if names := missing(stored):
+        say(f"The pages stay as they are until the rest is measured: --only {' --only '.join(names)}")
+        return
+    shutil.copyfile(COLLECTED, RESULTS)
     for page in PAGES:
-        page.write_text(render_speed(page.read_text(), files))
+        page.write_text(render(page.read_text(), stored))
 
 
 def machine() -> dict[str, Any]:

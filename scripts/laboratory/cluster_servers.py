@@ -1,4 +1,4 @@
-"""A cluster of three nodes that is measured. It has the same methods as a single server."""
+"""A cluster that is measured. It has the same methods as a single server."""
 
 from __future__ import annotations
 
@@ -19,12 +19,18 @@ MakeNode = Callable[[Path, dict[str, str], Place | None, Sequence[Place]], Serve
 
 
 class ClusterServers:
-    """Starts, stops and measures all nodes together. Memory and CPU time are the sums over all nodes."""
+    """Starts, stops and measures all nodes together. Memory and CPU time are the sums over all nodes.
+
+    The first three nodes are also the controllers."""
+
+    size = NODES
 
     def __init__(self, directory: Path, settings: dict[str, str], make: MakeNode) -> None:
         self.directory = directory
-        places = free_places(NODES)
-        self.nodes = [make(directory / f"node-{place.node_id}", settings, place, places) for place in places]
+        places = free_places(self.size)
+        self.nodes = [make(directory / f"node-{place.node_id}", settings, place, places[:NODES]) for place in places]
+        for node in self.nodes[NODES:]:
+            node.settings = settings | {"process.roles": "broker", "listeners": f"PLAINTEXT://{node.bootstrap}"}
 
     @property
     def bootstrap(self) -> str:
@@ -44,7 +50,7 @@ class ClusterServers:
         for node in self.nodes:
             node.launch()
         for node in self.nodes:
-            node.wait_until_ready(NODES)
+            node.wait_until_ready(self.size)
         return time.monotonic() - began
 
     def stop(self) -> float:

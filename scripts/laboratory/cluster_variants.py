@@ -1,4 +1,4 @@
-"""Variants of a Millstream cluster: with security and metrics, or with slow disks."""
+"""Variants of a Millstream cluster: with security and metrics, with slow disks, or with more nodes."""
 
 from __future__ import annotations
 
@@ -80,3 +80,11 @@ class SlowSyncCluster(ClusterServers):
         (self.directory / "syncs").write_bytes(bytes(SYNC_DELAY_MS))
         for node in self.nodes:
             node.environment = {**os.environ, "LD_PRELOAD": str(library), "SICK_HOST": str(self.directory)}
+
+
+class NineNodes(ClusterServers):
+    size = 9
+
+
+class ThirtyNodes(ClusterServers):
+    size = 30

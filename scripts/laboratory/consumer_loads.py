@@ -29,10 +29,10 @@ _STAMP = struct.Struct("qd200x")
 def wait_for_records(turn: Turn, *, partitions: int, active: int, consumers: int, rate: int) -> Figures:
     """Each consumer reads all partitions. A producer sends `rate` records per second to the first `active` ones."""
     create_topic(turn.options(partitions=partitions))
-    producer, count = _producer(turn), round(rate * turn.duration_s)
+    producer, count = new_producer(turn), round(rate * turn.duration_s)
     for index in range(partitions):
         producer.produce(turn.topic, b"", partition=index)
-    _flush(producer)
+    flush(producer)
     together = threading.Barrier(consumers + 1, timeout=COUNTED_LIMIT_S)
 
     def consume() -> list[float]:
@@ -61,13 +61,13 @@ def wait_for_records(turn: Turn, *, partitions: int, active: int, consumers: int
 def read_from_disk(turn: Turn) -> Figures:
     """The times of a producer's acknowledgements, while a consumer reads other partitions that are not cached."""
     create_topic(turn.options(partitions=OLD_PARTITIONS + 1))
-    producer, old_value = _producer(turn), os.urandom(OLD_VALUE_BYTES)
+    producer, old_value = new_producer(turn), os.urandom(OLD_VALUE_BYTES)
     for number in range(OLD_RECORDS):
         producer.produce(turn.topic, old_value, partition=number % OLD_PARTITIONS)
         if number % 1000 == 0:
-            _flush(producer)
+            flush(producer)
     producer.produce(turn.topic, b"", partition=OLD_PARTITIONS)
-    _flush(producer)
+    flush(producer)
     _empty_page_cache(turn)
     waits_s: list[float] = []
     with closing(_consumer(turn, OLD_PARTITIONS)) as consumer, ThreadPoolExecutor(1) as thread:
@@ -82,7 +82,7 @@ def read_from_disk(turn: Turn) -> Figures:
                 sent_count += 1
             else:
                 producer.poll(0.001)
-        _flush(producer)
+        flush(producer)
         took_s, cpu_s = time.monotonic() - began_s, turn.server.cpu_s() - cpu_before_s
         if intact.result() != OLD_RECORDS or len(waits_s) != sent_count:
             raise BenchError("old records were damaged, or new ones were refused")
@@ -109,11 +109,11 @@ def _empty_page_cache(turn: Turn) -> None:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def _producer(turn: Turn) -> Producer:
+def new_producer(turn: Turn) -> Producer:
     return Producer({"bootstrap.servers": turn.server.bootstrap, "log_level": 3, "linger.ms": 0})
 
 
-def _flush(producer: Producer) -> None:
+def flush(producer: Producer) -> None:
     if producer.flush(COUNTED_LIMIT_S):
         raise BenchError("records were not acknowledged")
 

@@ -13,6 +13,7 @@ import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from typing import Any
 
 import confluent_kafka
@@ -155,7 +156,7 @@ def produce_with_java(turn: Turn) -> Figures:
     summary = re.search(rf"^{JAVA_RECORDS} records sent, ([\d.]+) records/sec.* (\d+) ms 99th", done.stdout, re.M)
     if done.returncode or summary is None:
         raise BenchError(f"kafka-producer-perf-test failed:\n{done.stdout[-1000:]}{done.stderr[-1000:]}")
-    is_known = [record.value in values for record in _read_all(turn)]
+    is_known = [record.value in values for record in read_all(turn)]
     if len(is_known) != JAVA_RECORDS or not all(is_known):
         raise BenchError(f"{JAVA_RECORDS:,} records were sent, {len(is_known):,} stored, {sum(is_known):,} intact")
     rates = {"records_per_s": float(summary[1]), "records_per_cpu_s": JAVA_RECORDS / cpu_s}
@@ -175,9 +176,19 @@ def compact(turn: Turn) -> Figures:
     while not bytes_before // 10 < server.topic_bytes(turn.topic) < bytes_before:
         time.sleep(_POLL_INTERVAL_S)
     cpu_s = server.cpu_s() - before_s
-    if [(record.offset, record.key, record.value) for record in _read_all(turn)] != latest:
+    if [(record.offset, record.key, record.value) for record in read_all(turn)] != latest:
         raise BenchError("the compacted topic does not consist of the latest record of each key")
     return {"records_per_cpu_s": COMPACTED_EVENTS / cpu_s}
+
+
+def create_ten_topics(turn: Turn) -> Figures:
+    """One client lets the broker auto-create ten topics in a row, and waits until each has acknowledged a record."""
+    options = turn.options(mode="metadata", metadata_step="auto-create", concurrency=1, message_count=10, warmup_s=0.0)
+    # The load deletes its topics itself, so their names must not begin with that of the turn's topic.
+    result = run_benchmark(replace(options, topic="new", duration_s=COUNTED_LIMIT_S), SilentObserver())
+    if result.total_messages != options.message_count:
+        raise BenchError(f"{result.total_messages} topics were created, and these failed: {result.errors}")
+    return {"took_s": result.duration_secs}
 
 
 def restart(turn: Turn) -> Figures:
@@ -264,7 +275,7 @@ def _write_updates(turn: Turn) -> list[tuple[int, bytes, bytes]]:
     return [*sorted(latest.values()), (COMPACTED_EVENTS, b"end", b"")]
 
 
-def _read_all(turn: Turn) -> Iterator[Record]:
+def read_all(turn: Turn) -> Iterator[Record]:
     with closing(new_client(turn.server.bootstrap)) as client:
         ends = {(turn.topic, index): end for index, end in topic_offsets(client, turn.topic, LATEST)[1].items()}
         for _, records in consume(client, Progress(dict.fromkeys(ends, 0), ends)):

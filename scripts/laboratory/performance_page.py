@@ -1,4 +1,7 @@
-"""Fills the parts of docs/PERFORMANCE.md and README.md between `<!-- NAME -->` and `<!-- end -->` with results."""
+"""Fills the parts of docs/PERFORMANCE.md and README.md between `<!-- NAME -->` and `<!-- end -->` with results.
+
+All of them come from one run of the suite.
+"""
 
 from __future__ import annotations
 
@@ -6,24 +9,16 @@ import re
 import statistics
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from laboratory.noise import NOISY_CORES
 from laboratory.results import LATENCIES, Rounds, includes_1, median, ratio_text, ratios, value_text
-from laboratory.scenarios import (
-    ALL_SCENARIOS,
-    APPLICATION_SCENARIOS,
-    CONSUMER_SCENARIOS,
-    SCENARIOS,
-    SINGLE_RECORD_SCENARIOS,
-    VOLUME_SCENARIOS,
-    Scenario,
-)
+from laboratory.scenarios import BY_NAME, PUBLISHED, Scenario
 from millstream.broker.tools.cli.output import counted
 
 Stored = Mapping[str, Any]
 
-_OPERATIONS = ("start", "memory", "failover")
 # The loads of the README's table, with their titles there.
 _README_LOADS = {
     "headline": "three nodes, 128 connections, 256 B, acks=1",
@@ -37,70 +32,66 @@ _README_LOADS = {
     "volume-50": "50 MB/s on a cloud volume of 125 MB/s",
     "volume-90": "90 MB/s on the same volume",
 }
-# The rows of the first table.
-_LOADS = [scenario for scenario in SCENARIOS if scenario.name not in _OPERATIONS]
-# What each table says about a run, and what the first one adds.
-_RUN = ("{date}", "commit {commit}", "{rounds}", "{cores} cores ({cpu})", "Python {python}")
+_ONE_NODE = ("event", "batches", "java", "read", "latency")
+_RATES = {"operations_per_s": "rate", "records_per_s": "rate"}
+# What the README says about the run, and what docs/PERFORMANCE.md adds.
+_RUN = "{date}, commit {commit}, {rounds}, {cores} cores ({cpu}), Python {python}"
 _DETAILS = (
-    "parsers {parsers}", "turns of {duration_s:g} s", "{memory_gb} GB", "{system}", "{filesystem}",
-    "Apache Kafka {kafka}", "Java {java}",
-)  # fmt: skip
+    "parsers {parsers}, turns of {duration_s:g} s, {memory_gb} GB, {system}, {filesystem}, Apache Kafka {kafka}, "
+    "Java {java}"
+)
 
 
-def missing(stored: Stored, scenarios: Sequence[Scenario] = SCENARIOS) -> list[str]:
-    """The scenarios that lack a side which the page shows."""
+def missing(stored: Stored) -> list[str]:
+    """The scenarios that lack a side which the pages show."""
     found = stored["scenarios"]
-    return [each.name for each in scenarios if set(each.sides) - {"baseline"} - set(found.get(each.name, ()))]
+    return [each.name for each in PUBLISHED if set(each.sides) - {"baseline"} - set(found.get(each.name, ()))]
 
 
 def render(page: str, stored: Stored) -> str:
+    applications = {**_RATES, **LATENCIES, "cpu_us": "CPU for each", "cores": "CPU of the broker"}
     makers: dict[str, Callable[[Stored], str]] = {
-        "loads": _loads, "costs": _costs, "operations": _operations, "machine": _machine,
-    }  # fmt: skip
-    return _fill(page, makers, stored)
-
-
-def render_consumers(page: str, stored: Stored) -> str:
-    return _fill(page, {"consumers": _consumers}, stored)
-
-
-def render_single_records(page: str, stored: Stored) -> str:
-    return _fill(page, {"single-records": _single_records}, stored)
-
-
-def render_volume(page: str, stored: Stored) -> str:
-    return _fill(page, {"volume": _volume}, stored)
-
-
-def render_applications(page: str, stored: Stored) -> str:
-    return _fill(page, {"applications": _applications}, stored)
-
-
-def render_speed(page: str, files: Sequence[Stored]) -> str:
-    """The README's table. It has those of its loads that one of the files of results compares with Kafka."""
-    return _fill(page, {"speed": _speed}, {name: stored for stored in files for name in stored["scenarios"]})
-
-
-def _fill(page: str, makers: Mapping[str, Callable[[Stored], str]], stored: Stored) -> str:
-    pattern = rf"(<!-- ({'|'.join(makers)}) -->).*?(<!-- end -->)"
+        "speed": _speed,
+        "topics": lambda stored: value_text(median(stored["scenarios"]["topics"], "durable", "took_s"), "took_s"),
+        "machine": _machine,
+        "loads": _loads,
+        "costs": _costs,
+        "applications": partial(_by_metric, ("passing", "commits", "transactions", "partitions"), applications),
+        "three-nodes": partial(_by_metric, ("headline", "headline-all", "spread"), {**_RATES, **LATENCIES}),
+        "security": _security,
+        "volume": partial(_by_metric, ("volume-50", "volume-90"), {"stored_bytes_per_s": "rate", **LATENCIES}),
+        "growth": _growth,
+        "operations": _operations,
+    }
+    pattern = r"(<!-- ([a-z-]+) -->).*?(<!-- end -->)"
     return re.sub(pattern, lambda match: match[1] + makers[match[2]](stored) + match[3], page, flags=re.S)
 
 
-def _speed(files_by_load: Mapping[str, Stored]) -> str:
-    rows, runs = [], {}
+def _speed(stored: Stored) -> str:
+    rows = []
     for name, title in _README_LOADS.items():
-        stored = files_by_load.get(name)
-        if stored is None or "kafka" not in (rounds := stored["scenarios"][name]):
-            continue
-        [rate] = [each.metric for each in ALL_SCENARIOS if each.name == name]
+        rounds, rate = stored["scenarios"][name], BY_NAME[name].metric
         if rate in LATENCIES:  # a load with a fixed rate
             rate = "stored_bytes_per_s"
         sides, metrics = ("durable", "kafka"), (rate, "p99_us")
-        figures = [value_text(median(rounds, side, each), each) for side in sides for each in metrics]
+        figures = [_median_text(rounds, side, each) for side in sides for each in metrics]
         rows.append([title, *figures, ratio_text(ratios(rounds, *sides, rate))])
-        runs[name] = stored["about"][name]
     titles = ["load", "Millstream", "Millstream's p99", "Kafka as shipped", "Kafka's p99", "ratio of rates"]
-    return f"{_table(titles, rows)}\n{_measured(runs, _RUN)}\n"
+    return f"{_table(titles, rows)}\n{_measured(stored, _RUN)}\n"
+
+
+def _machine(stored: Stored) -> str:
+    text = _measured(stored, f"{_RUN}, {_DETAILS}")
+    for name, rounds in stored["scenarios"].items():
+        others = max(statistics.median(figures["others_cores"] for figures in turns) for turns in rounds.values())
+        if others > NOISY_CORES:
+            text += f" Other programs used {others:.1f} cores during `{name}`."
+    return f"\n{text}\n"
+
+
+def _measured(stored: Stored, template: str) -> str:
+    about = stored["about"]
+    return f"Measured: {template.format_map({**about, 'rounds': counted(about['rounds'], 'round')})}."
 
 
 def _loads(stored: Stored) -> str:
@@ -110,100 +101,84 @@ def _loads(stored: Stored) -> str:
 
     titles = ["load", "Millstream", "Kafka as shipped", "ratio", "ratio, both without fsync", "ratio, both with fsync"]
     rows = []
-    for each in _LOADS:
+    for each in (BY_NAME[name] for name in _ONE_NODE):
         medians = [replace(each, title="its median", metric="p50_us")] if each.metric == "p99_us" else []
         rows += [cells(row, stored["scenarios"][each.name]) for row in (each, *medians)]
     return _table(titles, rows)
 
 
 def _costs(stored: Stored) -> str:
-    def cells(scenario: Scenario, rounds: Rounds) -> list[str]:
+    def cells(name: str, rounds: Rounds) -> list[str]:
         sides = [side if side in rounds else None for side in ("durable", "os", "kafka")]
         return [
-            f"`{scenario.name}`",
+            f"`{name}`",
             *(f"{1e6 / median(rounds, side, 'records_per_cpu_s'):.2f} µs" if side else "" for side in sides),
             ratio_text(ratios(rounds, "os", "kafka", "records_per_cpu_s")),
-            *(value_text(median(rounds, side, "p99_us"), "p99_us") for side in ("durable", "kafka")),
+            *(_median_text(rounds, side, "p99_us") for side in ("durable", "kafka")),
         ]
 
     titles = ["load", "CPU: Millstream", "with `flush=os`", "Kafka", "ratio, both without fsync"]
-    producing = [each for each in _LOADS if each.metric == "records_per_s" and each.name != "read"]
-    rows = [cells(each, stored["scenarios"][each.name]) for each in producing]
+    rows = [cells(name, stored["scenarios"][name]) for name in ("event", "batches", "java")]
     return _table([*titles, "p99: Millstream", "Kafka"], rows)
 
 
+def _by_metric(names: Sequence[str], metrics: Mapping[str, str], stored: Stored) -> str:
+    """A row for each of the metrics that a load has."""
+    rows = []
+    for name in names:
+        rounds = stored["scenarios"][name]
+        for number, metric in enumerate(each for each in metrics if each in rounds["durable"][0]):
+            title, *cells = _beside_kafka(replace(BY_NAME[name], metric=metric), rounds)
+            rows.append(["" if number else title, metrics[metric], *cells])
+    return _table(["load", "", "Millstream", "Kafka as shipped", "ratio"], rows)
+
+
+def _security(stored: Stored) -> str:
+    rows = [
+        [f"`{name}`", *_side_by_side(rounds, "secure", "durable", "records_per_s")]
+        for name, rounds in _in_order(stored)
+        if "secure" in rounds
+    ]
+    return _table(["load", "with TLS, ACLs and metrics", "without them", "ratio"], rows)
+
+
+def _growth(stored: Stored) -> str:
+    metrics = {
+        "cpu_us": "CPU of three replicas for a record",
+        "idle_cores": "a usual idle node",
+        "idle_cores_max": "the busiest idle node",
+        "resident_mb": "memory of the largest node",
+    }
+    rows = [
+        [f"`{name}`: {BY_NAME[name].title}", *(_median_text(rounds, "durable", metric) for metric in metrics)]
+        for name, rounds in _in_order(stored)
+        if "idle_cores" in rounds["durable"][0]
+    ]
+    return _table(["load", *metrics.values()], rows)
+
+
+def _in_order(stored: Stored) -> list[tuple[str, Rounds]]:
+    return [(each.name, stored["scenarios"][each.name]) for each in PUBLISHED]
+
+
 def _operations(stored: Stored) -> str:
-    rows = [_beside_kafka(each, stored["scenarios"][each.name]) for each in SCENARIOS if each.name in _OPERATIONS]
+    names = ("start", "memory", "topics", "failover")
+    rows = [_beside_kafka(BY_NAME[name], stored["scenarios"][name]) for name in names]
     return _table(["", "Millstream", "Kafka as shipped", "ratio"], rows)
 
 
-def _consumers(stored: Stored) -> str:
-    names = {**LATENCIES, "cores": "CPU of the broker", "read_bytes_per_s": "the consumer reads"}
-    return _row_for_each_metric(stored, CONSUMER_SCENARIOS, names)
-
-
-def _single_records(stored: Stored) -> str:
-    return _row_for_each_metric(stored, SINGLE_RECORD_SCENARIOS, {"records_per_s": "rate", **LATENCIES})
-
-
-def _volume(stored: Stored) -> str:
-    return _row_for_each_metric(stored, VOLUME_SCENARIOS, {"stored_bytes_per_s": "rate", **LATENCIES})
-
-
-def _applications(stored: Stored) -> str:
-    names = {"operations_per_s": "rate", "records_per_s": "rate", **LATENCIES, "cpu_us": "CPU for each"}
-    return _row_for_each_metric(stored, APPLICATION_SCENARIOS, names)
-
-
-def _row_for_each_metric(stored: Stored, scenarios: Sequence[Scenario], names: Mapping[str, str]) -> str:
-    rows = []
-    for scenario in scenarios:
-        rounds = stored["scenarios"][scenario.name]
-        for number, metric in enumerate(each for each in names if each in rounds["durable"][0]):
-            title, *cells = _beside_kafka(replace(scenario, metric=metric), rounds)
-            rows.append(["" if number else title, names[metric], *cells])
-    table = _table(["load", "", "Millstream", "Kafka as shipped", "ratio"], rows)
-    return f"{table}\n{_measured(stored['about'], _RUN)}{_noise(stored)}\n"
-
-
 def _beside_kafka(scenario: Scenario, rounds: Rounds) -> list[str]:
-    metric = scenario.metric
-    title = f"`{scenario.name}`: {scenario.title}"
-    if "kafka" not in rounds:
-        return [title, value_text(median(rounds, "durable", metric), metric), "not measured", ""]
-    found = ratios(rounds, "durable", "kafka", metric)
-    return [
-        title,
-        *(value_text(median(rounds, side, metric), metric) for side in ("durable", "kafka")),
-        ratio_text(found) if includes_1(found) else f"**{ratio_text(found)}**",
-    ]
+    return [f"`{scenario.name}`: {scenario.title}", *_side_by_side(rounds, "durable", "kafka", scenario.metric)]
 
 
-def _noise(stored: Stored) -> str:
-    """A sentence for each load that other programs have disturbed."""
-    text = ""
-    for name, rounds in stored["scenarios"].items():
-        others = max(statistics.median(figures["others_cores"] for figures in turns) for turns in rounds.values())
-        if others > NOISY_CORES:
-            text += f" Other programs used {others:.1f} cores during `{name}`."
-    return text
+def _side_by_side(rounds: Rounds, ours: str, theirs: str, metric: str) -> list[str]:
+    found = ratios(rounds, ours, theirs, metric)
+    ratio = ratio_text(found) if includes_1(found) else f"**{ratio_text(found)}**"
+    return [_median_text(rounds, ours, metric), _median_text(rounds, theirs, metric), ratio]
 
 
-def _machine(stored: Stored) -> str:
-    return f"\n{_measured(stored['about'], _RUN + _DETAILS)} `event` has three times the rounds.{_noise(stored)}\n"
-
-
-def _measured(runs_by_load: Mapping[str, Stored], templates: Sequence[str]) -> str:
-    """Describes the run of most loads. Then it names the other loads, with what differs in their runs."""
-    loads_by_run: dict[tuple[str, ...], list[str]] = {}
-    for name, about in runs_by_load.items():
-        values = {**about, "rounds": counted(about["rounds"], "round")}
-        loads_by_run.setdefault(tuple(each.format(**values) for each in templates), []).append(f"`{name}`")
-    usual, *others = sorted(loads_by_run, key=lambda run: -len(loads_by_run[run]))
-    text = f"Measured: {', '.join(usual)}."
-    for run in others:
-        text += f" For {', '.join(loads_by_run[run])} instead: {', '.join(each for each in run if each not in usual)}."
-    return text
+def _median_text(rounds: Rounds, side: str, metric: str) -> str:
+    return value_text(median(rounds, side, metric), metric)
 
 
 def _table(titles: list[str], rows: list[list[str]]) -> str:

@@ -23,9 +23,12 @@ UNITS = {
     "stored_bytes_per_s": ("MB/s", 1e-6),
     "read_bytes_per_s": ("MB/s", 1e-6),
     "cores": ("cores", 1.0),
+    "idle_cores": ("% of a core", 100.0),
+    "idle_cores_max": ("% of a core", 100.0),
     "p50_us": ("ms", 1e-3),
     "p99_us": ("ms", 1e-3),
     "start_s": ("s", 1.0),
+    "took_s": ("s", 1.0),
     "gap_s": ("s", 1.0),
     "resident_mb": ("MB", 1.0),
 }
@@ -75,8 +78,10 @@ def describe_turn(metric: str, figures: Figures) -> str:
         text += f", at {value_text(figures['stored_bytes_per_s'], 'stored_bytes_per_s')}"
     if "records_per_cpu_s" in figures:
         text += f", {1e6 / figures['records_per_cpu_s']:.2f} µs of CPU per record"
-    if "cpu_us" in figures:
+    if "cpu_us" in figures and metric != "cpu_us":
         text += f", {value_text(figures['cpu_us'], 'cpu_us')} of CPU each"
+    if "idle_cores_max" in figures:
+        text += f", the busiest idle node used {value_text(figures['idle_cores_max'], 'idle_cores_max')}"
     text += "".join(f", {value_text(figures[name], name)}" for name in ("cores", "read_bytes_per_s") if name in figures)
     if figures["compiling_cores"]:
         text += f", the JVM compiled with {figures['compiling_cores']:.2f} cores"
@@ -91,15 +96,13 @@ def load(path: Path) -> dict[str, Any]:
 
 
 def save(path: Path, about: Mapping[str, Any], name: str, rounds: Rounds) -> None:
-    """Store the rounds of a scenario, and `about`, which describes their run. The other scenarios stay."""
+    """Store the rounds of a scenario. `about` describes their run, and the scenarios of another run are dropped."""
     stored = load(path)
-    stored["about"][name] = about
-    stored["scenarios"][name] = {
+    scenarios = stored["scenarios"] if stored["about"] == about else {}
+    scenarios[name] = {
         side: [{metric: float(f"{value:.5g}") for metric, value in figures.items()} for figures in turns]
         for side, turns in rounds.items()
     }
-    parts = []
-    for part, entries in stored.items():
-        lines = ",\n".join(f"  {json.dumps(key)}: {json.dumps(entry)}" for key, entry in entries.items())
-        parts.append(f' "{part}": {{\n{lines}\n }}')
-    path.write_text("{\n" + ",\n".join(parts) + "\n}\n")
+    lines = ",\n".join(f"  {json.dumps(key)}: {json.dumps(entry)}" for key, entry in scenarios.items())
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(f'{{\n "about": {json.dumps(about)},\n "scenarios": {{\n{lines}\n }}\n}}\n')

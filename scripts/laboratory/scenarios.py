@@ -10,10 +10,11 @@ from functools import partial
 from laboratory import loads
 from laboratory.application_loads import commit_offsets, commit_transactions, pass_records, run_applications
 from laboratory.cloud_volume import SMALL_VOLUME, VolumeLimits
-from laboratory.cluster_servers import NODES, ClusterServers
-from laboratory.cluster_variants import SYNC_DELAY_MS, SecureCluster, SlowSyncCluster
+from laboratory.cluster_servers import ClusterServers
+from laboratory.cluster_variants import SYNC_DELAY_MS, NineNodes, SecureCluster, SlowSyncCluster, ThirtyNodes
 from laboratory.consumer_loads import read_from_disk, wait_for_records
 from laboratory.failover import fail_over
+from laboratory.growing_clusters import PARTITIONS_PER_NODE, idle_then_write
 from laboratory.loop_disk import missing_for
 from laboratory.turn import Figures, Turn
 from millstream.protocol.messages.produce import ACKS_ALL
@@ -27,14 +28,18 @@ class Side:
     topic_configs: dict[str, str] = field(default_factory=dict)
 
 
-# "baseline" is another installation of Millstream, to see the effect of a change.
-BROKER_SETTINGS: dict[str, dict[str, str]] = {"durable": {}, "os": {"flush": "os"}, "kafka": {}, "baseline": {}}
+# "baseline" is another installation of Millstream, to see the effect of a change. "secure" is a `SecureCluster`.
+BROKER_SETTINGS: dict[str, dict[str, str]] = {
+    "durable": {}, "os": {"flush": "os"}, "secure": {}, "kafka": {}, "baseline": {},
+}  # fmt: skip
 SIDES = {
     **{broker: Side(broker) for broker in BROKER_SETTINGS},
     "kafka-durable": Side("kafka", {"flush.messages": "1"}),
 }
 # (ours, theirs)
-COMPARISONS = (("durable", "kafka"), ("os", "kafka"), ("durable", "kafka-durable"), ("durable", "baseline"))
+COMPARISONS = (
+    ("durable", "kafka"), ("os", "kafka"), ("durable", "kafka-durable"), ("secure", "durable"), ("durable", "baseline"),
+)  # fmt: skip
 VOLUME_FILESYSTEM = "ext4"
 
 
@@ -46,8 +51,7 @@ class Scenario:
     `volume` has the limits of the brokers' disk. With None, they use the temporary directory.
     `warm_up_load` replaces `load` in the warm-up. Scenarios with the same one share their warm-up.
     `warm_up_limit_s`: the warm-up ends after this time for each node, even if the JVM still compiles.
-    `writes_much`: a turn writes hundreds of megabytes, so the free memory is prepared for it (free_memory.py).
-    `round_factor` multiplies the number of rounds, for loads whose rounds differ the most."""
+    `writes_much`: a turn writes hundreds of megabytes, so the run first prepares the free memory (free_memory.py)."""
 
     name: str
     title: str
@@ -62,12 +66,11 @@ class Scenario:
     needs_java: bool = False
     needs_compiler: bool = False
     writes_much: bool = False
-    round_factor: int = 1
     duration_s_min: float = 0.0
 
     @property
     def nodes(self) -> int:
-        return 1 if self.cluster is None else NODES
+        return 1 if self.cluster is None else self.cluster.size
 
     def missing_on_machine(self) -> str:
         """What this machine lacks for the scenario, apart from Java. Empty if it has everything."""
@@ -78,26 +81,96 @@ class Scenario:
 
 _ALL = ("durable", "os", "kafka", "kafka-durable", "baseline")
 _OURS = ("durable", "baseline")
+_WITH_SECURE = ("durable", "secure", "kafka", "baseline")
 _events = partial(loads.produce, payload_pattern="events")
 _eight = partial(_events, concurrency=32, partitions=8, partitions_per_request=8)
 _round_trip = partial(_events, mode="round-trip", concurrency=16, partitions=8, consumers=8)
 _headline = partial(loads.produce_to_replicas, concurrency=128, message_size=256)
 
-# In the order in which they run. The first two need brokers that have had no load.
-SCENARIOS = (
+# A JVM compiles what it has run often, so small requests warm it up sooner.
+_small_requests = partial(loads.produce_steadily, mb_per_s=20, records_per_batch=1)
+
+
+def _on_volume(mb_per_s: int, *, records_per_batch: int) -> Scenario:
+    """Its turns are long enough for several checkpoints."""
+    return Scenario(
+        f"volume-{mb_per_s}", f"{mb_per_s} MB/s on a small cloud volume",
+        partial(loads.produce_steadily, mb_per_s=mb_per_s, records_per_batch=records_per_batch), "p99_us",
+        volume=SMALL_VOLUME, warm_up_load=_small_requests, warm_up_limit_s=25.0, writes_much=True, duration_s_min=15.0,
+    )  # fmt: skip
+
+
+def _growing(cluster: type[ClusterServers]) -> Scenario:
+    return Scenario(
+        f"nodes-{cluster.size}", f"{cluster.size} nodes with {PARTITIONS_PER_NODE * cluster.size} partitions",
+        idle_then_write, "cpu_us", _OURS, cluster=cluster, duration_s_min=5.0,
+    )  # fmt: skip
+
+
+# The loads of docs/PERFORMANCE.md, in the order in which they run. Neighbours with the same `cluster` and `volume`
+# share their brokers, which saves Kafka most of its warm-up. The first two need brokers that have had no load.
+PUBLISHED = (
     Scenario("start", "start of an empty node, until it answers", loads.restart, "start_s", warms_up=False),
     Scenario("memory", "resident memory of that node", loads.stay_idle, "resident_mb", warms_up=False),
-    Scenario(
-        "equal", "one record of 256 B per request, 128 connections",
-        partial(loads.produce, concurrency=128, message_size=256), sides=_ALL,
-    ),
-    Scenario(
-        "event", "one event per request, 128 connections",
-        partial(_events, concurrency=128), sides=_ALL, round_factor=3,
-    ),
+    Scenario("event", "one event per request, 128 connections", partial(_events, concurrency=128), sides=_ALL),
     Scenario(
         "batches", "8 partitions × 40 events per request",
         partial(_eight, records_per_request=40), sides=_ALL, writes_much=True,
+    ),
+    Scenario(
+        "java", "`kafka-producer-perf-test` with a payload file",
+        loads.produce_with_java, needs_java=True, writes_much=True,
+    ),
+    Scenario("read", "four consumers that each read all events", loads.read, writes_much=True),
+    Scenario(
+        "latency", "p99 from producer to consumer at 2,000 events/s",
+        partial(_round_trip, rate_limit=2000.0), "p99_us", ("durable", "os", "kafka", "baseline"),
+    ),
+    Scenario(
+        "passing", "a record to its consumer, then the next",
+        partial(run_applications, application=pass_records), "operations_per_s",
+    ),
+    Scenario("commits", "offset commits", partial(run_applications, application=commit_offsets), "operations_per_s"),
+    Scenario(
+        "transactions", "transactions of 12 records and an offset",
+        partial(run_applications, application=commit_transactions), "operations_per_s",
+    ),
+    Scenario(
+        "partitions", "one consumer of 1,000 partitions, of which one gets 50 records/s",
+        partial(wait_for_records, partitions=1000, active=1, consumers=1, rate=50), "p50_us",
+    ),
+    Scenario(
+        "headline", "three nodes, 128 connections, 256 B, acks=1",
+        _headline, sides=_WITH_SECURE, cluster=ClusterServers,
+    ),
+    Scenario(
+        "headline-all", "`headline` with acks=all",
+        partial(_headline, acks=ACKS_ALL), sides=_WITH_SECURE, cluster=ClusterServers,
+    ),
+    Scenario(
+        "spread", "`headline-all` with idempotence and 96 partitions",
+        partial(_headline, acks=ACKS_ALL, idempotent=True, partitions=96), cluster=ClusterServers,
+    ),
+    Scenario(
+        "topics", "ten new topics in a row on three nodes",
+        loads.create_ten_topics, "took_s", cluster=ClusterServers, warm_up_limit_s=5.0,
+    ),
+    Scenario(
+        "failover", "pause of writers after `kill -9` of the leader",
+        fail_over, "gap_s", cluster=ClusterServers, warms_up=False,
+    ),
+    _growing(ClusterServers),
+    _growing(NineNodes),
+    _growing(ThirtyNodes),
+    _on_volume(50, records_per_batch=16),
+    _on_volume(90, records_per_batch=16),
+)  # fmt: skip
+
+# These run only with `--only`, to show the effect of a change.
+ON_REQUEST = (
+    Scenario(
+        "equal", "one record of 256 B per request, 128 connections",
+        partial(loads.produce, concurrency=128, message_size=256), sides=_ALL,
     ),
     Scenario(
         "lz4", "8 partitions × 50 events per request, lz4",
@@ -108,29 +181,22 @@ SCENARIOS = (
         partial(_events, concurrency=32, records_per_request=1000, compression="zstd"), sides=_ALL, writes_much=True,
     ),
     Scenario(
-        "java", "`kafka-producer-perf-test` with a payload file",
-        loads.produce_with_java, needs_java=True, writes_much=True,
-    ),
-    Scenario("read", "four consumers that each read all events", loads.read),
-    Scenario(
-        "latency", "p99 from producer to consumer at 2,000 events/s",
-        partial(_round_trip, rate_limit=2000.0), "p99_us", ("durable", "os", "kafka", "baseline"),
+        "latency-5000", "from producer to consumer at 5,000 events/s",
+        partial(_round_trip, rate_limit=5000.0), "p50_us",
     ),
     Scenario("compaction", "compaction of events", loads.compact, "records_per_cpu_s", writes_much=True),
+    Scenario(
+        "consumers", "50 consumers that each read the same 50 partitions, 20 records/s",
+        partial(wait_for_records, partitions=50, active=50, consumers=50, rate=20), "p50_us",
+    ),
+    Scenario(
+        "disk", "a producer, while a consumer reads 1.2 GB from the disk",
+        read_from_disk, "p99_us", writes_much=True,
+    ),
     Scenario(
         "cluster", "three nodes, 1 KB events, acks=all, with consumers",
         loads.replicate, cluster=ClusterServers, writes_much=True,
     ),
-    Scenario(
-        "failover", "pause of writers after `kill -9` of the leader",
-        fail_over, "gap_s", cluster=ClusterServers, warms_up=False,
-    ),
-)  # fmt: skip
-
-# Each further group has its own table and file of results, so it can be measured without the others.
-SINGLE_RECORD_SCENARIOS = (
-    Scenario("headline", "three nodes, 128 connections, 256 B, acks=1", _headline, cluster=ClusterServers),
-    Scenario("headline-all", "`headline` with acks=all", partial(_headline, acks=ACKS_ALL), cluster=ClusterServers),
     Scenario(
         "secure", "`headline` with idempotence, ACLs, metrics and TLS",
         partial(_headline, idempotent=True), sides=_OURS, cluster=SecureCluster,
@@ -144,53 +210,7 @@ SINGLE_RECORD_SCENARIOS = (
         partial(_headline, partitions=3, concurrency=64, idempotent=True, acks=ACKS_ALL, rate_limit=500.0),
         "p50_us", _OURS, cluster=SlowSyncCluster, needs_compiler=True,
     ),
-    Scenario(
-        "latency-5000", "one node, from producer to consumer at 5,000 events/s",
-        partial(_round_trip, rate_limit=5000.0), "p50_us",
-    ),
+    _on_volume(20, records_per_batch=8),
 )  # fmt: skip
 
-APPLICATION_SCENARIOS = (
-    Scenario(
-        "passing", "a record to its consumer, then the next",
-        partial(run_applications, application=pass_records), "operations_per_s",
-    ),
-    Scenario("commits", "offset commits", partial(run_applications, application=commit_offsets), "operations_per_s"),
-    Scenario(
-        "transactions", "transactions of 12 records and an offset",
-        partial(run_applications, application=commit_transactions), "operations_per_s",
-    ),
-    Scenario(
-        "spread", "`headline-all` with idempotence and 96 partitions",
-        partial(_headline, acks=ACKS_ALL, idempotent=True, partitions=96), cluster=ClusterServers,
-    ),
-)  # fmt: skip
-
-CONSUMER_SCENARIOS = (
-    Scenario(
-        "partitions", "one consumer of 1,000 partitions, of which one gets 50 records/s",
-        partial(wait_for_records, partitions=1000, active=1, consumers=1, rate=50), "p50_us",
-    ),
-    Scenario(
-        "consumers", "50 consumers that each read the same 50 partitions, 20 records/s",
-        partial(wait_for_records, partitions=50, active=50, consumers=50, rate=20), "p50_us",
-    ),
-    Scenario(
-        "disk", "a producer, while a consumer reads 1.2 GB from the disk",
-        read_from_disk, "p99_us", writes_much=True,
-    ),
-)  # fmt: skip
-
-# A JVM compiles what it has run often, so small requests warm it up sooner.
-_small_requests = partial(loads.produce_steadily, mb_per_s=20, records_per_batch=1)
-# Their turns are long enough for several checkpoints.
-VOLUME_SCENARIOS = tuple(
-    Scenario(
-        f"volume-{mb_per_s}", f"{mb_per_s} MB/s on a small cloud volume",
-        partial(loads.produce_steadily, mb_per_s=mb_per_s, records_per_batch=records_per_batch), "p99_us",
-        volume=SMALL_VOLUME, warm_up_load=_small_requests, warm_up_limit_s=25.0, writes_much=True, duration_s_min=15.0,
-    )
-    for mb_per_s, records_per_batch in ((20, 8), (50, 16), (90, 16))
-)  # fmt: skip
-
-ALL_SCENARIOS = (*SCENARIOS, *APPLICATION_SCENARIOS, *SINGLE_RECORD_SCENARIOS, *CONSUMER_SCENARIOS, *VOLUME_SCENARIOS)
+BY_NAME = {scenario.name: scenario for scenario in (*PUBLISHED, *ON_REQUEST)}

@@ -72,7 +72,7 @@ class UnderTest(Protocol):
 class Server:
     """A broker process with its data in `directory`. Subclasses define the command that starts it.
 
-    In a cluster, `nodes` contains all nodes, and each node is also a controller.
+    In a cluster, `nodes` contains the controllers, which are also brokers.
     """
 
     label = ""

@@ -17,7 +17,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from laboratory.cluster_servers import MakeNode
-from laboratory.free_memory import warm_free_memory
+from laboratory.cluster_variants import SecureCluster
 from laboratory.loop_disk import LoopDisk, loop_disk
 from laboratory.noise import NoiseMeter
 from laboratory.peer import Kafka
@@ -66,7 +66,7 @@ class Suite:
 
     def run(self, scenarios: Sequence[Scenario]) -> Generator[tuple[Scenario, Rounds | None]]:
         """Yields each scenario with its figures, or with None if it has failed. The next one then gets new brokers."""
-        for _, same_brokers in itertools.groupby(scenarios, lambda scenario: (scenario.cluster, scenario.volume)):
+        for _, same_brokers in itertools.groupby(scenarios, _brokers_of):
             left = list(same_brokers)
             while left:
                 scenario = left[0]
@@ -102,10 +102,10 @@ class Suite:
     def _brokers(self, scenarios: list[Scenario], directory: Path) -> Iterator[dict[str, UnderTest]]:
         makers: dict[str, MakeNode] = {"kafka": Kafka, "baseline": partial(Millstream, python=self.baseline)}
         servers: dict[str, UnderTest] = {}
-        cluster = scenarios[0].cluster
         with ExitStack() as running:
             for name in sorted({SIDES[side].broker for each in scenarios for side in self._sides_of(each)}):
                 make = makers.get(name, Millstream)
+                cluster = SecureCluster if name == "secure" else scenarios[0].cluster
                 place = directory / name, {**_WITHOUT_WAITING, **BROKER_SETTINGS[name]}
                 server = servers[name] = make(*place, None, ()) if cluster is None else cluster(*place, make)
                 running.callback(server.kill)
@@ -131,16 +131,19 @@ class Suite:
             warm_up(partial(take_turn, warming, "kafka", "warm-up", turn_s), scenario.warm_up_limit_s * scenario.nodes)
             setup.warm_loads.add(warming.load)
         rounds: Rounds = {side: [] for side in sides}
-        for number in range(self.rounds * scenario.round_factor):
+        for number in range(self.rounds):
             for side in reversed(sides) if number % 2 else sides:
                 rounds[side].append(take_turn(scenario, side, f"round {number + 1}", self._duration_s_of(scenario)))
         return rounds
 
 
+def _brokers_of(scenario: Scenario) -> tuple[object, ...]:
+    """Neighbours with the same result share their brokers. A cluster without a rival has the machine to itself."""
+    return scenario.cluster, scenario.volume, "kafka" in scenario.sides
+
+
 def _take_turn(scenario: Scenario, turn: Turn, setup: _Setup) -> Figures:
     os.sync()
-    if scenario.writes_much:
-        warm_free_memory()
     noise = NoiseMeter(setup.cpu_s)
     began, compiled_s = time.monotonic(), turn.server.compiler_cpu_s()
     figures = scenario.load(turn)
