@@ -15,7 +15,7 @@ from support.processes.ports import free_run_of_ports
 pytestmark = pytest.mark.exhaustive
 
 # The lines of the result whose figures differ from run to run.
-MEASURED = ("Message", "Latency", "Failed")
+MEASURED = ("Message", "Latency", "Failed", "Longest pause")
 
 
 @pytest.fixture
@@ -43,7 +43,10 @@ def terminal(script, **options):
 
 def comparable(output):
     lines = [" ".join(line.split()) for line in output.splitlines()]
-    return [re.sub(r" [\d,.]+( \S+)?$", "", line) if line.startswith(MEASURED) else line for line in lines]
+    return [
+        re.sub(r" [\d,.]+( \S+)?( in partition .*)?$", "", line) if line.startswith(MEASURED) else line
+        for line in lines
+    ]
 
 
 @pytest.mark.timeout(300)
