@@ -10,7 +10,8 @@ a reservation, the body stays in the socket. Frames of similar size share a lane
 | behind unanswered requests | it leaves a quarter of the budget or of that guarantee to idle connections |
 | of another node | it fits into `NODE_BYTES_MAX`, which clients cannot use |
 
-So no frame waits for a much larger one, and one that exceeds the whole budget is served, too.
+Clients have four lanes, and each is guaranteed an eighth of the budget. So no frame waits for a much larger one, and
+one that exceeds the whole budget is served, too.
 
 The read that reveals the size of a frame also has a part of its body, or several whole frames. When such bytes add up,
 all connections change to short reads.
