@@ -7,20 +7,24 @@ from collections.abc import Mapping
 from millstream.broker.health.findings import ADVISORY, Kind
 from reference.markdown import GENERATED, table
 
-STORE_REMEDY = "Correct [the cause](../guides/tiered-storage.md#failures) that the warning or the node's log names."
-
 DISKS = "../operations/disk-failure.md"
 SCALING = "../operations/scaling.md"
+TIERING = "../guides/tiered-storage.md"
+
+STORE_REMEDY = f"Find the cause in the warning or in the node's log, and [fix it]({TIERING}#failures)."
 
 # What each kind means for clients, and what to do.
 EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     Kind.NO_CONTROLLER: (
-        "Topics, settings and leaders cannot change. A leader keeps serving while its ISR keeps fetching.",
-        "Check that a majority of the controllers runs, and that the nodes reach each other.",
+        "The cluster has no active controller, so topics, settings and leaders cannot change. A partition stays "
+        "available while its in-sync followers keep fetching from the leader.",
+        "Check that a majority of the controllers are running, and that the nodes can reach each other.",
     ),
     Kind.CONTROLLER_BEHIND: (
-        "A controller does not follow the metadata log. Clients are unaffected while a majority does.",
-        f"Start it, or check its host and network. If it is gone for good, [add another, then remove it]({SCALING}).",
+        "A controller does not answer, or its metadata log is behind. Clients are unaffected as long as a majority "
+        "of the controllers are up to date.",
+        "Start the controller, or check its host and network. If it is gone for good, "
+        f"[add a new controller, and then remove the lost one]({SCALING}#change-the-controllers).",
     ),
     Kind.NO_SPARE_CONTROLLER: (
         "If one more controller fails, the quorum is lost.",
@@ -31,61 +35,70 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         f"Start it, or check its host and network. If it is gone for good, [remove it]({SCALING}).",
     ),
     Kind.NODE_SILENT: (
-        "A node did not answer the health request.",
-        "Check its log and network. If it hangs, [dump its stacks](../operations/troubleshooting.md#a-node-hangs).",
+        "A node did not answer when it was asked for its health warnings.",
+        "Check the node's log and network. If the node hangs, "
+        "[dump its stacks](../operations/troubleshooting.md#a-node-hangs).",
     ),
     Kind.NODE_STARTED_TWICE: (
-        "Two processes have the same `node.id`. The second one waits.",
-        "Stop one. It often has a copy of the other's data directory, while a new node needs an empty one.",
+        "Two processes have the same `node.id`. The second process cannot join the cluster while the first is running.",
+        "Stop one of them. To add a node, give it its own `node.id` and an empty data directory, not a copy of "
+        "another node's directory.",
     ),
     Kind.PARTITIONS_OFFLINE: (
         "Partitions have no leader, so they cannot be read or written.",
-        "Start the named node with its data, or "
-        "[accept the loss](../operations/disaster-recovery.md#accept-the-loss-of-records).",
+        "The warning says which node is needed. Start that node with its data directory. If you cannot, "
+        "[accept the loss of records](../operations/disaster-recovery.md#accept-the-loss-of-records).",
     ),
     Kind.PARTITIONS_UNDER_MIN_ISR: (
-        "Writes with `acks=all` fail.",
-        "Bring the missing nodes back, or lower `min.insync.replicas`. The message says where it is set.",
+        "Partitions have fewer in-sync replicas than `min.insync.replicas`, so writes with `acks=all` fail.",
+        "Bring the missing nodes back, or lower `min.insync.replicas`. The warning says where the current value is "
+        "configured.",
     ),
     Kind.PARTITIONS_UNDER_REPLICATED: (
         "Replicas are outside the ISR. Clients are not affected yet.",
         "Wait if a node has just started. Otherwise bring the missing nodes back.",
     ),
     Kind.STORAGE_FAILED: (
-        "The node [acknowledges no writes](storage.md#failures-of-storage).",
+        "The node cannot write to its disk, so it [acknowledges no writes](storage.md#failures-of-storage).",
         f"[Repair the disk]({DISKS}#a-write-or-fsync-has-failed), then restart the node.",
     ),
     Kind.INTERNAL_TOPICS_LACK_REPLICAS: (
-        "Groups, transactions or schemas depend on fewer nodes than they could.",
-        "Wait: [the replicas are added](../operations/scaling.md#internal-topics) when a node starts.",
+        "An internal topic, such as `__consumer_offsets`, has fewer replicas than it should have in a cluster of "
+        "this size.",
+        f"Wait: the cluster [adds the replicas]({SCALING}#internal-topics) when a node starts. If all nodes are "
+        "running and nothing is being copied, run the command in the warning.",
     ),
     Kind.DISK_FULL: (
-        "The node [refuses writes](storage.md#failures-of-storage).",
+        "The node's disk is full, so the node [refuses writes](storage.md#failures-of-storage).",
         f"[Free space]({DISKS}#the-disk-is-full).",
     ),
     Kind.DISK_NEARLY_FULL: (
-        "Less than 10 % and less than 10 GiB are free.",
+        "The free space on the node's disk is below both 10 % and 10 GiB.",
         "Shorten the retention of large topics, or enlarge the disk.",
     ),
     Kind.DISK_HANGS: (
-        "A disk operation does not return. Writes wait until other nodes take over.",
+        "The node's disk does not respond. Writes wait until other brokers take over the node's partitions.",
         f"[Check the disk]({DISKS}#the-disk-hangs-or-is-slow). The node needs no restart.",
     ),
     Kind.FILES_REMOVED: (
-        "Another program removed files.",
-        f"Wait for the new copy, or [put the files back]({DISKS}#files-were-removed).",
+        "Another program has removed files from the node's data directory.",
+        "Stop that program. If other replicas have taken over, the node copies the partition from them. Otherwise, "
+        f"[put the files back]({DISKS}#files-were-removed).",
     ),
     Kind.JOURNAL_NOT_TRIMMED: (
-        "The WAL (journal) grows until the disk is full.",
-        "The node's log says why checkpoints fail, or which partition is offline.",
+        "The node cannot trim its write-ahead log (journal), which therefore grows until the disk is full.",
+        "Fix the cause, which is in the node's log. Either the node cannot write its partitions' files (a checkpoint "
+        "fails), or a replica is offline or has failed.",
     ),
     Kind.DISK_SLOW: (
-        "Writes are slow. Other nodes take over if their disks are far faster.",
-        f"[Check the disk]({DISKS}#the-disk-hangs-or-is-slow), and what else uses it.",
+        "Every fsync on the node is slow. If other brokers have far faster disks, they take over the node's "
+        "partitions.",
+        f"[Check the disk]({DISKS}#the-disk-hangs-or-is-slow), and find out which other programs use it.",
     ),
     Kind.NODE_DEMOTED: (
-        "The node has lost its leaderships and left the ISRs because of its disk.",
-        "Repair the disk. The node returns by itself.",
+        "The node's disk hung, or was far slower than those of other brokers. The node has therefore given up its "
+        "leaderships and left the ISRs.",
+        "Repair the disk. The demotion ends automatically when the disk has recovered.",
     ),
     Kind.REPLICAS_FAILED: (
         "The node cannot write some of its replicas.",
@@ -93,88 +106,118 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.REPLICAS_OFFLINE: (
         "The node cannot open some of its replicas.",
-        f"Its log names the [missing or corrupt files]({DISKS}#a-replica-is-offline).",
+        f"[Restore the missing or corrupt files]({DISKS}#a-replica-is-offline). The node's log lists them.",
     ),
     Kind.COPY_WAITS: (
-        "A failed replica is not copied again: the disk lacks room, or earlier copies have failed.",
+        "The node must replace a failed replica with a copy from the leader, but cannot do so yet. Either the disk "
+        "lacks space, or earlier attempts have failed.",
         f"[Free space, or repair the disk]({DISKS}#a-new-copy-waits).",
     ),
     Kind.LEFTOVER_FILES: (
-        "Files that the node has set aside take disk space. The cluster counts as healthy.",
-        f"[Delete those that you do not need]({DISKS}#delete-leftover-files).",
+        "The node has kept files instead of deleting them, such as a corrupt segment after a repair. These files take "
+        "up disk space.",
+        f"[Delete the files that you do not need]({DISKS}#delete-leftover-files). Never delete `*.kept` or `*.wal` "
+        "files, which belong to the write-ahead log.",
     ),
     Kind.REPLICAS_DAMAGED: (
-        "Records are corrupt. If this node leads, consumers and new followers wait at the named offsets.",
+        "A replica contains corrupt records, at the offsets in the warning. If the replica is the leader, consumers "
+        "and new followers cannot read past these offsets.",
         f"Wait for the automatic repair, or see [Corrupt records]({DISKS}#corrupt-records).",
     ),
     Kind.REPLICAS_STALLED: (
-        "A follower has made no progress for 30 seconds, or for a shorter `replica.lag.time.max.ms`.",
-        "The message has the offset and the reason. The logs of leader and follower say more.",
+        "A follower has copied nothing from its leader for 30 seconds. If you lower `replica.lag.time.max.ms` below "
+        "that, the warning appears sooner.",
+        "The warning gives the offset and the reason. For details, read the logs of the leader and the follower.",
     ),
     Kind.ISOLATED: (
-        "No controller answers the node. It leads only partitions whose followers still fetch.",
-        "Check its network, and that a majority of the controllers runs.",
+        "The node cannot reach a controller. It keeps leading a partition only while the followers fetch from it.",
+        "Check the node's network. Also check that a majority of the controllers are running.",
     ),
     Kind.CERTIFICATE_INVALID: (
-        "Clients and other nodes refuse connections.",
-        "Replace the key store or trust store. The node reloads it within seconds.",
+        "A certificate has expired or is not valid yet, so TLS connections that depend on it fail.",
+        "Replace the key store or trust store. The node loads the new file within seconds.",
     ),
     Kind.CERTIFICATE_EXPIRES: ("A certificate expires within 30 days.", "Replace the key store or trust store."),
     Kind.CERTIFICATE_REFUSED: (
-        "A changed store or TLS setting is unusable, so the node keeps the former one.",
-        "Correct it before the next restart, because a starting node loads the file without this check.",
+        "A key store, trust store or TLS setting has changed, but the node cannot use the new version. The node "
+        "keeps using the previous version.",
+        "Correct the file or setting before you restart the node. After a restart, the node cannot fall back on the "
+        "previous version.",
     ),
     Kind.CLOCK_JUMPED: (
         "The clock jumped forward by more than a day. Retention and expiry ignore the jump for a day.",
         "Correct the clock if it is wrong. If it is right, wait, or restart the node.",
     ),
     Kind.CLOCK_WRONG: (
-        "Records and offsets do not expire where this node leads, so disks fill up.",
-        "[Correct its clock](../operations/clocks.md). The node needs no restart.",
+        "The node's clock differs from other nodes' clocks by more than a minute, or was never set. The node stops "
+        "deleting expired records and offsets, so disks fill up.",
+        "[Correct the clock](../operations/clocks.md). The node needs no restart.",
     ),
     Kind.SETTINGS_DIFFER: (
         "Nodes differ in a setting that [they should share](configuration.md#scopes).",
         "Give all nodes the same value.",
     ),
     Kind.SETTING_WITHOUT_EFFECT: (
-        "A broker has a setting that only controllers use, or the other way round.",
+        "A node has a setting that its role does not use. For example, you set it on a broker, but only controllers "
+        "use it.",
         "Move the setting to the nodes that use it.",
     ),
     Kind.TRANSACTION_HANGS: (
-        "A node has seen a transaction open for longer than `transaction.max.timeout.ms`. Consumers with "
-        "`read_committed` wait.",
-        "[Find](commands.md#millstream-transactions-find-hanging) and abort it.",
+        "A transaction has been open for longer than `transaction.max.timeout.ms`. Consumers with `read_committed` "
+        "cannot read past it.",
+        "[Find the transaction](commands.md#millstream-transactions-find-hanging), and abort it.",
     ),
     Kind.MIRROR_FAILED: (
         "A mirror has stopped copying some partitions.",
         "[`millstream mirrors status`](mirrors.md#states) says why, and what to do.",
     ),
     Kind.REPLICAS_UNKNOWN: (
-        "The node has partitions on its disk that the metadata does not assign to it. The metadata is from a backup, "
-        "or of another cluster.",
-        "Keep their directories, and [bring the topics back](../operations/disaster-recovery.md#topics-are-missing).",
+        "The node has partitions on its disk that the metadata does not assign to it. The metadata was restored from "
+        "a backup, or belongs to another cluster.",
+        "Keep the directories of these partitions, and "
+        "[bring the topics back](../operations/disaster-recovery.md#topics-are-missing).",
     ),
-    Kind.REMOTE_UPLOADS_FAIL: ("Tiered segments stay on the disk, which fills up.", STORE_REMEDY),
-    Kind.REMOTE_READS_FAIL: ("Consumers of tiered records wait.", STORE_REMEDY),
-    Kind.REMOTE_LISTINGS_FAIL: ("The node cannot list objects, so it deletes none. The store grows.", STORE_REMEDY),
-    Kind.REMOTE_DELETIONS_FAIL: ("Expired objects stay, so the object store grows.", STORE_REMEDY),
+    Kind.REMOTE_UPLOADS_FAIL: (
+        "The node cannot upload segments to the object store, so its disk fills up.",
+        STORE_REMEDY,
+    ),
+    Kind.REMOTE_READS_FAIL: (
+        "The node cannot read from the object store. Consumers that need records from the store wait.",
+        STORE_REMEDY,
+    ),
+    Kind.REMOTE_LISTINGS_FAIL: (
+        "The node cannot list the objects in the object store. It therefore deletes no expired objects, and the "
+        "store grows.",
+        STORE_REMEDY,
+    ),
+    Kind.REMOTE_DELETIONS_FAIL: (
+        "The node cannot delete expired objects, so the object store grows.",
+        STORE_REMEDY,
+    ),
     Kind.REMOTE_OBJECTS_MISSING: (
-        "The object store has lost segments.",
-        "Put the objects back. [Giving them up](../guides/tiered-storage.md#an-object-is-lost) also deletes all "
-        "intact records before them.",
+        "Uploaded segments are missing from the object store.",
+        f"Restore the objects. If you cannot, [delete their records]({TIERING}#an-object-is-lost). This also deletes "
+        "all earlier records of the partition, even intact ones.",
     ),
     Kind.REMOTE_OBJECTS_UNKNOWN: (
-        "A partition's folder has objects that the metadata does not name. The cluster counts as healthy.",
-        "Keep them: they [may be the only copy](../guides/tiered-storage.md#unknown-objects) of their records.",
+        "The object store contains objects for a partition that are not in the cluster's metadata.",
+        f"Keep these objects, because they [may be the only copy]({TIERING}#unknown-objects) of their records.",
     ),
     Kind.REMOTE_OBJECTS_INHERITED: (
-        "A restored, copied or moved cluster does not delete its earlier objects. It counts as healthy.",
-        "[Hand them over](../guides/tiered-storage.md#hand-the-objects-over) if no other cluster uses them.",
+        "The cluster was restored, copied or moved, so the original cluster may still use the same objects in the "
+        "object store. This cluster does not delete them when they expire.",
+        "If you are sure that no other cluster uses the objects, "
+        f"[make this cluster their owner]({TIERING}#hand-the-objects-over).",
     ),
-    Kind.SHARE_GROUPS_PAUSED: ("These share groups get no records.", "`millstream groups resume NAME`"),
+    Kind.SHARE_GROUPS_PAUSED: (
+        "Some share groups are paused, so their members get no records.",
+        "Run `millstream groups resume NAME`.",
+    ),
     Kind.SHARE_LOCKS_EXPIRED: (
-        "Workers of a share group did not acknowledge in time, so records may be processed twice.",
-        "[Give them fewer records, or longer locks](../guides/queues.md#slow-jobs).",
+        "Consumers of a share group did not acknowledge records before their locks expired. These records may be "
+        "processed twice.",
+        "[Limit the number of records that a consumer holds](../guides/queues.md#slow-jobs), or raise the lock "
+        "duration.",
     ),
 }
 
@@ -185,11 +228,12 @@ def page() -> str:
     return f"""{GENERATED}
 # Health warnings
 
-`millstream cluster health`, the console and the metric `millstream_problems` report the same warnings. Scripts and
-alerts can rely on their `kind`, in `--json` and as a label. The severity is `critical` if client requests fail, and
-`warning` if they may fail soon or after one more failure.
+`millstream cluster health`, the console and the metric `millstream_problems` report the same warnings. Each warning
+has a `kind` and a `severity`, which are fields in the output of `--json` and labels of the metric. The names of the
+kinds never change, so scripts and alerts can rely on them. The severity `critical` means that client requests are
+failing. The severity `warning` means that requests may fail soon, or as soon as something else goes wrong.
 
-A warning makes `millstream cluster health` exit with 1, unless it is marked as advisory. A cluster with only advisory
-warnings counts as healthy.
+`millstream cluster health` exits with 1 if it finds a warning. Warnings that the table marks as *advisory* do not
+affect the exit code: a cluster with only advisory warnings is healthy.
 
 {table(["Kind", "Meaning", "What to do"], rows)}"""
