@@ -18,6 +18,7 @@ from millstream.broker.network.http import HttpError
 from millstream.broker.times import check_milliseconds, iso_milliseconds
 
 OFFSET_MAX = 2**63 - 1
+_OFF = ("", "false", "0", "no", "off")
 
 Parameters = Mapping[str, str]
 Choice = TypeVar("Choice", bound=str)
@@ -50,6 +51,11 @@ def message_query(parameters: Parameters) -> MessageQuery:
         condition=Condition(text, Place(place)) if text else None,
         is_committed_only=parameters.get("committed") == "true",
     )
+
+
+def is_checked(parameters: Parameters, name: str) -> bool:
+    """Whether a check box is on. A browser omits one that is off, but a script may send a word such as `false`."""
+    return parameters.get(name, "").lower() not in _OFF
 
 
 def whole_number(parameters: Parameters, name: str, most: int = OFFSET_MAX) -> int | None:

@@ -18,7 +18,7 @@ from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.cluster.move_limits import MoveLimits, moving_partitions, present_limit
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader
 from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
-from millstream.broker.extensions.console.parameters import whole_number
+from millstream.broker.extensions.console.parameters import is_checked, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import (
     REFRESH_S,
@@ -160,7 +160,7 @@ async def move_partitions(visitor: Visitor, form: Mapping[str, str], limits: Mov
         for name, moves in wanted.items()
     ]
     request = AlterPartitionReassignmentsRequest(
-        topics=topics, timeout_ms=TIMEOUT_MS, allow_replication_factor_change=not form.get("keep_number")
+        topics=topics, timeout_ms=TIMEOUT_MS, allow_replication_factor_change=not is_checked(form, "keep_number")
     )
     if throttle:
         moves = _new_moves(visitor.view.whole(ALTER_CLUSTER), wanted)

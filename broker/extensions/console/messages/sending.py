@@ -29,7 +29,7 @@ from millstream.broker.extensions.console.messages.contents import Content, Form
 from millstream.broker.extensions.console.messages.line_sending import lines_form
 from millstream.broker.extensions.console.messages.messages import CHARACTERS_MAX, read_record
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
-from millstream.broker.extensions.console.parameters import headers_of, whole_number
+from millstream.broker.extensions.console.parameters import headers_of, is_checked, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import form, labelled, page, partition_field, select
 from millstream.broker.extensions.schemas.record_lines import Encoders
@@ -249,7 +249,7 @@ async def send_message(visitor: Visitor, topic: TopicImage, form: Form) -> tuple
     """Returns the partition and offset of the new message."""
     # Refuse a value together with `is_null`, but only from the console's own form, which always has `value_format`. A
     # script that leaves out that field may send both, and its value is ignored.
-    if form.get("is_null") and form.get("value") and "value_format" in form:
+    if is_checked(form, "is_null") and form.get("value") and "value_format" in form:
         reason = 'nothing was sent, because there is a value and "No value (null)" is chosen. Remove one of them'
         raise HttpError(HTTPStatus.BAD_REQUEST, reason)
     headers: list[Header] = [(name, text.encode("utf-8", "surrogateescape")) for name, text in headers_of(form)]
@@ -258,9 +258,9 @@ async def send_message(visitor: Visitor, topic: TopicImage, form: Form) -> tuple
     key, key_header = await _content(visitor, form, "key")
     if key_header is not None:
         headers = with_schema_header(headers, "key", key_header)
-    elif not key and not form.get("keeps_empty_key"):
+    elif not key and not is_checked(form, "keeps_empty_key"):
         key = None
-    if not form.get("is_null"):
+    if not is_checked(form, "is_null"):
         value, value_header = await _content(visitor, form, "value")
         if value_header is not None:
             headers = with_schema_header(headers, "value", value_header)

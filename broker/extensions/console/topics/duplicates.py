@@ -26,6 +26,7 @@ from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.messages.found_records import Fetched, Part, Selection, find_records
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.own_thread import on_own_thread
+from millstream.broker.extensions.console.parameters import is_checked
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import REFRESH_S, action, button, labelled, topic_name_field
 from millstream.broker.extensions.console.topics.topic_actions import TIMEOUT_MS
@@ -98,7 +99,7 @@ class Duplicates:
             return await self._begin(visitor, source, form)
 
     async def _begin(self, visitor: Visitor, source: TopicImage, form: Mapping[str, str]) -> str:
-        name, with_messages = form.get("to", "").strip(), bool(form.get("messages"))
+        name, with_messages = form.get("to", "").strip(), is_checked(form, "messages")
         visitor.require(DESCRIBE_TOPIC_SETTINGS, source.name)
         settings = visitor.view.topic_settings(source.name)
         assert settings is not None

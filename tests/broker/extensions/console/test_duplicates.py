@@ -53,6 +53,18 @@ def test_duplicate_has_the_settings_and_all_committed_messages(
 
 
 @pytest.mark.exhaustive
+def test_duplicate_copies_no_messages_when_the_switch_is_false(
+    cluster: millstream.Cluster, console: ConsoleClient
+) -> None:
+    cluster.create_topic("filled", partitions=1)
+    console.change("/topics/filled/messages", value="a")
+
+    console.change("/topics/filled/duplicate", to="unfilled", messages="false")
+
+    assert console.view("/topics/unfilled")["copying"] is None
+    assert cluster.records("unfilled") == []
+
+
 def test_duplicate_goes_on_when_messages_are_deleted_meanwhile(
     cluster: millstream.Cluster, console: ConsoleClient
 ) -> None:

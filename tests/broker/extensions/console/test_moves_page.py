@@ -23,7 +23,7 @@ def test_replicas_move_as_the_preview_says(cluster: millstream.Cluster, console:
     assert [(move["partition"], sorted(move["after"])) for move in plan["moves"]] == [(0, [2, 3]), (1, [2, 3])]
     assert "Change 2 partitions" in console.page("/moves/plan?topic=moved&replicas=2&nodes=2%2C+3")
     replicas = {"moved": {str(move["partition"]): move["after"] for move in plan["moves"]}}
-    assert console.change("/moves", replicas=json.dumps(replicas)) == "/moves"
+    assert console.change("/moves", replicas=json.dumps(replicas), keep_number="false") == "/moves"
     while console.view("/moves")["moving"]:
         pause()
     partitions = console.view("/topics/moved")["partitions"]

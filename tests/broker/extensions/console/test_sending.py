@@ -136,6 +136,29 @@ def test_message_that_only_fits_with_compression_is_sent_again(
     assert [each.value for each in cluster.records("large")] == [b"a line\n" * 10_000] * 2
 
 
+@pytest.mark.parametrize("word", ["false", "False", "0", "no", "off", ""])
+def test_key_and_value_are_sent_as_usual_when_their_switches_are_off(
+    cluster: millstream.Cluster, console: ConsoleClient, word: str
+) -> None:
+    topic = f"switches-off-{word.encode().hex()}"
+    cluster.create_topic(topic, partitions=1)
+
+    console.change(f"/topics/{topic}/messages", key="k", value="kept", is_null=word)
+    console.change(f"/topics/{topic}/messages", value="too", value_format="text", is_null=word, keeps_empty_key=word)
+
+    assert [(each.key, each.value) for each in cluster.records(topic)] == [(b"k", b"kept"), (None, b"too")]
+
+
+@pytest.mark.parametrize("word", ["true", "True", "1", "on", "checked"])
+def test_any_other_word_turns_a_switch_on(cluster: millstream.Cluster, console: ConsoleClient, word: str) -> None:
+    topic = f"switches-on-{word.encode().hex()}"
+    cluster.create_topic(topic, partitions=1)
+
+    console.change(f"/topics/{topic}/messages", key="", is_null=word, keeps_empty_key=word)
+
+    assert [(each.key, each.value) for each in cluster.records(topic)] == [(b"", None)]
+
+
 def test_copy_of_a_message_keeps_an_empty_key(cluster: millstream.Cluster, console: ConsoleClient) -> None:
     cluster.create_topic("blank", partitions=4)
     console.change("/topics/blank/lines", lines='{"key": "", "value": "a"}', format="json")
