@@ -101,6 +101,18 @@ def test_records_acknowledged_after_the_removal_are_saved_and_can_be_served(sett
     cluster.world.close()
 
 
+@pytest.mark.parametrize(("batches", "message"), [(0, "has no records to save"), (1, "are saved in")])
+def test_log_tells_the_operator_when_the_saving_of_removed_files_is_over(batches, message, caplog):
+    cluster, leader, *_ = start(replicas=1, batches=batches)
+
+    leader.machine.disk.remove_directory(f"data/{TOPIC}-0")
+    cluster.world.run_for(5)
+
+    [outcome] = [each.getMessage() for each in caplog.records if each.name.endswith(".rescue")]
+    assert message in outcome
+    cluster.world.close()
+
+
 def test_older_segment_is_a_finding_while_it_is_missing():
     cluster, leader, *_ = start(CHECKPOINTS, replicas=1, batches=9)
     cluster.world.run_for(3)

@@ -34,6 +34,7 @@ async def rescue_segments(log: PartitionLog, filesystem: Filesystem, now_ms: int
     segments = list(takewhile(lambda each: log.disk.exists(each.log_path), reversed(unsynced)))
     try:
         if not any(each.size_bytes for each in segments):
+            logger.warning("%s: the node has no records to save, because its newest segment is empty or closed", log)
             return
         with closing(Disk(filesystem, 1)) as disk:
             await _copy(log, segments, disk, directory)
