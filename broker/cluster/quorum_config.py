@@ -18,7 +18,10 @@ _LOCAL_HOSTS = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 def member_addresses(config: BrokerConfig) -> dict[int, Address]:
-    """The addresses of the voters' controller listeners."""
+    """The addresses of the voters' controller listeners.
+
+    The metadata stores only the address of each controller's first controller listener. So a rolling change to another
+    controller listener needs the new addresses in `controller.quorum.voters`."""
     return {voter.node_id: (voter.address.host, voter.address.port) for voter in config.controller_quorum_voters}
 
 

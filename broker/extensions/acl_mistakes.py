@@ -36,7 +36,9 @@ class WorkingAcls:
         """Whether these ACLs may do what the author of `mistaken` meant.
 
         A missing permission is soon noticed, so any other one for such resources counts. A missing denial is not, so
-        only the correct spelling of the same entry counts, or a wider one."""
+        only the correct spelling of the same entry counts, or a wider one.
+
+        The other permission must be for the same principal or for `User:*`, unless the mistake is in the principal."""
         if mistaken.effect is AclEffect.ALLOW:
             if principal_mistake(mistaken.principal, mistaken.effect):
                 return mistaken.resource in self._resources

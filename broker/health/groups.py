@@ -83,7 +83,8 @@ def held_back(
 ) -> dict[TopicPartition, HeldBack]:
     """The partitions in which the group waits for an open transaction, with those to explain first.
 
-    `positions` are the committed offsets. A group does not wait for a transaction that it has passed or not reached."""
+    `positions` are the committed offsets. A group does not wait for a transaction that it has passed or not reached.
+    It has reached one that is at most MARKERS_MAX offsets ahead, and at most as many as the transaction hides."""
     found = {}
     for key, stable in stable_offsets.items():
         before = stable - max(positions.get(key) or 0, first_offsets.get(key, 0))

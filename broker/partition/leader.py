@@ -322,7 +322,8 @@ class LeaderRole:
     def offered_to_lead(self, node_id: int, shared_end_offset: int, now_ms: int) -> None:
         """Let a follower join that has committed records which this log lacks, while this leader cannot commit.
 
-        It would never catch up with the uncommitted records here, because it has others at their offsets."""
+        It would never catch up with the uncommitted records here, because it has others at their offsets. If this
+        leader was elected again after it appended them, the follower cannot join, and stops replicating."""
         follower = self.followers.get(node_id)
         has_committed = shared_end_offset >= max(self.committed.progress, self.epoch_start_offset)
         if follower is not None and has_committed and self.under_min_isr and node_id not in self.isr:

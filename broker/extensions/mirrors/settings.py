@@ -148,7 +148,7 @@ class MirrorSettings:
     def stalled_s(self, problem: str) -> float:
         """The seconds without progress after which an incomplete partition counts as stalled.
 
-        The time is shorter if there is a known `problem`."""
+        It is fetch.wait.max.ms plus request.timeout.ms. A known `problem` caps the latter at STALLED_AFTER_ERROR_S."""
         timeout_s = self.request_timeout_ms / 1000
         return self.fetch_wait_max_ms / 1000 + (min(timeout_s, STALLED_AFTER_ERROR_S) if problem else timeout_s)
 

@@ -4,6 +4,10 @@ A schema can define several message types. A JSON object is written as the first
 object's fields. Otherwise it is written as the only type whose JSON can have exactly these fields. If the fields do not
 identify the type, the object names it in `"@type"`.
 
+A payload identifies a nested type by its index. Each `map` field adds a hidden nested type, which some serializers
+count and others skip. Writing counts the hidden types. Reading accepts both numberings, and prefers the one that counts
+them if the data fits both types or neither.
+
 The mapping has no form for a time outside the years 1 to 9999, or for an `Any` whose type the schema lacks. In such a
 value, these types are ordinary messages: `{"seconds": "253402300800", "nanos": 0}`, `{"type_url": "…", "value": "…"}`.
 """

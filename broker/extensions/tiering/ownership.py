@@ -1,4 +1,9 @@
-"""Decides which remote segments this broker may delete from the object store, see `metadata/object_owners.py`."""
+"""Decides which remote segments this broker may delete from the object store, see `metadata/object_owners.py`.
+
+Before a deletion, a broker lists the folder of the objects, and the folders of the COMPARED_PARTITIONS_MAX partitions
+with the latest uploads. A new upload of a clone or of the original there makes this cluster a copy. Both sides check,
+so both can become copies. Uploads of a restored backup or of a mirror have another owner's number, and do not count.
+"""
 
 from __future__ import annotations
 

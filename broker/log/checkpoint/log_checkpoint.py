@@ -10,6 +10,7 @@
 | `discard_files` | worker thread | renames the files of deleted segments |
 
 If a step fails or never runs, `return_changes` leaves the changes to the next checkpoint.
+A running checkpoint refers to its logs, so the memory of a log that is deleted meanwhile is freed only afterwards.
 """
 
 from __future__ import annotations

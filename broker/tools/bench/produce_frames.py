@@ -10,6 +10,9 @@ have a fixed length. Before each send, these fields are overwritten:
     CRC-32C           of the batch
 
 All batches of a request contain the same bytes for different partitions, so their checksum is computed only once.
+
+Events and lines of a file cannot hold the identity. The last record of their batch carries it in the header `bench-id`,
+unless the batch has a producer id.
 """
 
 from __future__ import annotations

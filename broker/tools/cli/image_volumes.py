@@ -4,7 +4,8 @@ The first of these is used:
 
 1. `log.dirs` from a variable or the command line
 2. the directory that 0.8.0 chose, if it has data. That release ignored `log.dirs` in a file, and knew fewer volumes
-3. `log.dirs` from the configuration file. If it is unusable and has no data, 0.8.0's directory replaces it
+3. `log.dirs` from the configuration file. If it is unusable and has no data, the choice of 4 replaces it if that has
+   data, and otherwise 0.8.0's directory. If it is unusable and may have data, the node refuses to start
 4. a volume on one of USUAL_VOLUMES, preferably one with data. The user's volume on /data outranks those that have no
    data and that 0.8.0 did not know
 5. /data
