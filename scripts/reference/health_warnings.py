@@ -82,8 +82,8 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.FILES_REMOVED: (
         "Another program has removed files from the node's data directory.",
-        "Stop that program. If other replicas have taken over, the node copies the partition from them. Otherwise, "
-        f"[put the files back]({DISKS}#files-were-removed).",
+        "Stop that program. If other replicas have taken over, the node copies the lost records from them. "
+        f"Otherwise, [put the files back]({DISKS}#files-were-removed).",
     ),
     Kind.JOURNAL_NOT_TRIMMED: (
         "The node cannot trim its write-ahead log (journal), which therefore grows until the disk is full.",
@@ -200,12 +200,12 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "all earlier records of the partition, even intact ones.",
     ),
     Kind.REMOTE_OBJECTS_UNKNOWN: (
-        "The object store contains objects for a partition that are not in the cluster's metadata.",
+        "A partition's folder in the object store contains objects that the cluster's metadata does not list.",
         f"Keep these objects, because they [may be the only copy]({TIERING}#unknown-objects) of their records.",
     ),
     Kind.REMOTE_OBJECTS_INHERITED: (
         "The cluster was restored, copied or moved, so the original cluster may still use the same objects in the "
-        "object store. This cluster does not delete them when they expire.",
+        "object store. This cluster therefore does not delete these objects when they expire.",
         "If you are sure that no other cluster uses the objects, "
         f"[make this cluster their owner]({TIERING}#hand-the-objects-over).",
     ),
@@ -230,8 +230,8 @@ def page() -> str:
 
 `millstream cluster health`, the console and the metric `millstream_problems` report the same warnings. Each warning
 has a `kind` and a `severity`, which are fields in the output of `--json` and labels of the metric. The names of the
-kinds never change, so scripts and alerts can rely on them. The severity `critical` means that client requests are
-failing. The severity `warning` means that requests may fail soon, or as soon as something else goes wrong.
+kinds never change, so scripts and alerts can rely on them. The severity `critical` means that some client requests are
+failing. The severity `warning` means that requests may fail soon, or after one more failure.
 
 `millstream cluster health` exits with 1 if it finds a warning. Warnings that the table marks as *advisory* do not
 affect the exit code: a cluster with only advisory warnings is healthy.
