@@ -92,7 +92,7 @@ class Controller:
         self._remote = remote
         self._cluster_id_if_new = cluster_id_if_new
         self._first_records = first_records
-        # Whether the metadata was older than the partitions at the start, as after its restore from a backup.
+        # Whether this node started from a backup, or with metadata that was older than its partitions.
         self._has_old_metadata = has_old_metadata
         self.proposals = Proposals(
             quorum,

@@ -14,8 +14,10 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import TopicPartition
+from support.exhaustive import mostly_exhaustive
 from support.mirrors import connected
 from support.processes.broker_process import BrokerProcess, StartBroker
+from support.processes.cluster_process import ClusterProcess
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition
 from support.waiting import wait_until
 
@@ -74,6 +76,32 @@ def test_everything_is_restored_and_an_open_transaction_continues(
     reader.close()
     assert position.offset == 7
     message("configs", "describe", "topic", "orders", "-b", node.bootstrap, "--key", "retention.ms")
+
+
+@pytest.mark.parametrize("count", mostly_exhaustive([1, 3]))
+def test_producer_that_started_after_the_backup_does_not_share_its_id_with_a_new_one(
+    tmp_path: Path, message: Message, count: int
+) -> None:
+    """With the same id, the second batch of each producer has the same sequence number, and one counts as a retry."""
+    with ClusterProcess(tmp_path, count) as cluster:
+        create_topic(cluster.bootstrap, "orders")
+        cluster.wait_until_applied()
+        for node_id, node in cluster.nodes.items():
+            message("backup", tmp_path / f"backup-{node_id}", "--data", node.data_directory)
+        old = producer(cluster.bootstrap, enable_idempotence=True)
+        deliver(old, "orders", [{"value": b"not in the backup"}])
+        for node in cluster.nodes.values():
+            node.kill()
+        for node_id, node in cluster.nodes.items():
+            shutil.rmtree(node.data_directory)
+            message("restore", tmp_path / f"backup-{node_id}", "--data", node.data_directory)
+        cluster.start()
+
+        new = producer(cluster.bootstrap, enable_idempotence=True)
+        for writer, value in ((new, b"first"), (new, b"second"), (old, b"third")):
+            deliver(writer, "orders", [{"value": value}])
+
+        assert [each.value() for each in read_partition(cluster.bootstrap, "orders")] == [b"first", b"second", b"third"]
 
 
 @pytest.mark.exhaustive
