@@ -106,7 +106,8 @@ class ReplacedDirectories:
                 continue
             logger.warning(
                 "%s has its former directory again, with records up to offset %d. The directory that it replaced "
-                "had records, which may differ. %s kept in %s, and `millstream log dump --records` prints them",
+                "had records, which may differ. %s kept in %s. To print them, run "
+                "`millstream log dump --records` on each .log file there",
                 returned,
                 returned.log_end_offset - 1,
                 "Those of small requests are" if returned in self._incomplete else "They are",
