@@ -38,7 +38,7 @@ from millstream.broker.controller.delete_topics import TopicDeletions, count_ite
 from millstream.broker.controller.eligible_replicas import OlderMinimums, complete_records
 from millstream.broker.controller.internal_topics import internal_topic
 from millstream.broker.controller.placement import default_replication_factor
-from millstream.broker.controller.producer_ids import PRODUCER_IDS_SKIPPED, ProducerIdDispenser, decide_producer_ids
+from millstream.broker.controller.producer_ids import ProducerIdDispenser, count_to_skip, decide_producer_ids
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.controller.scram_credentials import UserResult, changes_by_user, decide_scram_changes
 from millstream.broker.controller.topic_results import TopicResult, check_topic_count, unique_topics
@@ -82,6 +82,7 @@ class Controller:
         first_records: Callable[[], Sequence[MetadataRecord]] = tuple,
         older_minimums: Callable[[], OlderMinimums] = dict,
         has_old_metadata: bool = False,
+        on_producer_ids_skipped: Callable[[], None] = lambda: None,
     ) -> None:
         self._node_id = node_id
         self._config = config
@@ -94,6 +95,7 @@ class Controller:
         self._first_records = first_records
         # Whether this node started from a backup, or with metadata that was older than its partitions.
         self._has_old_metadata = has_old_metadata
+        self._on_producer_ids_skipped = on_producer_ids_skipped
         self.proposals = Proposals(
             quorum,
             publisher,
@@ -123,12 +125,15 @@ class Controller:
 
         Old metadata skips the producer ids that it has forgotten. New producers' batches would pass for duplicates."""
         if is_active and self._has_old_metadata and self.image.cluster_id:
-            self._has_old_metadata = False
-            self.proposals.submit(
-                [decide_producer_ids(self.image, broker_id=self._node_id, count=PRODUCER_IDS_SKIPPED)]
-            )
+            skip = decide_producer_ids(self.image, broker_id=self._node_id, count=count_to_skip(self.make_uuid()))
+            self.proposals.submit([skip]).add_done_callback(self._skip_ended)
         if is_active and not self.image.cluster_id and self._cluster_id_if_new is not None:
             self.proposals.submit([ClusterIdRecord(self._cluster_id_if_new()), *self._first_records()])
+
+    def _skip_ended(self, commit: asyncio.Future[None]) -> None:
+        if not commit.cancelled() and commit.exception() is None:
+            self._has_old_metadata = False
+            self._on_producer_ids_skipped()
 
     # --- the cluster and its brokers ---------------------------------------------------------------------------
 

@@ -14,6 +14,15 @@ from millstream.broker.metadata import MetadataImage, ProducerIdsRecord
 PRODUCER_ID_BLOCK_SIZE = 1000
 # More than a cluster hands out between a backup and its restore.
 PRODUCER_IDS_SKIPPED = 1_000_000_000
+# Small enough that tens of thousands of restores in a row stay below CHOSEN_PRODUCER_ID_MIN.
+RANDOM_IDS_SKIPPED_MAX = 2**36
+
+
+def count_to_skip(random_bytes: bytes) -> int:
+    """How many ids a controller with old metadata skips.
+
+    A part is random. Otherwise a second restore would continue with the ids that the first one has assigned."""
+    return PRODUCER_IDS_SKIPPED + int.from_bytes(random_bytes) % RANDOM_IDS_SKIPPED_MAX
 
 
 def decide_producer_ids(

@@ -46,6 +46,7 @@ from millstream.broker.node.core import NodeCore
 from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.security import NodeSecurity
 from millstream.broker.node.shared_settings import SharedSettings
+from millstream.broker.node.storage import forget_old_producer_ids, has_old_producer_ids
 from millstream.broker.partition import ReplicaFiles
 from millstream.broker.platform.free_space import FreeSpace
 from millstream.broker.platform.host_names import HostNames
@@ -253,6 +254,7 @@ class MetadataServices:
         # Responses keep their order. On one connection, heartbeats would wait for changes, and so for slow disks.
         self.channel, self._heartbeat_channel = new_channel(), new_channel()
         self.forwarder = Forwarder(self.channel, quorum)
+        filesystem = self._core.platform.filesystem
         self.controller = Controller(
             node_id=config.node_id,
             config=self._core.dynamic_config.current,
@@ -266,11 +268,12 @@ class MetadataServices:
             cluster_id_if_new=lambda: (
                 self._identity.cluster_id or self._identity.first_cluster_id or uuid_text(self._core.new_uuid())
             ),
-            has_old_metadata=self._has_old_metadata,
+            has_old_metadata=self._has_old_metadata or has_old_producer_ids(filesystem, config.data_directory),
+            on_producer_ids_skipped=partial(forget_old_producer_ids, filesystem, config.data_directory),
             older_minimums=lambda: self._older_nodes.minimums(),
             first_records=lambda: [
                 *self.features.first_records(),
-                *read_first_users(self._core.platform.filesystem, config.data_directory),
+                *read_first_users(filesystem, config.data_directory),
             ],
         )
         quorum.watch.on_active(self.controller.active_changed)

@@ -365,8 +365,7 @@ class Node:
             on_failure=partial(self._commit_failed, Cause.METADATA_LOG),
             on_unusable_settings=self._fail,
             has_old_metadata=(
-                self._storage.is_restored
-                or (self._found.has_own_partitions and not self._metadata_offset.is_covered_by(self._found.metadata))
+                self._found.has_own_partitions and not self._metadata_offset.is_covered_by(self._found.metadata)
             ),
             is_restored=self._storage.is_restored,
             may_begin_cluster=not self._found.must_find_cluster,

@@ -18,10 +18,20 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.log import BOOT_ID, MAY_LACK_RECORDS, RESTORED, Disk, LogManager, PartitionLog, name_foreign
+from millstream.broker.log import (
+    BOOT_ID,
+    MAY_LACK_RECORDS,
+    OLD_PRODUCER_IDS,
+    RESTORED,
+    Disk,
+    LogManager,
+    PartitionLog,
+    name_foreign,
+)
 from millstream.broker.metadata import (
     CHECKED_STORAGE_MIN_LEVEL,
     FAILED_REPLICAS_MIN_LEVEL,
@@ -38,6 +48,7 @@ from millstream.wal import (
     Filesystem,
     Journal,
     JournalLimits,
+    StorageError,
     is_journal_file,
     read_atomic,
     replace_journal,
@@ -125,7 +136,10 @@ def open_storage(
     lacks_records = may_lack_records(filesystem, data, boot_id, has_crashed=has_crashed)
     if is_restored:
         logger.info("this is the first start after a restore")
-        logs.disk.remove(f"{data}/{RESTORED}")
+        if config.is_controller:
+            logs.disk.rename(f"{data}/{RESTORED}", f"{data}/{OLD_PRODUCER_IDS}")
+        else:
+            logs.disk.remove(f"{data}/{RESTORED}")
     journal = journal or Journal.open(filesystem, journal_path, limits)
     logs.replay_journal(journal, now_ms=now_ms)
     if logs.has_cut_unjournalled and not lacks_records:
@@ -209,6 +223,18 @@ def forget_missing_records(filesystem: Filesystem, data_directory: str) -> None:
     disk, path = Disk(filesystem, 1), f"{data_directory}/{MAY_LACK_RECORDS}"
     if disk.exists(path):
         disk.remove(path)
+
+
+def has_old_producer_ids(filesystem: Filesystem, data_directory: str) -> bool:
+    """Whether this controller was restored from a backup, and has not yet skipped producer ids."""
+    return filesystem.exists(f"{data_directory}/{OLD_PRODUCER_IDS}")
+
+
+def forget_old_producer_ids(filesystem: Filesystem, data_directory: str) -> None:
+    """Remove the file `old-producer-ids`. If that fails, the next start skips more ids, which does no harm."""
+    if has_old_producer_ids(filesystem, data_directory):
+        with suppress(StorageError):
+            Disk(filesystem, 1).remove(f"{data_directory}/{OLD_PRODUCER_IDS}")
 
 
 class MetadataOffsetCheckpoint:

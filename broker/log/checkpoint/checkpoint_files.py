@@ -65,6 +65,9 @@ BOOT_ID = "boot-id"
 MAY_LACK_RECORDS = "may-lack-records"
 # This file exists from a restore until the next start. That start recovers the logs, although nothing has crashed.
 RESTORED = "restored"
+# On a controller, that start renames the file to this name. It stays until the controller has skipped the producer ids
+# that may have been assigned after the backup.
+OLD_PRODUCER_IDS = "old-producer-ids"
 
 
 def read_recovery_points(disk: Disk, data_directory: str) -> Table:

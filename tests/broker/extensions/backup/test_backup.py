@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from confluent_kafka import TopicPartition
+from confluent_kafka import Producer, TopicPartition
 from support.exhaustive import mostly_exhaustive
 from support.mirrors import connected
 from support.processes.broker_process import BrokerProcess, StartBroker
@@ -22,7 +22,9 @@ from support.processes.confluent import consumer, create_topic, deliver, produce
 from support.waiting import wait_until
 
 from millstream.broker.client.offsets import CommittedOffset, commit_each, committed_offsets
+from millstream.broker.client.producer import new_producer_id
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
+from millstream.broker.controller.producer_ids import PRODUCER_ID_BLOCK_SIZE
 from millstream.broker.platform.data_directory import no_changed_files
 from millstream.broker.tools.cli.app import run
 
@@ -78,30 +80,75 @@ def test_everything_is_restored_and_an_open_transaction_continues(
     message("configs", "describe", "topic", "orders", "-b", node.bootstrap, "--key", "retention.ms")
 
 
-@pytest.mark.parametrize("count", mostly_exhaustive([1, 3]))
-def test_producer_that_started_after_the_backup_does_not_share_its_id_with_a_new_one(
-    tmp_path: Path, message: Message, count: int
+@pytest.mark.parametrize(("count", "earlier_restores"), mostly_exhaustive([(1, 0), (1, 1), (3, 0)]))
+def test_running_producer_does_not_share_its_id_with_a_new_one_after_a_restore(
+    tmp_path: Path, message: Message, count: int, earlier_restores: int
 ) -> None:
-    """With the same id, the second batch of each producer has the same sequence number, and one counts as a retry."""
     with ClusterProcess(tmp_path, count) as cluster:
-        create_topic(cluster.bootstrap, "orders")
-        cluster.wait_until_applied()
-        for node_id, node in cluster.nodes.items():
-            message("backup", tmp_path / f"backup-{node_id}", "--data", node.data_directory)
+        back_up_empty_topic(cluster, message)
+        for _ in range(earlier_restores):
+            restore_all(cluster, message)
+            cluster.start()
         old = producer(cluster.bootstrap, enable_idempotence=True)
         deliver(old, "orders", [{"value": b"not in the backup"}])
-        for node in cluster.nodes.values():
-            node.kill()
-        for node_id, node in cluster.nodes.items():
-            shutil.rmtree(node.data_directory)
-            message("restore", tmp_path / f"backup-{node_id}", "--data", node.data_directory)
+
+        restore_all(cluster, message)
         cluster.start()
 
-        new = producer(cluster.bootstrap, enable_idempotence=True)
-        for writer, value in ((new, b"first"), (new, b"second"), (old, b"third")):
-            deliver(writer, "orders", [{"value": value}])
+        assert stored_beside_a_new_producer(cluster, old) == [b"first", b"second", b"third"]
 
-        assert [each.value() for each in read_partition(cluster.bootstrap, "orders")] == [b"first", b"second", b"third"]
+
+@pytest.mark.exhaustive
+def test_producer_ids_are_skipped_although_the_first_start_after_the_restore_was_interrupted(
+    tmp_path: Path, message: Message
+) -> None:
+    with ClusterProcess(tmp_path) as cluster:
+        back_up_empty_topic(cluster, message)
+        old = producer(cluster.bootstrap, enable_idempotence=True)
+        deliver(old, "orders", [{"value": b"not in the backup"}])
+        restore_all(cluster, message)
+        for node in cluster.nodes.values():  # alone, so that it has no quorum
+            node.begin()
+            wait_until(lambda node=node: not (node.data_directory / "restored").exists())
+            node.kill()
+        cluster.start()
+
+        assert stored_beside_a_new_producer(cluster, old) == [b"first", b"second", b"third"]
+
+
+def test_producer_ids_are_not_skipped_again_at_later_starts(tmp_path: Path, message: Message) -> None:
+    with ClusterProcess(tmp_path, 1) as cluster:
+        back_up_empty_topic(cluster, message)
+        restore_all(cluster, message)
+        ids = []
+        for _ in range(2):
+            with connected(cluster.start().bootstrap) as client:
+                ids.append(new_producer_id(client)[0])
+            cluster.nodes[1].kill()
+
+    assert ids[1] - ids[0] == PRODUCER_ID_BLOCK_SIZE
+
+
+def back_up_empty_topic(cluster: ClusterProcess, message: Message) -> None:
+    create_topic(cluster.bootstrap, "orders")
+    cluster.wait_until_applied()
+    for node in cluster.nodes.values():
+        message("backup", node.directory / "backup", "--data", node.data_directory)
+
+
+def restore_all(cluster: ClusterProcess, message: Message) -> None:
+    for node in cluster.nodes.values():
+        node.kill()
+        shutil.rmtree(node.data_directory)
+        message("restore", node.directory / "backup", "--data", node.data_directory)
+
+
+def stored_beside_a_new_producer(cluster: ClusterProcess, old: Producer) -> list[bytes]:
+    """Each producer sends its second batch. With the same producer id, one would count as a retry of the other."""
+    new = producer(cluster.bootstrap, enable_idempotence=True)
+    for writer, value in ((new, b"first"), (new, b"second"), (old, b"third")):
+        deliver(writer, "orders", [{"value": value}])
+    return [record.value() for record in read_partition(cluster.bootstrap, "orders")]
 
 
 @pytest.mark.exhaustive

@@ -52,7 +52,6 @@ def test_duplicate_has_the_settings_and_all_committed_messages(
         assert copied == messages(cluster, "original", partition, count)
 
 
-@pytest.mark.exhaustive
 def test_duplicate_copies_no_messages_when_the_switch_is_false(
     cluster: millstream.Cluster, console: ConsoleClient
 ) -> None:
@@ -65,6 +64,7 @@ def test_duplicate_copies_no_messages_when_the_switch_is_false(
     assert cluster.records("unfilled") == []
 
 
+@pytest.mark.exhaustive
 def test_duplicate_goes_on_when_messages_are_deleted_meanwhile(
     cluster: millstream.Cluster, console: ConsoleClient
 ) -> None:
