@@ -6,6 +6,9 @@
 These requests are sent one at a time, so they cannot overtake each other. If the controller does not know this
 incarnation any more, the broker registers again. That happens after it was unregistered, or after another incarnation
 registered.
+
+A stopping broker waits `SHUTDOWN_TIMEOUT_S` for a controller. Without one, it cannot leave any ISR, so it can be
+elected after its restart. It therefore fetches the records that it lacks before it exits (`replication/backlogs.py`).
 """
 
 from __future__ import annotations

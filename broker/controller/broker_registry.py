@@ -178,7 +178,10 @@ def has_old_copy(existing: BrokerRegistration | None, registration: Registration
     """Whether the broker's data directory may be an old copy, such as a restored backup.
 
     The sign is that its metadata log ends before the broker's last registration. This is also true if the broker failed
-    between that registration and its first heartbeat."""
+    between that registration and its first heartbeat.
+
+    A copy that was made after the last registration is not detected. Its loss goes unnoticed until the broker becomes a
+    leader, and its followers find that it lacks records."""
     return existing is not None and 0 <= registration.metadata_offset < existing.broker_epoch
 
 

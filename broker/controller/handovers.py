@@ -7,6 +7,15 @@
 
 A stopping leader begins by itself, and confirms by requesting its shutdown (`node/failover.py`).
 Without a confirmation, only a failure replaces a leader.
+
+| reason for the change | if the leader does not confirm within `replica.lag.time.max.ms` |
+|---|---|
+| an operator's election, reassignment or unregistration | the request fails with a retriable error |
+| the last step of an accepted reassignment | the reassignment keeps waiting |
+| a demotion | the leadership moves anyway |
+
+A leader whose disk hangs can also stop sending records, which makes waiting useless. So if a follower reports such a
+leader as unreachable, the leadership moves at once.
 """
 
 from __future__ import annotations

@@ -272,7 +272,9 @@ def decide_unreachable_leader(
 ) -> list[PartitionChangeRecord]:
     """Replace a leader that the controller can reach, but none of its active followers.
 
-    `unreachable`: by broker, the leaders that it cannot fetch from.
+    `unreachable`: by broker, the leaders that it cannot fetch from. A follower reports a leader that has sent nothing
+    for the session timeout plus `replica.fetch.wait.max.ms`, which is 4.5 s by default. A report is ignored while the
+    heartbeats of the follower or the leader are late, because that broker might just be busy.
 
     The successor must have reported fewer leaders than there are brokers that report the old leader. Otherwise it may
     be the broker that is cut off. So if two brokers lose only the link between them, both keep their partitions.
@@ -296,6 +298,7 @@ def decide_cut_off_followers(
 ) -> list[PartitionChangeRecord]:
     """Remove followers that cannot reach a live leader from its in-sync sets.
 
+    The controller does this when a follower still cannot reach the leader `REPORTS_APART_MS` after its first report.
     Below min.insync.replicas, producers would gain nothing, and the partition would lose a possible leader."""
     records = []
     for topic_id, topic in image.topics_by_id.items():

@@ -8,6 +8,11 @@ topics, v2 the cluster id, v4 can disable auto-creation (KIP-204), v5 adds offli
 Before a response names a leader, this broker probes whether that leader is still alive. A crashed broker stays in the
 list of brokers for one session timeout. cluster/departures.py explains both.
 
+If this node's lease on a partition has ended (replication/leases.py), the response shows no leader for that partition.
+The node still lists itself as a broker. A node that is cut off closes the connection of a client that has kept asking
+for about a second (handler_support/outdated_leaders.py). The connection stays open if the node knows that too few other
+controllers are running to form a quorum.
+
 Unlike Kafka:
 - a request that creates a topic waits for it, and returns its leaders, or the reason why it was not created. This saves
   the client a retry. Kafka returns UNKNOWN_TOPIC_OR_PARTITION at once.

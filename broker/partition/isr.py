@@ -6,6 +6,9 @@ proposal (`controller/leadership.py`).
 These are pure functions; `leader.py` applies them. A follower reports only offsets up to which its log is durable.
 Here, an acknowledgement counts as a fetch from that offset.
 
+On an idle partition, a follower that has all records stays in sync. When a new record arrives, the follower has the
+full `replica.lag.time.max.ms` to fetch it, however long the partition was idle.
+
 | term | meaning |
 |---|---|
 | isr | the in-sync replicas according to the metadata; always includes the leader |

@@ -3,6 +3,9 @@
 The metadata says which replicas have all acknowledged records. A directory may have been deleted since, or a file may
 have lost its end. So the broker reports such replicas before it leads anything, and no empty log takes the place of a
 missing one until another replica leads: see `controller/lost_replicas.py`.
+If the partition has no other replica, the broker creates the empty log at once, as in Kafka, and logs the loss.
+
+A node of a release before 2026-12-26 notices lost files only if the log ends before its stored high watermark.
 
 A detected loss must outlast a restart. So the checkpoint file keeps the old high watermark of a replica that lost
 records until the replica has all of them again. Otherwise the next start would find nothing missing.

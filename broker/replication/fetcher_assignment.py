@@ -1,4 +1,8 @@
-"""Divides the partitions that follow one leader among its fetchers."""
+"""Divides the partitions that follow one leader among its fetchers.
+
+A replica is *catching up* while it is outside the ISR and lacks committed records. Such replicas and mirrored
+partitions have no window: they are fetched as in Kafka, one request at a time.
+"""
 
 from __future__ import annotations
 

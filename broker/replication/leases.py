@@ -7,6 +7,24 @@ No record depends on the timing of a lease. Without a controller, acks=1 waits f
 does, and a successor is always one of them. A lease only decides when clients are sent away.
 So it may last longer for followers that are still copying records of acks=1: only a leader can send them.
 docs/decisions/0006-replication.md has the whole argument.
+
+A broker needs leases after one session timeout without an answer from a controller (`cluster/node_status.py`). It needs
+none if its metadata shows no other active broker, because no broker can replace it then. Leases also apply to internal
+topics such as `__consumer_offsets`, and therefore to coordinators.
+
+The broker has the lease of a partition while at least one of these conditions is true:
+
+| condition | why no other broker can have become the leader |
+|---|---|
+| It has the only replica. | There is no other replica to elect. |
+| All in-sync followers fetch in its leader epoch. | A successor is one of them, and stops fetching before it leads. |
+| It is alone in the ISR, and all other replicas fetch. | The winner of an unclean election stops fetching, too. |
+| It and its fetching followers are a majority of the controllers. | One of them would have stored the election. |
+
+An example of the last condition: nodes 1 to 3 are controllers, and node 3 fails. Node 1 keeps leading while node 2
+fetches from it, even if node 3 was the active controller.
+
+A broker whose lease has ended leads again if its followers resume fetching in the same leader epoch.
 """
 
 from __future__ import annotations
