@@ -8,7 +8,12 @@ A broker probes only after it had to wait for its disk, or while the controller 
 | hangs | neither a probe nor a commit has ended for a session timeout, or one write takes WORK_SESSIONS of them |
 | is slow | all probes have taken SLOW_MS or more for a session timeout |
 
-A large commit extends the first limit by the time that its bytes need.
+A probe writes 512 bytes to the file `.disk-probe`, and syncs them. At most one begins per tick: four per second.
+
+By default, the two limits for a disk that hangs are 4 s and 6 s. A disk gets more time in two cases:
+
+- A large commit adds one second to both limits for each 10 MB. A commit of 20 MB raises them to 6 s and 8 s.
+- If the last probe took more than 2 s, the limits are two and three times its duration, but at most 20 s and 30 s.
 """
 
 from __future__ import annotations

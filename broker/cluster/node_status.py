@@ -16,6 +16,16 @@ Ticks and the controller's answers go in. One state comes out, with what to repo
 
 Safety goes by the clock, because the controller does not wait for a paused node. Blame goes by ticks: after a pause,
 the node gives nothing up, and accuses neither its disk nor other nodes.
+
+A node whose disk hangs or is full cannot store changes to the metadata:
+
+- It keeps about 500 changes in memory (`UNACKNOWLEDGED_APPENDS_MAX` in `metadata_log/quorum.py`). If more arrive, it
+  `has_old_metadata`, and closes the connection of each client that requests metadata.
+- If it is the active controller, it steps down, provided that a majority of the controllers can still write. It need
+  not be a broker for that.
+
+A demoted broker still leads the partitions of which it has the last in-sync replica, and consumers can read them. While
+a commit hangs, their producers get KAFKA_STORAGE_ERROR.
 """
 
 from __future__ import annotations

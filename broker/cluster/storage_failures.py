@@ -11,6 +11,11 @@ Failures, recoveries and ticks go in. Health, the report to the controller, the 
 
 The controller moves what cannot be written to other replicas (`controller/failed_replicas.py`). A node without its
 metadata log cannot see that, and would name outdated leaders. So it stays only while no metadata can change.
+
+After a failed log or a failed sync of a checkpoint, the node does not ask to stop while its disk is full, or while a
+failed log is the only replica of its partition. After a failed sync, it also waits while it has the only replica of a
+non-empty partition. `node/housekeeping.py` ends that wait when the disk is nearly full, or when the journal has grown
+by 16 GiB or by a tenth of the free space.
 """
 
 from __future__ import annotations

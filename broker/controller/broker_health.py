@@ -14,6 +14,16 @@ Heartbeats, ended processes and ticks go in. States, successors and remedies com
 | HEALTHY | otherwise | 1st | 1st | 1st | 1st |
 
 Only the count of failures outlasts a change of the controller: every node derives it from the metadata.
+
+These rules decide about a demotion. The times are the defaults, and `cluster/disk_watch.py` defines "slow" and "hangs".
+
+- When one broker has waited 200 ms for its disk, all brokers probe their disks.
+- A disk must be more than five times as slow as most others. With probes of 300 ms, most other disks must have answered
+  in under 60 ms throughout the last second.
+- A slow disk is only busy if its broker wrote at least 8 MiB in the last 8 s, and more than twice as much as any other
+  broker. A busy broker is not demoted.
+- A disk has recovered when its probes stay below 200 ms for 2 s. If most other disks take more than 100 ms, it is
+  enough to stay below twice their time.
 """
 
 from __future__ import annotations

@@ -5,6 +5,17 @@ Such a replica gives up its leadership and leaves the in-sync set, if the member
 does not know where the committed records end. The same condition keeps a failed disk out of the set.
 A single failed replica never joins, because its broker may have replaced it with an empty copy. So no replica joins
 before this controller has a heartbeat of its broker: the proposal may be older than the failure.
+
+A broker that needs a restart keeps running as long as the cluster needs it:
+
+| what has failed | the broker keeps running while |
+|---|---|
+| anything | no other broker is active, or the controllers need it for their majority (`remedies.py`) |
+| the journal | one of its replicated partitions has no other replica that is in sync and can write |
+| a replica, or a checkpoint's sync | any other replica of its partitions is out of sync or cannot write |
+| the same, below `metadata.version` 35 | it has the only replica of a partition |
+
+`cluster/storage_failures.py` says when a broker asks to stop.
 """
 
 from __future__ import annotations

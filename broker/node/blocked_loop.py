@@ -6,6 +6,8 @@ then ask another broker, as after a crash. The node itself continues when the ca
 
 The thread counts its own checks, so a pause of the whole process does not count. It touches no object of the event
 loop: it finds the sockets among the descriptors of the process, and closes only its own duplicates.
+
+The thread disconnects the clients after a session timeout, and only if another broker is active.
 """
 
 from __future__ import annotations

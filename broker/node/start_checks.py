@@ -12,6 +12,9 @@ be restored. What is missing is never a reason to begin a new cluster:
 | is missing | | no | continues: a new node. But a controller of several refuses if it has a cluster id |
 
 A controller that has lost its log has also lost its votes. It must not vote again under the same directory id.
+
+After these checks, a start can fail for only two reasons: the disk fails during recovery, or another process takes the
+node's port. In both cases, the data is as safe as after a crash.
 """
 
 from __future__ import annotations

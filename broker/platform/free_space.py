@@ -14,6 +14,11 @@ own size: a small one passes on a disk that is full for a large one. A `check` c
 | the WAL, the metadata log, work that frees space | all but its last part | waits |
 | a new copy of a replica | nothing, and it leaves a margin | waits |
 | a start | all | fails |
+
+The reserve does not count as free space. With the margin of up to 0.5 MiB, a write of 1 MiB needs up to 2.5 MiB.
+
+"Full" also ends if a smaller write passes after clients have not repeated the refused write for GIVEN_UP_S. Writes to
+internal topics do not count for that.
 """
 
 from __future__ import annotations

@@ -8,6 +8,8 @@
 4. Skip the producer ids that the cluster may have given out after the backup. Their producers may still run.
 
 These steps need all nodes of the cluster: all processes of one `serve --processes`, or a single node.
+
+The backup of a cluster that is one process with `flush=commit` is already consistent, so no records change.
 """
 
 from __future__ import annotations

@@ -9,6 +9,8 @@
 
 They have one history if the topic id or an equal batch shows that the topic is the same, and no unclean election came
 after the last former batch.
+
+The copy can lack records after an unclean election, or if they were never committed. The directory then stays.
 """
 
 from __future__ import annotations

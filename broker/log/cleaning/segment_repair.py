@@ -5,6 +5,12 @@ compaction_swap.py). The damaged file is kept as `<base offset>.log.damaged`. Af
 either the damaged segment, which is still known as such, or the repaired one.
 
 The files of two replicas need not have the same batches at the same positions, so a damage is filled by its offsets.
+
+The base offset of a single intact batch between two damaged ranges cannot be verified, so the batch is not served.
+`partitions check --give-up` keeps it, unless its offsets overlap those of a neighbour, or the file is truncated.
+
+A repair does not change the producer state. After a crash or a truncation, that state is read from batch headers, so a
+damaged header can leave it wrong.
 """
 
 from __future__ import annotations

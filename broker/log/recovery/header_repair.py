@@ -11,6 +11,9 @@ intact batches off as a torn write. A header is changed only if something else p
 | the fields under the checksum | the checksum matches with another value of one byte of a synced batch |
 
 Other damage is left to unsynced_tail.py and segment_check.py.
+
+With `flush=os` and `flush=interval`, nothing proves the base offset and the leader epoch of a log's last batch at
+first. They can be verified after the next checkpoint (`os`) or the next sync (`interval`).
 """
 
 from __future__ import annotations

@@ -9,6 +9,13 @@ So header_repair.py corrects the headers first.
 With `flush=os` and `flush=interval`, the journal may lack acknowledged records. Valid batches after an invalid one or a
 gap are then set aside after a power failure. After the crash of a process, nothing explains the gap, so the partition
 stays offline.
+
+Damage above the recovery point can take the partition offline:
+
+| `flush` | the damage is in |
+|---|---|
+| `commit` | a transaction marker, a producer's sequence number, or a header that cannot be corrected |
+| `os`, `interval` | any part of a batch |
 """
 
 from __future__ import annotations

@@ -229,6 +229,14 @@ class PartitionLog:
     def fail(self, reason: str, *, has_lost_files: bool = False) -> None:
         """Reject all appends until this node is restarted, and notify the node. Does nothing unless the log is open.
 
+        A log fails in these cases:
+
+        - It cannot be truncated, or a partial write cannot be removed.
+        - Its segments cannot be replaced after a compaction or a repair.
+        - A sync fails while it is created or repaired.
+        - Its leader cannot read records that are not committed yet.
+        - Another program removes its directory, its `partition.metadata` or its active segment.
+
         `has_lost_files`: another program has removed or replaced its files."""
         if not self.is_open:
             return

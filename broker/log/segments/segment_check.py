@@ -10,7 +10,8 @@ The checksum of a batch does not cover its first 21 bytes, so each of their fiel
 | magic | it is not 2 |
 
 Bytes that the disk cannot read, or that the file has lost, are damaged too. A wrong base offset is not found if the
-batch stays within a gap that compaction has left.
+batch stays within a gap that compaction has left. For example, between neighbours at offsets 10 and 20, a batch of one
+record can move from offset 12 to 15 unnoticed.
 
 After a damaged batch, the check continues at its end. If its length is lost, it continues at the next entry of the
 offset index: what looks like a batch before that may be the content of a record.
