@@ -123,7 +123,8 @@ class Controller:
     def active_changed(self, is_active: bool) -> None:
         """Give a new cluster its id, if this node has become the active controller.
 
-        Old metadata skips the producer ids that it has forgotten. New producers' batches would pass for duplicates."""
+        If the metadata is old, also skip a range of producer ids. Otherwise a new producer could get the id of a
+        running one, and their batches would be mistaken for duplicates."""
         if is_active and self._has_old_metadata and self.image.cluster_id:
             skip = decide_producer_ids(self.image, broker_id=self._node_id, count=count_to_skip(self.make_uuid()))
             self.proposals.submit([skip]).add_done_callback(self._skip_ended)

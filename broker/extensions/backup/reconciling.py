@@ -5,7 +5,6 @@
    offsets. This drops only records that were written during the backup, and never those in the copied segments.
 2. End the transactions that no coordinator would end (`open_transactions.py`).
 3. Lower the offsets of groups that are beyond the end of a partition (`group_positions.py`).
-4. Skip the producer ids that the cluster may have given out after the backup. Their producers may still run.
 
 These steps need all nodes of the cluster: all processes of one `serve --processes`, or a single node.
 
@@ -20,14 +19,12 @@ from dataclasses import dataclass, field
 
 from millstream.broker.extensions.backup.group_positions import rewind_consumer_groups, rewind_share_groups
 from millstream.broker.extensions.backup.open_transactions import EndedTransactions, end_transactions
-from millstream.broker.extensions.backup.recovering import PRODUCER_IDS_SKIPPED
 from millstream.broker.extensions.backup.restored_logs import RestoredLogs, headers
 from millstream.broker.metadata import (
     CONSUMER_OFFSETS,
     SHARE_GROUP_STATE,
     TRANSACTION_STATE,
     MetadataImage,
-    ProducerIdsRecord,
 )
 from millstream.broker.metadata_log import append_as_only_voter
 from millstream.protocol.errors import KafkaError, ProtocolError
@@ -87,9 +84,8 @@ def reconcile(
         logs.abandon()
         raise CorruptionError(f"the restored partitions cannot be made to fit together: {error}") from error
     logs.save()
-    controller = next(iter(directories))
-    skipped = ProducerIdsRecord(controller, 0, image.next_producer_id + PRODUCER_IDS_SKIPPED)
-    append_as_only_voter(OsFilesystem(), metadata, controller, [*logs.elections(), skipped])
+    if elections := logs.elections():
+        append_as_only_voter(OsFilesystem(), metadata, next(iter(directories)), elections)
     return Reconciled(cut, transactions, groups)
 
 

@@ -19,6 +19,7 @@ from support.mirrors import connected
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.cluster_process import ClusterProcess
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition
+from support.processes.ports import free_run_of_ports
 from support.waiting import wait_until
 
 from millstream.broker.client.offsets import CommittedOffset, commit_each, committed_offsets
@@ -95,7 +96,7 @@ def test_running_producer_does_not_share_its_id_with_a_new_one_after_a_restore(
         restore_all(cluster, message)
         cluster.start()
 
-        assert stored_beside_a_new_producer(cluster, old) == [b"first", b"second", b"third"]
+        assert stored_beside_a_new_producer(cluster.bootstrap, old) == [b"first", b"second", b"third"]
 
 
 @pytest.mark.exhaustive
@@ -113,7 +114,23 @@ def test_producer_ids_are_skipped_although_the_first_start_after_the_restore_was
             node.kill()
         cluster.start()
 
-        assert stored_beside_a_new_producer(cluster, old) == [b"first", b"second", b"third"]
+        assert stored_beside_a_new_producer(cluster.bootstrap, old) == [b"first", b"second", b"third"]
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("settings", [{"processes": "2"}, {"flush": "os"}])
+def test_producer_ids_are_skipped_when_the_restore_reconciles_partitions(
+    tmp_path: Path, message: Message, settings: dict[str, str]
+) -> None:
+    with BrokerProcess(tmp_path / "node", settings, port=free_run_of_ports(2)) as node:
+        create_topic(node.bootstrap, "orders")
+        message("backup", tmp_path / "backup", "--data", node.data_directory)
+        old = producer(node.bootstrap, enable_idempotence=True)
+        deliver(old, "orders", [{"value": b"not in the backup"}])
+
+        replace_data(node, tmp_path / "backup", message)
+
+        assert stored_beside_a_new_producer(node.bootstrap, old) == [b"first", b"second", b"third"]
 
 
 def test_producer_ids_are_not_skipped_again_at_later_starts(tmp_path: Path, message: Message) -> None:
@@ -130,7 +147,7 @@ def test_producer_ids_are_not_skipped_again_at_later_starts(tmp_path: Path, mess
 
 
 def back_up_empty_topic(cluster: ClusterProcess, message: Message) -> None:
-    create_topic(cluster.bootstrap, "orders")
+    message("topics", "create", "orders", "--replication-factor", len(cluster.nodes), "-b", cluster.bootstrap)
     cluster.wait_until_applied()
     for node in cluster.nodes.values():
         message("backup", node.directory / "backup", "--data", node.data_directory)
@@ -143,12 +160,12 @@ def restore_all(cluster: ClusterProcess, message: Message) -> None:
         message("restore", node.directory / "backup", "--data", node.data_directory)
 
 
-def stored_beside_a_new_producer(cluster: ClusterProcess, old: Producer) -> list[bytes]:
+def stored_beside_a_new_producer(bootstrap: str, old: Producer) -> list[bytes]:
     """Each producer sends its second batch. With the same producer id, one would count as a retry of the other."""
-    new = producer(cluster.bootstrap, enable_idempotence=True)
+    new = producer(bootstrap, enable_idempotence=True)
     for writer, value in ((new, b"first"), (new, b"second"), (old, b"third")):
         deliver(writer, "orders", [{"value": value}])
-    return [record.value() for record in read_partition(cluster.bootstrap, "orders")]
+    return [record.value() for record in read_partition(bootstrap, "orders")]
 
 
 @pytest.mark.exhaustive

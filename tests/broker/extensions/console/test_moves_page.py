@@ -23,7 +23,7 @@ def test_replicas_move_as_the_preview_says(cluster: millstream.Cluster, console:
     assert [(move["partition"], sorted(move["after"])) for move in plan["moves"]] == [(0, [2, 3]), (1, [2, 3])]
     assert "Change 2 partitions" in console.page("/moves/plan?topic=moved&replicas=2&nodes=2%2C+3")
     replicas = {"moved": {str(move["partition"]): move["after"] for move in plan["moves"]}}
-    assert console.change("/moves", replicas=json.dumps(replicas), keep_number="false") == "/moves"
+    assert console.change("/moves", replicas=json.dumps(replicas)) == "/moves"
     while console.view("/moves")["moving"]:
         pause()
     partitions = console.view("/topics/moved")["partitions"]
@@ -33,6 +33,10 @@ def test_replicas_move_as_the_preview_says(cluster: millstream.Cluster, console:
     refused = console.refusal("/moves", {"replicas": stale, "keep_number": "true"})[1]
     assert "partition 0 of missing stays as it is" in refused
     assert "2 of 3 partitions" in refused
+    assert console.change("/moves", replicas=json.dumps({"moved": {"0": [2]}}), keep_number="false") == "/moves"
+    while console.view("/moves")["moving"]:
+        pause()
+    assert console.view("/topics/moved")["partitions"][0]["replicas"] == [2]
 
 
 def test_wrong_wishes_are_refused_with_what_to_type(console: ConsoleClient) -> None:
