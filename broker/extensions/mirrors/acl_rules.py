@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 import msgspec
 
-from millstream.broker.client.acls import EVERYTHING, Row, describe_acls
+from millstream.broker.client.acls import EVERYTHING, Row, describe_acls, row_of
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.mirrors.remarks import Skip, name_first
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
@@ -102,16 +102,23 @@ def _for_target(acl: Acl, settings: MirrorSettings) -> Acl:
     return msgspec.structs.replace(acl, name=settings.target_name(acl.name))
 
 
-def row_of(acl: Acl, settings: MirrorSettings) -> Row:
-    """Convert an ACL of the target to a row that `acls.include` can be matched against. Removes the topic prefix."""
-    return {
-        "resource": word_of(acl.resource),
-        "name": settings.source_name(acl.name) if acl.resource is Resource.TOPIC else acl.name,
-        "operation": word_of(acl.operation),
-        "permission": word_of(acl.effect),
-        "principal": acl.principal,
-        "host": acl.host,
-    }
+def possible_copies(settings: MirrorSettings, acls: Iterable[Acl]) -> list[Acl]:
+    """The ACLs among `acls`, which are the target's, that the mirror would have created if the source had them."""
+    is_wanted = rules(settings.acls_include)
+    return [
+        acl
+        for acl in acls
+        if _for_target(original := _for_source(acl, settings), settings) == acl and is_wanted(row_of(original))
+    ]
+
+
+def _for_source(acl: Acl, settings: MirrorSettings) -> Acl:
+    """The reverse of `_for_target`, for an ACL that is a copy."""
+    if acl.resource is not Resource.TOPIC:
+        return acl
+    if name := settings.source_name(acl.name):
+        return msgspec.structs.replace(acl, name=name)
+    return msgspec.structs.replace(acl, pattern=PatternType.LITERAL, name=EVERY_NAME)
 
 
 def _constant(word: str) -> str:

@@ -6,8 +6,9 @@ deleted when the source has lacked it for some time (`absences.py`).
 If copies have a prefix, entries for topics have it, too.
 
 Only entries that an earlier refresh saw at the source are deleted. A node that has just taken over the mirror has no
-such list, and cannot tell a revoked entry from one that was created here. So it reports the entries that the source
-lacks, and keeps them."""
+such list, and cannot tell a revoked entry from one that was created here. So it reports the entries that it could
+have copied and that the source lacks, and keeps them. These can be this cluster's own entries, so the report must not
+affect the cluster's health or an exit code."""
 
 from __future__ import annotations
 
@@ -16,13 +17,16 @@ from functools import partial
 
 from millstream.broker.client.acls import EVERYTHING, create_acls, delete_acls, describe_acls, only
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.mirrors.acl_rules import row_of, rules, wanted_acls
+from millstream.broker.extensions.mirrors.acl_rules import possible_copies, wanted_acls
+from millstream.broker.extensions.mirrors.remarks import name_first
 from millstream.broker.extensions.mirrors.run import MirrorRun
 from millstream.broker.extensions.mirrors.sync import on_both
 from millstream.broker.security import Acl, AclEffect, PatternType, Resource
 from millstream.protocol import ErrorCode, KafkaError
 
 ACLS_PER_REQUEST = 500
+# How many leftover ACLs the status names. It counts the others, because a cluster can have thousands of its own.
+LEFTOVERS_NAMED_MAX = 20
 
 
 async def sync_acls(run: MirrorRun) -> None:
@@ -36,7 +40,7 @@ def _copy_acls(run: MirrorRun, source: Client, own: Client) -> None:
         if error.code is ErrorCode.SECURITY_DISABLED:
             return  # a source without an authorizer has no ACLs to copy
         raise
-    is_wanted, there = rules(run.settings.acls_include), wanted_acls(run.settings, rows, run.skip)
+    there = wanted_acls(run.settings, rows, run.skip)
     here = run.image.acls
     missing, absent = there.difference(here), run.source.acls - there
     gone = run.source.absent_acls.gone(absent, run.settings.mirror_metadata_refresh_interval_ms)
@@ -51,18 +55,7 @@ def _copy_acls(run: MirrorRun, source: Client, own: Client) -> None:
     _create(own, [acl for acl in missing if acl.effect is AclEffect.ALLOW])
     _delete(own, [acl for acl in revoked if acl.effect is AclEffect.DENY])
     run.source.acls = frozenset(there) | (absent - gone)
-    names = {run.name_of(topic) for topic in run.topics()}
-    unknown = [acl for acl in here if acl not in there and acl not in revoked and _admits(acl, names)]
-    unknown = [acl for acl in unknown if is_wanted(row_of(acl, run.settings))]
-    if unknown:
-        first = min(unknown, key=lambda acl: (acl.name, acl.principal))
-        more = f" and {len(unknown) - 1} more" if len(unknown) > 1 else ""
-        run.skip(
-            "revocation",
-            f"of {first.principal} on topic {first.name}{more}",
-            "the source does not have this permission. If it was revoked there, delete it here (millstream acls "
-            "delete). If it was created here, leave it",
-        )
+    _report_leftovers(run, possible_copies(run.settings, set(here) - there - revoked))
 
 
 def _create(own: Client, acls: Sequence[Acl]) -> None:
@@ -73,6 +66,21 @@ def _create(own: Client, acls: Sequence[Acl]) -> None:
 def _delete(own: Client, acls: Sequence[Acl]) -> None:
     for start in range(0, len(acls), ACLS_PER_REQUEST):
         delete_acls(own, [only(acl) for acl in acls[start : start + ACLS_PER_REQUEST]])
+
+
+def _report_leftovers(run: MirrorRun, acls: Sequence[Acl]) -> None:
+    """Report ACLs that the source lacks. Those that allow access to a copied topic come first."""
+    topics = {run.name_of(topic) for topic in run.topics()}
+    names = [f"of {acl}" for acl in sorted(acls, key=lambda acl: (not _admits(acl, topics), acl))]
+    if rest := names[LEFTOVERS_NAMED_MAX - 1 :]:
+        names[LEFTOVERS_NAMED_MAX - 1 :] = [name_first(rest, "ACLs")]
+    for name in names:
+        run.skip(
+            "revocation",
+            name,
+            "the source does not have this ACL. If it was revoked there, delete it here (millstream acls delete). If "
+            "it was created here or by another mirror, leave it",
+        )
 
 
 def _admits(acl: Acl, topics: set[str]) -> bool:
