@@ -96,7 +96,7 @@ class Producer:
         # Idempotence needs acks=all and a broker that supports InitProducerId.
         self._producer_id, self._producer_epoch = -1, -1
         if acks == ACKS_ALL and ApiKey.INIT_PRODUCER_ID in client.any().api_versions:
-            self._producer_id, self._producer_epoch = client.retry(lambda: new_producer_id(client))
+            self._producer_id, self._producer_epoch = _producer_id_for(client, topic)
         self._sequences: dict[int, int] = {}
         # The connections that have carried records with acks=0.
         self._unconfirmed: set[Connection] = set()
@@ -273,6 +273,18 @@ class Producer:
             self._collected[partition] = collected
         else:
             del self._collected[partition]
+
+
+def _producer_id_for(client: Client, topic: str) -> tuple[int, int]:
+    """A new producer id and its epoch, for writing to `topic`. Retries."""
+    try:
+        return client.retry(lambda: new_producer_id(client))
+    except KafkaError as error:
+        if error.code is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            raise
+        # KIP-679: a broker refuses the id only to a user who may write to no topic. Its response has no message.
+        reason = f"you have no WRITE permission for the topic '{topic}'"
+        raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, reason) from None
 
 
 def new_producer_id(client: Client) -> tuple[int, int]:

@@ -83,3 +83,15 @@ def test_dead_letter_is_written_although_the_worker_may_not_write_it(
 
     while not re.search("Offset rejected", call("admin", "groups", "redrive", "workers", "--json")):
         pause()  # The broker writes it after it has answered the worker.
+
+    for operation, kind, name in (
+        ("READ", "--topic", "dlq.jobs"),
+        ("READ", "--group", "workers-redrive"),
+        ("DESCRIBE_CONFIGS", "--group", "workers"),
+    ):
+        call("admin", "acls", "create", "--allow", "User:alice", "--operation", operation, kind, name)
+    for topic in ("other", "jobs"):
+        refusal = call("alice", "groups", "redrive", "workers", "--execute", code=1)
+        assert "no WRITE permission for the topic 'jobs'" in refusal
+        call("admin", "acls", "create", "--allow", "User:alice", "--operation", "WRITE", "--topic", topic)
+    assert "Redrove 1 record" in call("alice", "groups", "redrive", "workers", "--execute")

@@ -15,8 +15,11 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.console_client import ConsoleClient, console_url
 from support.processes.secure_broker import ALICE as PLAIN_USER
 from support.processes.secure_broker import PASSWORD, SecureBroker
+from support.processes.share_consumers import configure_group
 
+from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.cluster import write_first_users
+from millstream.broker.tools.cli.options import connected
 from millstream.wal import OsFilesystem
 
 pytestmark = pytest.mark.slow
@@ -161,6 +164,32 @@ def test_hidden_topics_are_not_named_anywhere(broker: BrokerProcess, url: str) -
         assert status == 403
         assert reason.startswith(f"User:bob has no WRITE permission for the topic '{name}'")
         assert bob.refusal(f"/groups/both/reset?to=latest&topic={name}")[0] == 403
+
+
+def test_redrive_names_the_topic_that_the_visitor_may_not_write(broker: BrokerProcess, url: str) -> None:
+    admin, grace = ConsoleClient(url, ADMIN), ConsoleClient(url, ("grace", "password"))
+    admin.change("/access/users", name="grace", password="password")
+    admin.change("/topics", name="jobs")
+    admin.change("/topics", name="dlq.jobs")
+    about = {"topic": "jobs", "partition": "0", "offset": "0", "group": "workers", "delivery.count": "5", "message": ""}
+    producer = Producer({"bootstrap.servers": broker.bootstrap})
+    producer.produce("dlq.jobs", b"job", headers={f"__dlq.errors.{name}": text for name, text in about.items()})
+    assert producer.flush(60) == 0
+    with connected(broker.bootstrap) as client:
+        set_start_offsets(client, "workers", {("jobs", 0): 0})
+    configure_group(broker.bootstrap, "workers", errors_deadletterqueue_topic_name="dlq.jobs")
+    for allowed in ("read jobs", "read dlq.jobs", "do everything with group workers*"):
+        admin.change("/access/permissions", sentence=f"grace may {allowed}")
+
+    # A user who may write to no topic is refused a producer id. With WRITE on another topic, the records are refused.
+    for topic in ("other", "jobs"):
+        status, reason = grace.refusal("/groups/workers/redrive", {})
+        assert "no WRITE permission for the topic 'jobs'" in reason
+        assert (status, "CLUSTER" in reason) == (403, False)
+        admin.change("/access/permissions", sentence=f"grace may write to {topic}")
+
+    grace.change("/groups/workers/redrive")
+    assert [each["value"]["text"] for each in admin.view("/topics/jobs")["messages"]] == ["job"]
 
 
 @pytest.mark.exhaustive
