@@ -12,7 +12,7 @@ import typer
 
 from millstream import __version__
 from millstream.broker.tools.cli.help_pages import HelpCommand, HelpGroup
-from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, OwnCommand
+from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup, OwnCommand
 from millstream.broker.tools.cli.options import with_client
 
 # The text of `millstream --help`. Each entry equals the first sentence of the command's own --help.
@@ -98,7 +98,7 @@ def _app_with(imported: tuple[str, ...]) -> typer.Typer:
                 if subcommand.cls is None or not issubclass(subcommand.cls, HelpCommand):
                     subcommand.cls = OwnCommand
             own = command.info.cls
-            app.add_typer(command, name=name, cls=own if isinstance(own, type) else HelpGroup)
+            app.add_typer(command, name=name, cls=own if isinstance(own, type) else KafkaGroup)
         else:
             app.command(name, cls=KafkaCommand)(with_client(command))
     return app

@@ -26,7 +26,7 @@ command prints a note. The package `kafka_tools` has what applies only under the
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from itertools import pairwise, takewhile
 from typing import Any
@@ -44,7 +44,7 @@ from millstream.broker.tools.cli.kafka_cli_options import (
     Properties,
     Translation,
 )
-from millstream.broker.tools.cli.kafka_cli_rewrites import names_quota_entity
+from millstream.broker.tools.cli.kafka_cli_rewrites import REWRITTEN_OPTIONS, names_quota_entity
 from millstream.broker.tools.cli.kafka_tools.arguments import tool_arguments
 from millstream.broker.tools.cli.kafka_tools.invocation import TIMEOUT_S, current_tool
 from millstream.broker.tools.cli.output import say_no_effect
@@ -54,6 +54,8 @@ _EXAMPLE = re.compile(r"Examples?:\n *(.+)")
 # Options that may be given twice; the last value wins. Shell aliases, wrapper scripts and container images often set
 # them already.
 OVERRIDABLE = {"--bootstrap-server", "--command-config", "--timeout", "--config", "--data", "--port", "--log-level"}
+# The key in `Context.meta` of a group's arguments, before their action is replaced.
+_TYPED = "millstream.typed"
 
 
 # Click's UsageError. Newer versions of typer have their own copy of click, and export only its subclass BadParameter.
@@ -69,12 +71,15 @@ class KafkaCommand(HelpCommand):
         if tool is not None and tool.waits_for_broker:
             ctx.default_map = {"timeout": TIMEOUT_S}
         options = [each for each in self.params if isinstance(each, TyperOption)]
-        refuse_repeated_options(options, arguments)
-        _report_pointless_options(_name(ctx), options, arguments)
+        typed_names = _typed_names(_name(ctx), options, ctx.meta.get(_TYPED, args))
+        refuse_repeated_options(options, arguments, typed_names)
+        _report_pointless_options(_name(ctx), options, arguments, typed_names)
         try:
             return super().parse_args(ctx, arguments)
         except UsageError as error:
-            if not isinstance(getattr(error, "param", None), TyperOption) and (example := first_example(self.help)):
+            if isinstance(getattr(error, "param", None), TyperOption):
+                error.param_hint = typed_names.get(error.param.opts[0], error.param_hint)
+            elif example := first_example(self.help):
                 # Put typer's suggestions of similar options into the message now, or they would follow the example.
                 if getattr(error, "possibilities", None):
                     error.message, error.possibilities = error.format_message(), None
@@ -90,7 +95,7 @@ class OwnCommand(HelpCommand):
         # The arguments of `cluster run` are another program's, and may look like its own options.
         for option in _repeated_options(options, args) if ctx.allow_interspersed_args else ():
             say_no_effect(f"the earlier {option}", "it can only have one value")
-        _report_pointless_options(_name(ctx), options, args)
+        _report_pointless_options(_name(ctx), options, args, {})
         return super().parse_args(ctx, args)
 
 
@@ -98,7 +103,31 @@ class KafkaGroup(HelpGroup):
     """A group of subcommands that also accepts a subcommand as an option, as in `topics --list`."""
 
     def parse_args(self, ctx: typer.Context, args: list[str]) -> list[str]:  # type: ignore[override]
-        return super().parse_args(ctx, translate_action(_name(ctx), args))
+        ctx.meta[_TYPED] = args
+        try:
+            return super().parse_args(ctx, translate_action(_name(ctx), args))
+        except UsageError as error:
+            if not hasattr(error, "option_name"):
+                raise
+            # No subcommand comes first, so the parser has refused the first option, even if that is a valid one.
+            words = _words(args)
+            if any(word in ctx.help_option_names for word in words):
+                return super().parse_args(ctx, ["--help"])
+            given = [error.option_name, *(word for word in words if word.startswith("--"))]
+            raise UsageError(self._missing_action_text(_name(ctx), given), ctx) from None
+
+    def _missing_action_text(self, group: str, given: Sequence[str]) -> str:
+        """The error for options without an action. It also reports the first option that no subcommand accepts."""
+        known = set(REWRITTEN_OPTIONS)
+        for name, command in self.commands.items():
+            known.update(option for each in command.params for option in (*each.opts, *each.secondary_opts))
+            known.update(TRANSLATIONS.get(f"{group} {name}", Translation()).option_names())
+        lines = [f"No such option: {option}" for option in given if option not in known][:1]
+        if group in ACTIONS:
+            lines.append(f"An action is missing: add one of {', '.join(ACTIONS[group])}")
+        commands = ", ".join(name for name, command in self.commands.items() if not command.hidden)
+        lines.append(f"{'Or put' if group in ACTIONS else 'Put'} a command before the options: {commands}")
+        return "\n".join(lines)
 
 
 def first_example(text: str | None) -> str:
@@ -192,24 +221,47 @@ def _translate_properties(translation: Translation, properties: Properties) -> l
         ) from None
 
 
-def _report_pointless_options(command: str, options: Sequence[TyperOption], arguments: Sequence[str]) -> None:
-    words = {argument.partition("=")[0] for argument in takewhile(lambda each: each != "--", arguments)}
+def _words(arguments: Sequence[str]) -> list[str]:
+    """The arguments before `--`, without attached values."""
+    return [argument.partition("=")[0] for argument in takewhile(lambda each: each != "--", arguments)]
+
+
+def _typed_names(command: str, options: Sequence[TyperOption], typed: Sequence[str]) -> dict[str, str]:
+    """Our option -> what the user typed for it, for messages. Contains only the options that a translation added."""
+    translation = TRANSLATIONS.get(command, Translation())
+    replaced = {"--list": ("--names",), **translation.flags, **translation.options}
+    words = dict.fromkeys(_words(typed))
+    names: dict[str, str] = {}
+    for option in options:
+        found = [word for word in words if any(each in option.opts for each in replaced.get(word, (word,)))]
+        if any(word in replaced for word in found):
+            names |= dict.fromkeys(option.opts, " / ".join(found))
+    return names
+
+
+def _report_pointless_options(
+    command: str, options: Sequence[TyperOption], arguments: Sequence[str], typed_names: Mapping[str, str]
+) -> None:
+    words = set(_words(arguments))
     given = {name for option in options if not words.isdisjoint(option.opts) for name in option.opts}
     for option, other in OVERRULED.get(command, {}).items():
         if option in given and other in given:
-            say_no_effect(option, f"{other} overrules it")
+            say_no_effect(typed_names.get(option, option), f"{typed_names.get(other, other)} overrules it")
     for option, other in NEEDED.get(command, {}).items():
         if option in given and other not in given:
             say_no_effect(option, f"it only applies to the principals of {other}")
 
 
-def refuse_repeated_options(options: Sequence[TyperOption], arguments: Sequence[str]) -> None:
+def refuse_repeated_options(
+    options: Sequence[TyperOption], arguments: Sequence[str], typed_names: Mapping[str, str]
+) -> None:
     """Refuse options that are given twice with different values, as Kafka's tools do.
 
     Otherwise `quotas set producer_byte_rate=1000 --user alice --user bob` would only limit bob. `options` are those of
     the command. Raises typer.BadParameter."""
     for option in _repeated_options(options, arguments):
-        raise typer.BadParameter("it is given twice, but can only have one value", param_hint=option)
+        typed = typed_names.get(option, option)
+        raise typer.BadParameter("it is given twice, but can only have one value", param_hint=typed)
 
 
 def _repeated_options(options: Sequence[TyperOption], arguments: Sequence[str]) -> Iterator[str]:

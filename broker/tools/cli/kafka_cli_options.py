@@ -54,6 +54,11 @@ class Translation:
     first_argument: Sequence[str] = ()
     rewrite: Callable[[Sequence[str]], list[str]] = list
 
+    def option_names(self) -> set[str]:
+        """Kafka's options in these tables. Those that only `rewrite` reads are in `REWRITTEN_OPTIONS`."""
+        names = {*self.flags, *self.options, *self.ignored, *self.ignored_flags, *self.unsupported}
+        return names.union(self.property_options, filter(None, [self.property_file]))
+
 
 # The print.* properties of kafka-console-consumer, each with its part of our template, in the order of printing.
 _PRINTED = {

@@ -37,6 +37,12 @@ _CONFIG_ENTITIES = {
     "groups": "group",
     "client-metrics": "client-metrics",
 }
+# The options that the functions below read. No table of a command lists them, but an error must not call them unknown.
+REWRITTEN_OPTIONS = frozenset({
+    "--entity-type", "--entity-name", "--entity-default", "--broker-defaults", "--add-config", "--add-config-file",
+    "--delete-config", "--topics-to-move-json-file", "--feature", "--metadata", "--release-version",
+    *(f"--{entity_type.removesuffix('s')}" for entity_type in _CONFIG_ENTITIES),
+})  # fmt: skip
 # Matches the name of a setting. Names of loggers are settings, too.
 _SETTING_NAME = re.compile(r"[\w.$-]{1,500}")
 # Matches the commas between settings, but not those inside of brackets: a=1,b=[2,3]
