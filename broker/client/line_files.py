@@ -198,7 +198,9 @@ class _CsvRows:
         lines, self._open, self._open_bytes = self._open, [], 0
         row = b"\n".join([line or b"" for line in lines])
         finding = "a quoted cell is not closed, so each of its lines is a record"
-        if _ROW.fullmatch(row) and not _are_whole_rows(row, self._first_row):
+        if _are_whole_rows(row, self._first_row):
+            finding = "stray quotation marks do not join complete rows, so each line is a record"
+        elif _ROW.fullmatch(row):
             finding = "a quoted cell has a line break, so the lines of its row are one record"
             lines = [row, *[None] * (len(lines) - 1)]
         if finding not in self._warned:
@@ -246,7 +248,10 @@ def _warning_of_rows(chunks: Iterator[Chunk], source: str, checks: LineChecks) -
         yield lines, size
         suspects = (line for line in lines if line and line.count(b'"') % 2 == 1)
         if first := next(filter(_opens_cell, suspects), None):
-            finding = "a quotation mark is not closed. Rows with line breaks only stay whole in a file named .csv"
+            finding = (
+                "a quotation mark has no partner in this line. Rows with line breaks only stay whole in a file named "
+                ".csv or .tsv"
+            )
             checks.warn(checks.with_escape(f"{source}, line {count + lines.index(first) + 1}: {finding}"))
             break
         count += len(lines)

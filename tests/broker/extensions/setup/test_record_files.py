@@ -207,7 +207,10 @@ def warnings(file):
         ("r.csv", '1, "a\nb" , c\n2, d\n', 2, "line 1: a quoted cell has a line break"),
         ("r.csv", '5" nail,"a\nb",7"\n2,c,d\n', 2, "line 1: a quoted cell has a line break"),
         ("r.tsv", '1\t"a\nb"\tc\n2\td\te\n', 2, "line 1: a quoted cell has a line break"),
-        ("r.txt", 'a\n1\t"b\nc"\n', 3, "line 2: a quotation mark is not closed"),
+        ("r.tsv", '1\t"big\n2\tnail 5"\n', 2, "line 1: stray quotation marks do not join complete rows"),
+        ("r.tsv", '1\t"big\n2\t5" nail\n', 2, "line 1: stray quotation marks do not join complete rows"),
+        ("r.tsv", '1\t"big\n2\tnail\n', 2, "line 1: a quoted cell is not closed"),
+        ("r.txt", 'a\n1\t"b\nc"\n', 3, "line 2: a quotation mark has no partner in this line"),
     ],
 )
 def test_one_warning_names_the_line_when_records_may_not_be_as_meant(saved, name, text, count, warning):

@@ -15,7 +15,7 @@ records:
   log-lines: {by: [2026-12-28, 0.5.0], file: r.log, text: "[1] a\n  b\n", values: ['[1] a', '  b']}
   hive-columns: {by: [2026-12-28], file: r.txt, text: "Obj\x01a\n", values: ["Obj\x01a"]}
   windows: {by: [2026-12-28, 0.5.0], file: r.csv, text: "\uFEFF1,\"a, b\"\r\n2,c\r\n", values: ['1,"a, b"', '2,c']}
-  unquoted-tsv: {by: [0.5.0], file: r.tsv, text: "1\t\"Al\n2\tb\n3\t12\"\n", values: ["1\t\"Al", "2\tb", "3\t12\""], warning: not closed}
+  unquoted-tsv: {by: [0.5.0], file: r.tsv, text: "1\t\"Al\n2\tb\n3\t12\"\n", values: ["1\t\"Al", "2\tb", "3\t12\""], warning: stray quotation marks}
   inches: {by: [2026-12-28, 0.5.0], file: r.csv, text: "nail,5\"\nbolt,7\"\n", values: ['nail,5"', 'bolt,7"']}
 
 # A command line, or a set-up file to apply. Afterwards, the output of the command `then` has each text of `shows`.
