@@ -13,7 +13,7 @@ from typing import Any
 from millstream.broker.log.checkpoint.checkpoint_files import ALL_TABLES
 from millstream.broker.log.files.checkpoint_format import decode_checkpoint, decode_tables
 from millstream.broker.log.files.journal_entries import KINDS, decode
-from millstream.broker.log.files.own_files import METADATA_FILE
+from millstream.broker.log.files.own_files import METADATA_FILE, original_name
 from millstream.broker.log.files.partition_directory import decode_metadata
 from millstream.broker.log.producers.producer_snapshot_format import read_snapshot
 from millstream.broker.log.segments.indexes import OFFSET_ENTRY, TIME_ENTRY, TRANSACTION_ENTRY, AbortedTransaction
@@ -38,12 +38,13 @@ NOT_RISING = "the entry is not greater than the one before it"
 
 
 def is_log_file(name: str) -> bool:
-    return name.endswith((".log", *_DUMPERS))
+    return original_name(name).endswith((".log", *_DUMPERS))
 
 
 def dump_file(name: str, data: Buffer, *, records: bool = False) -> Iterator[Item | Record]:
     """Yields the contents of a file. `is_log_file(name)` must be true. With `records`, the records of each batch follow
     it."""
+    name = original_name(name)
     stem, _, suffix = name.rpartition(".")
     base_offset = int(stem) if stem.isdigit() else 0
     if suffix == "log":

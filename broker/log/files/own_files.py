@@ -33,6 +33,8 @@ _IN_PARTITION = re.compile(
       | producers\.tmp | copy-source | replace-all""",
     re.VERBOSE,
 )
+# What a node appends to the name of a file that is not, or not yet, a part of a log.
+_ADDED_SUFFIX = re.compile(r"(\.(deleted|cleaned|swap|tmp)|(\.[0-9]+)?\.(damaged|set-aside))$")
 _IN_DATA_DIRECTORY = re.compile(
     r"""( (recovery-point|log-start|cleaner|replication|metadata)-offset-checkpoint
         | (logs|empty-producer-state|closed-size|creation-id)-checkpoint
@@ -105,6 +107,11 @@ def is_node_file(name: str) -> bool:
 def is_partition_file(name: str) -> bool:
     """Whether a node makes a file of this name in the directory of a partition."""
     return _IN_PARTITION.fullmatch(name) is not None
+
+
+def original_name(name: str) -> str:
+    """The name without a suffix such as `.swap` or `.2.set-aside`. These suffixes do not change the file's format."""
+    return _ADDED_SUFFIX.sub("", name)
 
 
 def partition_files(disk: Disk, directory: str) -> list[str]:

@@ -281,13 +281,12 @@ class UnsyncedTail:
             raise
         logger.warning(
             "%s: records are missing from offset %d on. %d of the %d bytes after them are kept in %s, and `millstream "
-            "log dump` prints them if the ending %s is removed",
+            "log dump` prints them",
             self._identity,
             self.end_offset,
             end - position,
             file_size - position,
             copy,
-            SET_ASIDE_SUFFIX,
         )
 
     def _give_up(self, segments: list[Segment], later_segments: LaterSegments, *, is_damaged: bool) -> None:
@@ -314,7 +313,7 @@ class UnsyncedTail:
         if is_kept:
             logger.warning(
                 "%s: records are missing from offset %d on. The %d segments after them are kept as *%s in %s, and "
-                "`millstream log dump` prints them if that ending is removed",
+                "`millstream log dump` prints them",
                 self._identity,
                 self.end_offset,
                 len(segments),

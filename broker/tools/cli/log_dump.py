@@ -80,8 +80,9 @@ def dump_path(path: str, *, records: bool) -> Iterator[Item]:
         yield from ({"line": line} for line in bytes(_content(path)).decode(errors="backslashreplace").splitlines())
     else:
         raise InvalidArgument(
-            f"{path} is not a known file type. Supported: .log, .index, .timeindex, .txnindex, .snapshot, .wal, "
-            "checkpoints, partition.metadata, meta.properties, metadata/snapshot and directories with .wal files"
+            f"{path} is not a known file type. Supported: .log, .log.damaged, .log.set-aside, .index, .timeindex, "
+            ".txnindex, .snapshot, .wal, checkpoints, partition.metadata, meta.properties, metadata/snapshot and "
+            "directories with .wal files"
         )
 
 

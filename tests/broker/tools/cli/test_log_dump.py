@@ -66,6 +66,15 @@ def test_segment_dump_shows_batches_and_records(dump: Any) -> None:
     ]
 
 
+@pytest.mark.parametrize("suffix", [".set-aside", ".2.set-aside", ".damaged", ".12.damaged", ".swap", ".deleted"])
+def test_segment_is_dumped_when_the_node_has_renamed_it(
+    dump: Any, data_directory: Path, tmp_path: Path, suffix: str
+) -> None:
+    renamed = tmp_path / f"00000000000000000000.log{suffix}"
+    renamed.write_bytes((data_directory / SEGMENT).read_bytes())
+    assert dump(str(renamed), "--records") == dump(SEGMENT, "--records")
+
+
 def test_journal_dump_shows_appends(dump: Any) -> None:
     appends = [entry for entry in dump("journal") if entry["kind"] == "append"]
     assert [(entry["partition"], entry["offset"]) for entry in appends] == [(0, 0)]
@@ -119,6 +128,7 @@ def test_text_file_dump_shows_lines(dump: Any) -> None:
     ("name", "content", "items"),
     [
         ("7.index", (3).to_bytes(4, "big") + (99).to_bytes(4, "big"), [{"offset": 10, "position": 99}]),
+        ("7.index.cleaned", (3).to_bytes(4, "big") + (99).to_bytes(4, "big"), [{"offset": 10, "position": 99}]),
         ("7.timeindex", (5).to_bytes(8, "big") + (3).to_bytes(4, "big"), [{"timestamp": 5, "offset": 10}]),
         (
             "7.txnindex",
