@@ -22,6 +22,10 @@ def main() -> int:
         return _fail("Python %d.%d or newer is required; this is Python %d.%d" % (*PYTHON_MIN, *found))  # noqa: UP031
     gc.set_threshold(COLLECTION_THRESHOLD)
     try:
+        if sys.argv[1:2] == ["serve"] and sys.platform != "win32":
+            from millstream.diagnostics_signal import block_diagnostics
+
+            block_diagnostics()
         if sys.argv[1:2] == ["health"]:  # health checks run often, so try a fast path with few imports
             from millstream.broker.tools.cli.health import check_quickly
 

@@ -29,11 +29,11 @@ from millstream.broker.platform.page_cache import allows_mincore
 from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.service_manager import READY, STOPPING, Reports, ServiceManager
 from millstream.broker.platform.standard_streams import drain_standard_streams
+from millstream.diagnostics_signal import DIAGNOSTICS, ignore_diagnostics, unblock_diagnostics
 
 logger = logging.getLogger(__name__)
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
-DIAGNOSTICS = signal.SIGUSR1
 STDERR = 2
 # The exceptions with which a node refuses to use its data directory. Their messages are for the user.
 REFUSALS = (DirectoryInUse, UnknownMetadata, WrongDirectory)
@@ -79,9 +79,13 @@ def run_node(
     _keep_freed_memory(memory.share(FREED_BYTES_KEPT))
     _tune_garbage_collector()
     allows_mincore()  # now, so that the event loop does not wait for the answer
-    with asyncio.Runner(loop_factory=_new_loop) as runner:
-        node = partial(Node, config, Platform(memory=memory), other_processes=other_processes, on_checked=on_checked)
-        return runner.run(_serve(node, on_ready, on_stopping, on_joined, reports or ServiceManager(os.environ)))
+    try:
+        with asyncio.Runner(loop_factory=_new_loop) as runner:
+            platform = Platform(memory=memory)
+            node = partial(Node, config, platform, other_processes=other_processes, on_checked=on_checked)
+            return runner.run(_serve(node, on_ready, on_stopping, on_joined, reports or ServiceManager(os.environ)))
+    finally:
+        ignore_diagnostics()
 
 
 def _new_loop() -> asyncio.AbstractEventLoop:
@@ -203,6 +207,7 @@ def _write_diagnostics_on_signal(node: Node, loop: asyncio.AbstractEventLoop) ->
     # faulthandler writes the stacks directly in the signal handler, so they also appear if the event loop hangs. With
     # `chain`, it then calls the handler above.
     faulthandler.register(DIAGNOSTICS, file=STDERR, all_threads=True, chain=True)
+    unblock_diagnostics()
 
 
 def _end_by_signal(number: int, frame: FrameType | None) -> NoReturn:

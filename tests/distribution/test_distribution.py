@@ -122,6 +122,7 @@ def test_wheel_installs_one_package_with_all_modules(wheel: Path) -> None:
         "millstream/__main__.py",
         "millstream/checksum.py",
         "millstream/compiled.py",
+        "millstream/diagnostics_signal.py",
         "millstream/py.typed",
         "millstream/pytest_plugin.py",
     }

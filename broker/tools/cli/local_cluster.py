@@ -39,6 +39,7 @@ from millstream.broker.tools.cli.local_ports import HttpPorts, ReservedPorts, ch
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import counted, os_error_text
 from millstream.broker.tools.python_command import python_command
+from millstream.diagnostics_signal import diagnostics_blocked
 from millstream.wal import StorageError
 
 if TYPE_CHECKING:
@@ -338,11 +339,12 @@ class _Process:
         ready_reader, ready_writer = os.pipe()
         # The parent holds the write end open for as long as it lives.
         parent_reader, self._parent_writer = os.pipe()
-        self.pid = os.fork()
-        if self.pid == 0:
-            os.close(ready_reader)
-            os.close(self._parent_writer)
-            _run(properties, config, log_path, ready_writer, parent_reader, loads_program=loads_program)
+        with diagnostics_blocked():
+            self.pid = os.fork()
+            if self.pid == 0:
+                os.close(ready_reader)
+                os.close(self._parent_writer)
+                _run(properties, config, log_path, ready_writer, parent_reader, loads_program=loads_program)
         os.close(ready_writer)
         os.close(parent_reader)
         # The pipe on which the node reports READY or REFUSED. It reaches its end if the process exits first.

@@ -14,6 +14,7 @@ from typing import Any
 
 from millstream.broker.tools.processes.channel import Channel
 from millstream.broker.tools.python_command import python_command
+from millstream.diagnostics_signal import diagnostics_blocked
 
 # From Linux's <sys/prctl.h>.
 PR_SET_PDEATHSIG = 1
@@ -26,7 +27,7 @@ class Child:
 
     def __init__(self, module: str, title: str) -> None:
         own, other = socket.socketpair()
-        with other:
+        with other, diagnostics_blocked():
             self._process = subprocess.Popen(
                 [*python_command(module), title, str(other.fileno())],
                 stdin=subprocess.DEVNULL,

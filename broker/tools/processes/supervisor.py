@@ -31,13 +31,13 @@ from millstream.broker.tools.processes import Started
 from millstream.broker.tools.processes.member import Member
 from millstream.broker.tools.processes.moves import Moves
 from millstream.broker.tools.processes.plan import ProcessPlan, without_setup
+from millstream.diagnostics_signal import DIAGNOSTICS, ignore_diagnostics, unblock_diagnostics
 
 logger = logging.getLogger(__name__)
 
 NODE_PROGRAM = "millstream.broker.tools.cli.serve_process"
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
-DIAGNOSTICS = signal.SIGUSR1
 # Exit codes of a node that cannot start: 1 for a failure, 2 for a wrong configuration.
 REFUSED = (1, 2)
 # The supervisor gives up on a process after this many failed starts. With the pauses between them, that takes about
@@ -81,6 +81,7 @@ class Supervisor:
         for number in (*STOP_SIGNALS, DIAGNOSTICS, signal.SIGCHLD):
             # Python writes a signal to the wakeup descriptor only if it has a handler, so install an empty one.
             signal.signal(number, lambda number, frame: None)
+        unblock_diagnostics()
         while not self._is_stopping or any(member.child for member in self._members):
             self._start_and_stop(time.monotonic())
             for key, _ in self._selector.select(self._time_left_s()):
@@ -90,6 +91,7 @@ class Supervisor:
                 else:
                     self._receive(key.data)
             self._notice_ends()
+        ignore_diagnostics()
         self._moves.stop()
         return self._status
 
