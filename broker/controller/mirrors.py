@@ -464,8 +464,9 @@ def _report(image: MetadataImage, report: PartitionReport) -> list[MetadataRecor
             f"broker {report.broker_id} does not lead {topic.name}-{report.partition} in epoch {report.leader_epoch}",
         )
     former, known = mirrored.state_of(report.partition), mirrored.partition(report.partition)
-    # The user has failed over or paused since the leader noticed the loss, so the leader must not truncate its log.
-    if report.accepts_loss and former not in (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION):
+    # After a failover or a pause, no truncation may begin. A stopping copy may complete one that it has reported.
+    completes_cut = former is MirrorState.STOPPING and report.status is None and bool(known.events)
+    if report.accepts_loss and not completes_cut and former not in (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION):
         raise _changed_meanwhile(former)
     records = _new_epoch(report, partition, known)
     if report.status is None or report.status in (known, msgspec.structs.replace(known, state=former)):

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import IntEnum
+from itertools import takewhile
 from types import MappingProxyType
 
 import msgspec
@@ -84,6 +85,11 @@ class MirrorPartition(msgspec.Struct, frozen=True, omit_defaults=True):
     # The number of records that the source deleted before they were copied, since mirroring began.
     lost_records: int = 0
     events: tuple[MirrorEvent, ...] = ()
+
+    def has_reported_cut(self, offset: int, end_offset: int) -> bool:
+        """Whether a cut of exactly these offsets was reported, and no other kind of event since."""
+        cuts = takewhile(lambda event: event.kind == MirrorEventKind.CUT, reversed(self.events))
+        return any((cut.offset, cut.end_offset) == (offset, end_offset) for cut in cuts)
 
 
 FOLLOWS_TOPIC = MirrorPartition()

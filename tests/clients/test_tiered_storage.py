@@ -12,16 +12,15 @@ from contextlib import ExitStack, contextmanager
 import pytest
 from kafka import KafkaConsumer
 from kafka import TopicPartition as PythonTopicPartition
-from support.faults.wire import Wire
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.cluster_waits import wait_for_markers
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
 from support.processes.former_version import WITHOUT_OBJECT_OWNERS, former_version
 from support.processes.ports import free_ports
+from support.tiering.offsets import listed_offset
 from support.waiting import wait_until
 
 from millstream.broker.tools.cli.app import run
-from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 
 EARLIEST_LOCAL = -4
 TRANSACTIONS = 12
@@ -79,11 +78,7 @@ def write_transactions(broker: BrokerProcess, topic: str) -> list[bytes]:
 
 
 def earliest_local(broker: BrokerProcess, topic: str) -> int:
-    partition = ListOffsetsPartition(partition_index=0, timestamp=EARLIEST_LOCAL)
-    with Wire(broker.bootstrap) as wire:
-        answer = wire.call(ListOffsetsRequest(topics=[ListOffsetsTopic(name=topic, partitions=[partition])]), 8)
-    offset: int = answer.topics[0].partitions[0].offset
-    return offset
+    return listed_offset(broker, topic, EARLIEST_LOCAL)
 
 
 def read_with_kafka_python(broker: BrokerProcess, topic: str, count: int) -> list[bytes | None]:

@@ -146,17 +146,21 @@ class PartitionStates:
             # compaction has removed the older ones, and the key would then be missing.
             offset = min(offset, log.log_start_offset)
         first_deleted = max(offset, mirrored.partition.log_start_offset)
+        cut = (MirrorEventKind.CUT, first_deleted, mirrored.end_offset, self._clock.now_ms())
+        if mirrored.leaves_hole(offset):
+            # A failover can come between the remote and the local cut. `finish` recognises that by this event.
+            await self._send(mirrored, with_event(self._status(mirrored), *cut))
         await mirrored.cut_remote(offset)
         if not mirrored.is_current:
             return
-        assigned = self._publisher.image.topics_by_id[mirrored.partition.topic_id].partitions[mirrored.partition.index]
-        if assigned.unclean_leader_epoch == mirrored.leader_epoch:
+        if self._may_cut(mirrored):
             await mirrored.cut(offset)
-            return
-        status = with_event(
-            self._status(mirrored), MirrorEventKind.CUT, first_deleted, mirrored.end_offset, self._clock.now_ms()
-        )
-        await self._send(mirrored, status, accepts_loss=True)
+        else:
+            await self._send(mirrored, with_event(self._status(mirrored), *cut), accepts_loss=True)
+
+    def _may_cut(self, mirrored: MirroredPartition) -> bool:
+        assigned = self._publisher.image.topics_by_id[mirrored.partition.topic_id].partitions[mirrored.partition.index]
+        return assigned.unclean_leader_epoch == mirrored.leader_epoch
 
     async def skip_to(self, mirrored: MirroredPartition, offset: int) -> None:
         """Empty the copy and restart it at `offset`, because the source has deleted everything that the copy has."""
@@ -170,9 +174,17 @@ class PartitionStates:
         """Take the next of the two steps that turn the copy into an ordinary partition.
 
         The first reports where the copied records end. The second runs in a new leader epoch, and ends the source's
-        open transactions, so that those markers cannot be mistaken for the source's."""
+        open transactions, so that those markers cannot be mistaken for the source's.
+
+        A cut that has only dropped the remote records is completed first. Otherwise the hole before the local records
+        would hide the remaining remote ones, and the next upload would delete them."""
         status = self._status(mirrored)
-        if status.end_offset < 0:
+        if mirrored.is_half_cut(status):
+            if self._may_cut(mirrored):
+                await mirrored.cut(mirrored.partition.whole.remote.end_offset)
+            else:
+                await self._send(mirrored, accepts_loss=True)
+        elif status.end_offset < 0:
             await mirrored.committed()
             mirrored.delete_like_source()  # no further fetch response will do that
             epoch = mirrored.mirrored_epoch

@@ -98,8 +98,13 @@ class LostSegments:
         self.is_done, self._described = True, {}
 
     def _has_gap(self, remote_log: RemoteLog) -> bool:
-        partition = self._partition
-        return has_gap(partition, remote_log, is_recovered=is_recovered(self._publisher.image, partition.topic_id))
+        partition, image = self._partition, self._publisher.image
+        copy = image.mirror_topics.get(partition.topic_id) if partition.mirror else None
+        offsets = remote_log.end_offset, partition.log.log_end_offset
+        # A mirror drops the remote records before the local ones. What it has dropped must not return in between.
+        if copy is not None and copy.partition(partition.index).has_reported_cut(*offsets):
+            return False
+        return has_gap(partition, remote_log, is_recovered=is_recovered(image, partition.topic_id))
 
     def _recovered_end(self, remote_log: RemoteLog) -> int | None:
         """The end offset that `recover` found, until the partition has remote segments again."""

@@ -166,6 +166,22 @@ def test_loss_is_accepted_while_the_source_is_read(cluster: Cluster, states: lis
     assert cluster.image.topics_by_id[SOURCE_ID].partitions[1].unclean_leader_epoch == before + 1
 
 
+def test_stopping_copy_may_complete_only_a_cut_that_it_has_reported(cluster: Cluster) -> None:
+    before = cluster.leader_epoch(1)
+    cluster.report(1, CUT)
+    cluster.decide(SetTopicState("main", [SOURCE_ID], MirrorState.STOPPING))
+    with pytest.raises(KafkaError, match="changed to STOPPING"):
+        cluster.report(0, accepts_loss=True)
+    cluster.report(1, accepts_loss=True)
+    assert cluster.image.topics_by_id[SOURCE_ID].partitions[1].unclean_leader_epoch == before + 1
+
+
+def test_reported_cut_is_forgotten_when_the_copy_has_skipped_records_since() -> None:
+    assert CUT.has_reported_cut(3, 9) and not CUT.has_reported_cut(3, 12)
+    assert with_event(CUT, MirrorEventKind.CUT, 7, 9, 0).has_reported_cut(3, 9)
+    assert not with_event(CUT, MirrorEventKind.EXPIRED, 3, 7, 0).has_reported_cut(3, 9)
+
+
 def test_late_event_does_not_count_as_the_end_of_a_stopping_copy(cluster: Cluster) -> None:
     before = cluster.leader_epoch(1)
     cluster.decide(SetTopicState("main", [SOURCE_ID], MirrorState.STOPPING))
