@@ -319,12 +319,12 @@ def fail_back(site, page, at_standby):
     said = page.run_through("--existing")
     assert f"single-0 loses the offsets 0 to 3 and {last - BATCH_RECORDS + 1} to {last}," in said
     with site.client() as client:
-        wait_until_copied(client, "back")
+        wait_until_copied(client, "failback")
     site.start()
     site.wait_until_healthy()
     site.model = copy.deepcopy(at_standby)
     site.run("partitions move remote:0 partly expired --to 2 --replicas 1 --execute")
-    page.run_through("delete back")
+    page.run_through("delete failback")
 
 
 def copy_in_other_ways(site, page, standby, there):
