@@ -146,7 +146,12 @@ def diverging_epoch(partition: Partition, last_fetched_epoch: int, fetch_offset:
     log = partition.log
     epoch, end_offset = log.leader_epochs.end_offset_for(last_fetched_epoch, log.log_end_offset)
     if epoch < 0:
-        raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"leader epoch {last_fetched_epoch} is unknown to {partition}")
+        if not partition.mirror or last_fetched_epoch >= partition.leader_epoch:
+            message = f"leader epoch {last_fetched_epoch} is unknown to {partition}"
+            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, message)
+        # A mirror's log lacks the epoch of its leader. The reader's epoch is older than that one, and was cut off here.
+        latest = log.leader_epochs.latest
+        epoch, end_offset = latest if latest >= 0 else last_fetched_epoch, log.log_end_offset
     if epoch < last_fetched_epoch or end_offset < fetch_offset:
         return EpochEndOffset(epoch=epoch, end_offset=end_offset)
     return NO_DIVERGENCE

@@ -93,6 +93,20 @@ def test_fetch_offset_of_another_epoch_gets_no_records_and_acknowledges_none(ord
     assert follower.received == orders.consume() == []
 
 
+@pytest.mark.parametrize(("last_epoch", "error"), [(3, ErrorCode.NONE), (5, ErrorCode.OFFSET_OUT_OF_RANGE)])
+def test_follower_of_a_mirror_truncates_an_epoch_that_the_leader_has_cut_off(orders, last_epoch, error):
+    orders.change(leader=1)
+    orders.change(leader=1)
+    orders.mirror()
+    orders.node.log("orders").leader_epochs.truncate_from_end(2)  # a mirror drops its own epoch, 4
+
+    follower = orders.follower(2, 3, last_fetched_epoch=last_epoch)
+
+    diverging = follower.last.diverging_epoch
+    assert follower.error is error
+    assert (diverging.epoch, diverging.end_offset) == ((-1, -1) if error else (2, 2))
+
+
 def test_acknowledgement_of_an_earlier_leader_epoch_does_not_count(orders):
     follower = orders.follower(2)
     orders.change(leader=1)

@@ -131,6 +131,9 @@ class ScriptedNode(ExitStack):
     def stored(self, topic):
         return self._broker.records(topic, 0)
 
+    def log(self, topic):
+        return self._broker.table.find(topic, 0).log
+
     # --- the network ---
 
     def connect(self):
