@@ -27,6 +27,7 @@ from millstream.broker.metadata import (
     MetadataImage,
     MetadataRecord,
     Mirror,
+    MirrorEventKind,
     MirrorPartition,
     MirrorPartitionRecord,
     MirrorRecord,
@@ -464,9 +465,7 @@ def _report(image: MetadataImage, report: PartitionReport) -> list[MetadataRecor
             f"broker {report.broker_id} does not lead {topic.name}-{report.partition} in epoch {report.leader_epoch}",
         )
     former, known = mirrored.state_of(report.partition), mirrored.partition(report.partition)
-    # After a failover or a pause, no truncation may begin. A stopping copy may complete one that it has reported.
-    completes_cut = former is MirrorState.STOPPING and report.status is None and bool(known.events)
-    if report.accepts_loss and not completes_cut and former not in (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION):
+    if not _may_cut(report, former, known):
         raise _changed_meanwhile(former)
     records = _new_epoch(report, partition, known)
     if report.status is None or report.status in (known, msgspec.structs.replace(known, state=former)):
@@ -476,6 +475,16 @@ def _report(image: MetadataImage, report: PartitionReport) -> list[MetadataRecor
         raise _changed_meanwhile(former)
     records.append(MirrorPartitionRecord(report.topic_id, report.partition, report.status))
     return [*records, *_completed(mirrored, len(topic.partitions), report.partition, state)]
+
+
+def _may_cut(report: PartitionReport, state: MirrorState, known: MirrorPartition) -> bool:
+    """After a failover or a pause, no cut may begin. A stopping copy may complete one that it has reported before."""
+    if state in (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION):
+        return True
+    if report.status is None:
+        return not report.accepts_loss or (state is MirrorState.STOPPING and bool(known.events))
+    news = [event for event in report.status.events[-1:] if event not in known.events]
+    return not report.accepts_loss and not any(event.kind == MirrorEventKind.CUT for event in news)
 
 
 def _changed_meanwhile(state: MirrorState) -> KafkaError:

@@ -11,6 +11,8 @@ these threads. A second task appends the fetched batches in pieces, so that othe
 | LOG_TRUNCATION | the same, but what the source does not have is cut off |
 | STOPPING | stop fetching, report the end; then end the transactions of the source |
 | others | nothing |
+
+In the first three states, a cut that was interrupted is completed before any other work.
 """
 
 from __future__ import annotations
@@ -180,7 +182,9 @@ class Link:
         if mirrored.task is not None or not mirrored.is_current or mirrored.retry_at_s > time.monotonic():
             # The copy is examined again when its task ends, in the next leader epoch, or at `retry_at_s`.
             return
-        if state is MirrorState.STOPPING:
+        if state in (*READ_STATES, MirrorState.STOPPING) and self._states.is_half_cut(mirrored):
+            self._begin(mirrored, self._states.complete_cut(mirrored))
+        elif state is MirrorState.STOPPING:
             self._begin(mirrored, self._states.finish(mirrored))
         elif state in READ_STATES and mirrored.has_deleted_remote_records:
             self._begin(mirrored, mirrored.follow_source_start())

@@ -289,13 +289,6 @@ class MirroredPartition:
         remote_start = self.partition.whole.remote.start_offset
         return remote_start is not None and remote_start < offset < self.partition.log.log_start_offset
 
-    def is_half_cut(self, status: MirrorPartition) -> bool:
-        """Whether `cut_remote` has left a hole, and `cut` has not followed.
-
-        The events must confirm the cut, because `restart` leaves a hole too, but with valid records after it."""
-        remote_end = self.partition.whole.remote.end_offset
-        return self.leaves_hole(remote_end) and status.has_reported_cut(remote_end, self.end_offset)
-
     async def cut_remote(self, offset: int) -> None:
         """Drop the remote records from `offset` on. `cut` must follow. Raises KafkaError."""
         if self._tiering is not None:

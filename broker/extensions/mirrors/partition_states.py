@@ -148,7 +148,7 @@ class PartitionStates:
         first_deleted = max(offset, mirrored.partition.log_start_offset)
         cut = (MirrorEventKind.CUT, first_deleted, mirrored.end_offset, self._clock.now_ms())
         if mirrored.leaves_hole(offset):
-            # A failover can come between the remote and the local cut. `finish` recognises that by this event.
+            # Only this event shows a later leader that it must complete the cut.
             await self._send(mirrored, with_event(self._status(mirrored), *cut))
         await mirrored.cut_remote(offset)
         if not mirrored.is_current:
@@ -157,6 +157,22 @@ class PartitionStates:
             await mirrored.cut(offset)
         else:
             await self._send(mirrored, with_event(self._status(mirrored), *cut), accepts_loss=True)
+
+    def is_half_cut(self, mirrored: MirroredPartition) -> bool:
+        """Whether a cut has dropped the remote records and left a hole, but the local records are still there.
+
+        The events must confirm the cut, because `skip_to` leaves a hole too, but with valid records after it."""
+        offset = mirrored.partition.whole.remote.end_offset
+        return mirrored.leaves_hole(offset) and self._status(mirrored).has_reported_cut(offset, mirrored.end_offset)
+
+    async def complete_cut(self, mirrored: MirroredPartition) -> None:
+        """Drop the local records of a copy that `is_half_cut`, or first ask the controller to allow that.
+
+        This must precede any fetch or promotion. Otherwise the hole would stay, and hide the records before it."""
+        if self._may_cut(mirrored):
+            await mirrored.cut(mirrored.partition.whole.remote.end_offset)
+        else:
+            await self._send(mirrored, accepts_loss=True)
 
     def _may_cut(self, mirrored: MirroredPartition) -> bool:
         assigned = self._publisher.image.topics_by_id[mirrored.partition.topic_id].partitions[mirrored.partition.index]
@@ -174,17 +190,9 @@ class PartitionStates:
         """Take the next of the two steps that turn the copy into an ordinary partition.
 
         The first reports where the copied records end. The second runs in a new leader epoch, and ends the source's
-        open transactions, so that those markers cannot be mistaken for the source's.
-
-        A cut that has only dropped the remote records is completed first. Otherwise the hole before the local records
-        would hide the remaining remote ones, and the next upload would delete them."""
+        open transactions, so that those markers cannot be mistaken for the source's."""
         status = self._status(mirrored)
-        if mirrored.is_half_cut(status):
-            if self._may_cut(mirrored):
-                await mirrored.cut(mirrored.partition.whole.remote.end_offset)
-            else:
-                await self._send(mirrored, accepts_loss=True)
-        elif status.end_offset < 0:
+        if status.end_offset < 0:
             await mirrored.committed()
             mirrored.delete_like_source()  # no further fetch response will do that
             epoch = mirrored.mirrored_epoch

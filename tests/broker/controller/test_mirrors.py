@@ -149,11 +149,12 @@ def test_leader_epoch_rises_once_when_a_report_has_both_a_loss_and_a_newer_sourc
 
 
 @pytest.mark.parametrize("state", [MirrorState.STOPPING, MirrorState.PAUSED])
-def test_loss_is_refused_when_the_user_has_stopped_the_copy_meanwhile(cluster: Cluster, state: MirrorState) -> None:
+@pytest.mark.parametrize("accepts_loss", [False, True])
+def test_cut_is_refused_when_the_user_has_stopped_the_copy_meanwhile(cluster, state, accepts_loss):
     before = cluster.leader_epoch(1)
     cluster.decide(SetTopicState("main", [SOURCE_ID], state))
     with pytest.raises(KafkaError, match=f"changed to {state.name}"):
-        cluster.report(1, CUT, accepts_loss=True)
+        cluster.report(1, CUT, accepts_loss=accepts_loss)
     assert cluster.leader_epoch(1) == before
 
 
@@ -185,7 +186,7 @@ def test_reported_cut_is_forgotten_when_the_copy_has_skipped_records_since() -> 
 def test_late_event_does_not_count_as_the_end_of_a_stopping_copy(cluster: Cluster) -> None:
     before = cluster.leader_epoch(1)
     cluster.decide(SetTopicState("main", [SOURCE_ID], MirrorState.STOPPING))
-    cluster.report(1, CUT)
+    cluster.report(1, with_event(MirrorPartition(), MirrorEventKind.EXPIRED, 3, 9, 0))
     assert (cluster.leader_epoch(1), cluster.state(1)) == (before, MirrorState.STOPPING)
 
 

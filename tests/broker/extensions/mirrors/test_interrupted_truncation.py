@@ -1,11 +1,11 @@
-"""A failover while a failback truncates a tiered topic, whose remote records are cut before its local ones."""
+"""Interruptions of a failback that truncates a tiered topic. The remote records are cut before the local ones."""
 
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 import pytest
 from support.mirrors import connected
-from support.mirrors.commands import Commands, values
+from support.mirrors.commands import Commands, alter, values
 from support.mirrors.proxy import proxied_node
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic, deliver, producer
@@ -51,18 +51,30 @@ class Failback:
     def begin(self):
         self.mirror.create("--from", self.standby.bootstrap, "--existing", OWN_SETTINGS)
 
-    def stall_source(self, api, condition=lambda: True):
+    def stall_source(self):
+        """The command that creates the mirror still gets its answers."""
+
         def answer(request, ask):
-            if condition():
+            with connected(self.old.bootstrap) as client:
+                is_created = any(mirror.topics for mirror in describe_mirrors(client))
+            if is_created:
                 self._is_over.wait()
             return ask()
 
-        self.standby.changes[api] = answer
+        self.standby.changes[ApiKey.OFFSET_FOR_LEADER_EPOCH] = answer
 
-    def has_reported_cut(self):
-        with connected(self.old.bootstrap) as client:
-            mirrors = describe_mirrors(client)
-        return any(each.events for mirror in mirrors for topic in mirror.topics for each in topic.partitions)
+    @contextmanager
+    def half_cut(self):
+        """Begin the failback while the object store is away. The local cut needs it, but the remote cut does not."""
+        away = self.store.rename(self.store.with_name("away"))
+        self.begin()
+        wait_until(lambda: self.cuts() and listed_offset(self.old, TOPIC, EARLIEST) >= 20)
+        yield
+        away.rename(self.store)
+
+    def cuts(self):
+        [topic] = self.mirror.status().topics
+        return [(event.offset, event.end_offset) for event in topic.partitions[0].events]
 
     def records(self):
         return b"".join(value[:1] for value in values(self.old.bootstrap, TOPIC))
@@ -70,12 +82,8 @@ class Failback:
     def wait_until_tiered(self):
         wait_until(lambda: listed_offset(self.old, TOPIC, EARLIEST_LOCAL) >= 20)
 
-    def wait_for_remote_cut(self):
-        """Until the local cut follows, consumers can read only the local records."""
-        wait_until(lambda: self.has_reported_cut() and listed_offset(self.old, TOPIC, EARLIEST) >= 20)
-
-    def wait_until_writable(self):
-        wait_until(lambda: self.mirror.states() == {f"{TOPIC}-0": "STOPPED"})
+    def wait_for_state(self, state):
+        wait_until(lambda: self.mirror.states() == {f"{TOPIC}-0": state})
 
 
 def write(bootstrap, letter, count):
@@ -92,39 +100,46 @@ def failback(tmp_path, capfd):
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_shared_records_survive_a_failover_between_the_remote_and_the_local_cut(failback, restarts):
-    failback.stall_source(ApiKey.METADATA, failback.has_reported_cut)
-    failback.begin()
-    failback.wait_for_remote_cut()
-    if restarts:
-        failback.old.kill()
-        failback.old.start()
+    with failback.half_cut():
+        code, said = failback.mirror.run("failover", "--timeout", "1")
+        assert code and failback.mirror.states() == {f"{TOPIC}-0": "STOPPING"}, said
+        if restarts:
+            failback.old.kill()
+            failback.old.start()
 
-    code, said = failback.mirror.run("failover")
-
-    assert not code, said
+    failback.wait_for_state("STOPPED")
     write(failback.old.bootstrap, b"w", 20)
     failback.wait_until_tiered()
     assert failback.records() == b"s" * 10 + b"w" * 20
 
 
-def test_failover_waits_for_the_object_store_when_the_local_cut_needs_it(failback):
-    away = failback.store.rename(failback.store.with_name("away"))
-    failback.begin()
-    failback.wait_for_remote_cut()
+def test_cut_is_completed_and_reported_once_when_the_store_returns(failback):
+    with failback.half_cut():
+        pass
 
-    code, said = failback.mirror.run("failover", "--timeout", "1")
-    assert code and failback.mirror.states() == {f"{TOPIC}-0": "STOPPING"}, said
-    away.rename(failback.store)
+    failback.wait_for_state("MIRRORING")
+    failback.mirror.wait_until_synced()
+    assert failback.records() == b"s" * 10 + b"n" * 30
+    assert failback.cuts() == [(10, 30)]
 
-    failback.wait_until_writable()
-    assert failback.records() == b"s" * 10
+
+def test_failover_ends_when_the_user_gives_up_the_remote_records(failback):
+    with failback.half_cut():
+        failback.mirror.run("failover", "--timeout", "1")
+        alter(
+            failback.old.bootstrap, "topic", TOPIC, "remote.storage.enable=false", "remote.log.delete.on.disable=true"
+        )
+
+        failback.wait_for_state("STOPPED")
+        write(failback.old.bootstrap, b"w", 1)
+        assert failback.records().endswith(b"w")
 
 
 def test_failover_keeps_all_records_when_no_cut_has_begun(failback):
-    failback.stall_source(ApiKey.OFFSET_FOR_LEADER_EPOCH)
+    failback.stall_source()
     failback.begin()
 
     code, said = failback.mirror.run("failover")
 
     assert not code, said
-    assert failback.records() == b"s" * 10 + b"o" * 20
+    assert (failback.records(), failback.cuts()) == (b"s" * 10 + b"o" * 20, [])
