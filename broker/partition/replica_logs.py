@@ -8,6 +8,7 @@ One log that cannot be opened must not affect the others. It is offline:
 | the start could not open it (disk full, no file descriptors) | retried, after a replay of its journal entries |
 | it could not be created or read after the start | retried |
 | a sync failed | offline until it is copied again, or a restart |
+| the start could not open it, with `flush=os` | the same as after a failed sync |
 
 **A replica that comes back** gets a new directory, but the journal may still have entries of the former one. So the
 journal first gets the entry that names the new directory, and that is only created when the entry is durable. Otherwise

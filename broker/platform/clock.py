@@ -143,7 +143,9 @@ class ExpiryClock:
 
     @property
     def may_be_later(self) -> bool:
-        """Whether there is a sign that `earliest_ms` is behind the right time."""
+        """Whether there is a sign that `earliest_ms` is behind the right time.
+
+        The signs: the clock was set back, it jumped ahead by more than a day, or no time has a majority."""
         self.now_ms()
         return self._doubt_ms > 0 or self._behind_at_ms is not None
 
