@@ -55,7 +55,7 @@ def test_node_survives_forbidden_calls(tmp_path: Path) -> None:
 
 def test_service_starts_from_a_backup_that_root_has_restored(tmp_path: Path) -> None:
     manual = (ROOT / "docs" / "operations" / "systemd.md").read_text()
-    [commands] = re.findall(r"```\n(systemctl stop millstream\n.*?)```", manual, re.DOTALL)
+    [commands] = re.findall(r"```\n(systemctl stop millstream\nmv .*?)```", manual, re.DOTALL)
     with started_service(tmp_path, UNIT, processes=1) as service:
         address = service.clients[0]["bootstrap.servers"]
         confluent.deliver(confluent.producer(address), "orders", [{"value": b"saved", "partition": 0}])
