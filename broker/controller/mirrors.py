@@ -482,9 +482,13 @@ def _may_cut(report: PartitionReport, state: MirrorState, known: MirrorPartition
     if state in (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION):
         return True
     if report.status is None:
-        return not report.accepts_loss or (state is MirrorState.STOPPING and bool(known.events))
-    news = [event for event in report.status.events[-1:] if event not in known.events]
-    return not report.accepts_loss and not any(event.kind == MirrorEventKind.CUT for event in news)
+        return not report.accepts_loss or (state is MirrorState.STOPPING and _ends_with_cut(known))
+    reports_new_cut = _ends_with_cut(report.status) and report.status.events[-1] not in known.events
+    return not (report.accepts_loss or reports_new_cut)
+
+
+def _ends_with_cut(status: MirrorPartition) -> bool:
+    return bool(status.events) and status.events[-1].kind == MirrorEventKind.CUT
 
 
 def _changed_meanwhile(state: MirrorState) -> KafkaError:

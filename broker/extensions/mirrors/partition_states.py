@@ -153,7 +153,7 @@ class PartitionStates:
         await mirrored.cut_remote(offset)
         if not mirrored.is_current:
             return
-        if self._may_cut(mirrored):
+        if self._is_in_unclean_epoch(mirrored):
             await mirrored.cut(offset)
         else:
             await self._send(mirrored, with_event(self._status(mirrored), *cut), accepts_loss=True)
@@ -169,12 +169,12 @@ class PartitionStates:
         """Drop the local records of a copy that `is_half_cut`, or first ask the controller to allow that.
 
         This must precede any fetch or promotion. Otherwise the hole would stay, and hide the records before it."""
-        if self._may_cut(mirrored):
+        if self._is_in_unclean_epoch(mirrored):
             await mirrored.cut(mirrored.partition.whole.remote.end_offset)
         else:
             await self._send(mirrored, accepts_loss=True)
 
-    def _may_cut(self, mirrored: MirroredPartition) -> bool:
+    def _is_in_unclean_epoch(self, mirrored: MirroredPartition) -> bool:
         assigned = self._publisher.image.topics_by_id[mirrored.partition.topic_id].partitions[mirrored.partition.index]
         return assigned.unclean_leader_epoch == mirrored.leader_epoch
 

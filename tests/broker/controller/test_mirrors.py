@@ -169,6 +169,7 @@ def test_loss_is_accepted_while_the_source_is_read(cluster: Cluster, states: lis
 
 def test_stopping_copy_may_complete_only_a_cut_that_it_has_reported(cluster: Cluster) -> None:
     before = cluster.leader_epoch(1)
+    cluster.report(0, with_event(MirrorPartition(), MirrorEventKind.EXPIRED, 3, 9, 0))
     cluster.report(1, CUT)
     cluster.decide(SetTopicState("main", [SOURCE_ID], MirrorState.STOPPING))
     with pytest.raises(KafkaError, match="changed to STOPPING"):

@@ -124,6 +124,15 @@ def test_cut_is_completed_and_reported_once_when_the_store_returns(failback):
     assert failback.cuts() == [(10, 30)]
 
 
+def test_cut_is_completed_without_asking_the_source_again(failback):
+    """A source that has regained the records would report no difference, and the hole would stay."""
+    with failback.half_cut():
+        failback.stall_source()
+
+    wait_until(lambda: listed_offset(failback.old, TOPIC, EARLIEST) == 0)
+    assert failback.records() == b"s" * 10
+
+
 def test_failover_ends_when_the_user_gives_up_the_remote_records(failback):
     with failback.half_cut():
         failback.mirror.run("failover", "--timeout", "1")
