@@ -3,6 +3,9 @@
 Entries collect while one sync runs, and the next sync covers all of them. Records enter the journal only when their
 commit begins, because it is then known how many each log has. A log with many syncs its segment, and the journal gets a
 short reference in place of its records. Any other entry first passes the collected ones on, so the order is kept.
+
+Collected records stay in memory until then. The request budget limits those of producers, and the fetch window those of
+a follower: both count records until they are durable.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from functools import partial
 from typing import NamedTuple, Protocol
 
 from millstream.broker.durability.commit_threads import CommitThreads
-from millstream.broker.durability.commit_way import SEGMENT_ONLY_BYTES_MIN, logs_to_sync, may_sync
+from millstream.broker.durability.commit_way import is_full, logs_to_sync, may_sync
 from millstream.broker.durability.segment_syncs import SegmentSyncs
 from millstream.broker.durability.write_back import WriteBack, WriteStep
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
@@ -91,6 +94,7 @@ class Committer:
         # The entries with records that are not in the journal yet.
         self._collected: list[_Collected] = []
         self._collected_bytes = 0
+        self._collected_logs: set[RecordSource] = set()
         self._catch_up_waits: dict[asyncio.Future[None], None] = {}
         self.has_failed = False
         self._end_of_iteration = end_of_iteration
@@ -153,8 +157,7 @@ class Committer:
         else:
             self._collected.append((kind, parts, on_durable, source, size_bytes))
             self._collected_bytes += size_bytes
-            if size_bytes >= SEGMENT_ONLY_BYTES_MIN:  # the choice is clear, so their memory can be freed now
-                self._enqueue_collected()
+            self._collected_logs.add(source)
 
     def _enqueue_collected(self) -> None:
         """Pass the collected entries to the journal, or references in their place. Raises JournalPoisoned."""
@@ -163,6 +166,7 @@ class Committer:
             return
         may_refer = may_sync(self._collected_bytes)
         self._collected, self._collected_bytes = [], 0
+        self._collected_logs.clear()
         referenced = self._enqueue_references(collected) if may_refer else ()
         waiting, enqueue, sequence = self._waiting, self.journal.enqueue, self.journal.next_sequence - 1
         for kind, parts, on_durable, source, _ in collected:
@@ -209,7 +213,11 @@ class Committer:
         self._threads.appended_bytes += self._new_bytes
         self._new_bytes = 0
         self._gathered_requests += request_count
-        if self._gathered_requests >= GATHERED_REQUESTS_MAX or not self._end_of_iteration.gather(self._begin_commit):
+        if (
+            self._gathered_requests >= GATHERED_REQUESTS_MAX
+            or is_full(self._collected_bytes, len(self._collected_logs), self._disk)
+            or not self._end_of_iteration.gather(self._begin_commit)
+        ):
             self._begin_commit()
 
     def _begin_commit(self) -> None:
@@ -253,7 +261,8 @@ class Committer:
             return
         self.has_failed = True
         self._waiting.clear()
-        self._collected.clear()
+        self._collected, self._collected_bytes = [], 0
+        self._collected_logs.clear()
         self._end_catch_up_waits(error)
         self._on_failure(error)
 

@@ -87,7 +87,12 @@ class RecordWriter:
     def reference(self) -> Reference | None:
         """See `RecordSource`, and `log/segments/synced_entries.py`."""
         synced = None if self._references() is None else self._log.synced_entry()
-        return None if synced is None else Reference(SYNCED, *synced)
+        if synced is None:
+            return None
+        # The sync leaves nothing for a write-back.
+        self._unwritten_bytes, self._check_at_bytes = 0, REQUEST_BYTES_MIN
+        self._unwritten_since = self._log.disk.volume.committed_bytes
+        return Reference(SYNCED, *synced)
 
     def unwritten_bytes(self) -> int:
         """See `RecordSource`."""
