@@ -33,7 +33,7 @@ from millstream.broker.tools.bench.payload import EVENTS_MAX
 from millstream.broker.tools.bench.results import BenchResult, SilentObserver
 from millstream.broker.tools.bench.run import client_for, prepare_producers, prepare_topic, run_benchmark
 from millstream.broker.tools.bench.verify import verify
-from millstream.broker.tools.bench.window import Tally, Window
+from millstream.broker.tools.bench.window import RequestCounter, Window
 from millstream.broker.tools.bench.worker import RawProducer
 from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.messages.produce import ACKS_ALL
@@ -72,20 +72,20 @@ def _produce(turn: Turn, meter: Meter, fields: dict[str, Any]) -> Figures:
 def connected_producers(turn: Turn, **fields: Any) -> Iterator[RunLoad]:
     """The producers of `millstream bench` with these options, for short turns. An operation is a request."""
     options = turn.options(**fields)
-    tallies: list[Tally] = []
+    counter = RequestCounter()
 
     def run(duration_s: float) -> int:
-        tallies.clear()
+        before = counter.requests
         producer.loop.run(Window(time.monotonic_ns(), 0.0, duration_s))
         if producer.loop.errors:
             raise BenchError(f"requests failed: {producer.loop.errors}")
-        return sum(tally.done for tally in tallies)
+        return counter.requests - before
 
     with closing(client_for(options)) as client:
         prepare_topic(client, options)
         prepared = prepare_producers(client, options, SilentObserver())
         [spec] = prepared.specs
-        with closing(RawProducer(spec, tallies.append)) as producer:
+        with closing(RawProducer(spec, counter)) as producer:
             yield run
         accounts = read_accounts([producer.result()], spec)
         require_all_records(verify(client, turn.topic, accounts, prepared.start_offsets))

@@ -4,7 +4,8 @@ The load comes from separate processes (`worker`). They send requests that were 
 the length, correlation id and error codes of the responses. After a produce run, all acknowledged records are read back
 and counted.
 
-Read `run.py` first, then `load.py` and `produce_loop.py`.
+Read `run.py` first, then `load.py` and `produce_loop.py`. `stalls.py` says how the generator keeps its own work out of
+the latencies.
 """
 
 from __future__ import annotations

@@ -2,34 +2,40 @@
 
 Only the error codes and the batch boundaries of a response are parsed. With `timestamps`, the loop also reads when each
 batch was sent, to measure the latency from the producer to the consumer.
+
+A large response is counted in slices, between which the loop receives the responses of the other connections.
 """
 
 from __future__ import annotations
 
 import copy
+import socket
 import time
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
 from typing import Self
 
-from millstream.broker.client.connection import Address, open_socket
-from millstream.broker.tools.bench.cluster import Connect
 from millstream.broker.tools.bench.fetch_frames import (
     FetchFrame,
     TimestampReader,
-    ValueSampler,
     count_records,
     next_offset,
     parse_fetch_response,
     walk_batches,
 )
 from millstream.broker.tools.bench.poller import READABLE, new_poller
-from millstream.broker.tools.bench.reconnect import MOVED, ConsumerReconnector
-from millstream.broker.tools.bench.window import DRAIN_NS, NS_PER_S, Tally, Window
+from millstream.broker.tools.bench.reconnect import MOVED, RECONNECTING_WAIT_S, ConsumerReconnector
+from millstream.broker.tools.bench.stalls import SLICE_NS
+from millstream.broker.tools.bench.value_sizes import BatchSampler
+from millstream.broker.tools.bench.window import DRAIN_NS, NS_PER_S, Reporter, Ticker, Window
 
 _WAIT_S = 0.05
 _SIZE_BYTES = 4
 _FIRST_BUFFER_BYTES = 1 << 16
-_CONNECT_TIMEOUT_S = 10.0
+_RECEIVE_BYTES_MAX = 1 << 19
+_GROWTH = bytes(1 << 17)
+# TLS can hold back this many received bytes, for which the socket does not become readable again.
+_TLS_RECORD_BYTES = 1 << 14
 
 now_ns = time.monotonic_ns
 
@@ -38,19 +44,17 @@ class ConsumeConnection:
     """A consumer's connection to one broker: the next offset of each partition, and the response being received."""
 
     __slots__ = (
-        "address", "buffer", "correlation_id", "filled", "frame", "new_frame", "new_socket", "offsets", "partitions",
-        "records_left", "sent_at", "size", "socket",
+        "buffer", "correlation_id", "filled", "frame", "new_frame", "offsets", "partitions", "records_left", "sent_at",
+        "size", "socket",
     )  # fmt: skip
 
     def __init__(
         self,
-        address: Address,
+        connected: socket.socket,
         offsets: dict[int, int],
         new_frame: Callable[[list[int]], FetchFrame],
         record_limit: int,
-        connect: Connect = open_socket,
     ) -> None:
-        self.address = address
         self.offsets = offsets
         self.partitions = list(offsets)
         self.new_frame = new_frame
@@ -61,11 +65,10 @@ class ConsumeConnection:
         self.buffer = bytearray(_FIRST_BUFFER_BYTES)
         self.filled = 0
         self.size = _SIZE_BYTES
-        self.new_socket = connect
-        self.connect(_CONNECT_TIMEOUT_S)
+        self.attach(connected)
 
-    def connect(self, timeout_s: float) -> None:
-        self.socket = self.new_socket(self.address, timeout_s)
+    def attach(self, connected: socket.socket) -> None:
+        self.socket = connected
         self.socket.setblocking(False)
 
     def split_off(self, partitions: list[int]) -> Self:
@@ -90,13 +93,16 @@ class ConsumeConnection:
         assert sent == len(self.frame.buffer), "a fetch request fits into an empty socket buffer"
 
     def receive(self) -> bool:
-        """Read what has arrived.
+        """Read what has arrived, up to about _RECEIVE_BYTES_MAX.
 
         Returns whether the response is complete. Raises ConnectionResetError if the broker closed the connection."""
+        if self.filled == len(self.buffer):
+            self.buffer += _GROWTH
+        limit = self.filled + _RECEIVE_BYTES_MAX
         while True:
             try:
                 # There is only one request in flight, so no data can follow this response.
-                count = self.socket.recv_into(memoryview(self.buffer)[self.filled : self._target()])
+                count = self.socket.recv_into(memoryview(self.buffer)[self.filled : limit])
             except BlockingIOError:
                 return False
             if not count:
@@ -104,19 +110,16 @@ class ConsumeConnection:
             self.filled += count
             if self.size == _SIZE_BYTES and self.filled >= _SIZE_BYTES:
                 self.size = _SIZE_BYTES + int.from_bytes(self.buffer[:_SIZE_BYTES])
-                if self.size > len(self.buffer):
-                    self.buffer += bytes(self.size - len(self.buffer))
             if self.filled == self.size:
                 return True
-
-    def _target(self) -> int:
-        return len(self.buffer) if self.size == _SIZE_BYTES else self.size
+            if self.filled in (limit, len(self.buffer)):
+                return self.size - self.filled <= _TLS_RECORD_BYTES and self.receive()
 
 
 class ConsumeLoop:
-    """Runs consumers for the time of a `Window`. `on_tick` receives the counts of each interval.
+    """Runs consumers for the time of a `Window`. `reporter` receives the counts of each interval.
 
-    `mean_value_bytes` is None if the records are not those of this run."""
+    `mean_value_bytes` is None if the records are not those of this run. `sampler` is used then."""
 
     def __init__(
         self,
@@ -126,56 +129,55 @@ class ConsumeLoop:
         timestamps: bool,
         is_compacted: bool,
         mean_value_bytes: int | None,
-        on_tick: Callable[[Tally], None],
+        sampler: BatchSampler,
+        reporter: Reporter,
     ) -> None:
         self.connections = connections
-        self.on_tick = on_tick
+        self._reporter = reporter
         self.errors: dict[str, int] = {}
         self._timestamps = TimestampReader() if timestamps else None
         self._mean_value_bytes = mean_value_bytes
         self._is_compacted = is_compacted
-        self._sampler = ValueSampler()
+        self._sampler = sampler
         self._poller = new_poller()
         self._by_fd: dict[int, ConsumeConnection] = {}
         self._reconnector = reconnector
+        self._unfinished: deque[Iterator[None]] = deque()  # the responses that are being counted
 
     def run(self, window: Window) -> None:
         while (wait := window.start_ns - now_ns()) > 0:
             time.sleep(wait / NS_PER_S)
-        self._window = window
-        self._tally = Tally(window.start_ns, window)
-        boundary = window.next_boundary(window.start_ns)
+        self._ticker = ticker = Ticker(window, self._reporter)
+        drain_ns = DRAIN_NS if self._timestamps else 0
         for connection in self.connections:
             self._register(connection)
-        while self._by_fd or self._reconnector:
-            events = self._poller.poll(_WAIT_S)
+        while self._by_fd or self._reconnector.waiting:
+            wait_s = RECONNECTING_WAIT_S if self._reconnector.waiting else _WAIT_S
+            events = self._poller.poll(0 if self._unfinished else wait_s)
             now = now_ns()
-            if now >= boundary:
-                self._tick(now)
-                boundary = window.next_boundary(now)
-                if now >= window.end_ns + (DRAIN_NS if self._timestamps else 0):
-                    break
+            if now >= ticker.due_ns and ticker.advance(now) and now >= window.end_ns + drain_ns:
+                break
             for fd, _ in events:
                 self._receive(fd)
-            if self._reconnector:
+            self._count_for_a_slice()
+            if self._reconnector.waiting:
                 for connection in self._reconnector.connected(now):
                     if connection not in self.connections:
                         self.connections.append(connection)
                     self._register(connection)
-        if self._tally.phase != "drain":
-            self._tick(now_ns())
+        while self._unfinished:
+            self._count_for_a_slice()
+        ticker.tick(now_ns())
         for connection in self.connections:
             connection.socket.close()
-
-    def _tick(self, now: int) -> None:
-        self._tally.to_ns = now
-        self.on_tick(self._tally)
-        self._tally = Tally(now, self._window)
 
     def _register(self, connection: ConsumeConnection) -> None:
         fd = connection.socket.fileno()
         self._by_fd[fd] = connection
         self._poller.register(fd, READABLE)
+        self._send_fetch(connection)
+
+    def _send_fetch(self, connection: ConsumeConnection) -> None:
         try:
             connection.send_fetch()
         except OSError as error:
@@ -191,58 +193,70 @@ class ConsumeLoop:
         """Close the connection and let it reconnect to the leader. An empty `reason` is not counted as an error."""
         if reason:
             self._count_error(f"connection lost: {reason}")
-            self._tally.failed += 1
+            self._ticker.tally.failed += 1
         self._unregister(connection)
         connection.socket.close()
         self._reconnector.lost(connection)
 
     def _receive(self, fd: int) -> None:
         connection = self._by_fd[fd]
+        if connection.filled == connection.size:
+            return  # the broker has closed the connection, but its last response is still being counted
         try:
-            if not connection.receive():
-                return
-            has_moved = self._count_records(connection)
-            if has_moved:
-                self._disconnect(connection, "")
-            elif connection.records_left > 0:
-                connection.send_fetch()
-            else:
-                self._unregister(connection)
+            if connection.receive():
+                self._unfinished.append(self._handle_response(connection, now_ns()))
         except OSError as error:
             self._disconnect(connection, error.strerror or str(error))
 
-    def _count_records(self, connection: ConsumeConnection) -> bool:
-        """Count the records of a response. Returns whether the connection must find a new leader."""
-        has_moved = False
-        tally, buffer = self._tally, connection.buffer
-        arrived = now_ns()
+    def _count_for_a_slice(self) -> None:
+        unfinished, until_ns = self._unfinished, now_ns() + SLICE_NS
+        while unfinished:
+            for _ in unfinished[0]:
+                if now_ns() > until_ns:
+                    unfinished.rotate(-1)
+                    return
+            unfinished.popleft()
+
+    def _handle_response(self, connection: ConsumeConnection, arrived: int) -> Iterator[None]:
+        """Count the records of a response, and continue its connection. Yields after each short step."""
+        has_moved, buffer = False, connection.buffer
         for index, error, position, end in parse_fetch_response(buffer, connection.correlation_id):
             if error:
                 self._count_error(str(error))
-                tally.failed += 1
+                self._ticker.tally.failed += 1
                 has_moved |= error in MOVED
-                continue
-            batches = walk_batches(buffer, position, end)
-            if len(batches) == 1:
-                continue
-            offset = next_offset(buffer, batches[-2])
-            count = offset - connection.offsets[index]
-            connection.offsets[index] = offset
-            connection.records_left -= count
-            if self._is_compacted:
-                count = min(count, count_records(buffer, batches))
-            tally.records += count
-            if self._mean_value_bytes is None:
-                tally.bytes += self._sampler.value_bytes(buffer, batches)
-            else:
-                tally.bytes += count * self._mean_value_bytes
-            if self._timestamps is not None:
-                sent = self._timestamps.read(buffer, batches)
-                tally.latencies_us.extend([(arrived - instant) // 1000 for instant in sent])
+            while position < end and not error and len(batches := walk_batches(buffer, position, end)) > 1:
+                if self._mean_value_bytes is None and (now := now_ns()) >= self._sampler.due_ns:
+                    yield from self._sampler.sample(buffer, batches, now)
+                self._count_batches(connection, index, batches, arrived)
+                if (position := batches[-1]) < end:
+                    yield
+            yield
+        tally = self._ticker.tally
         tally.done += 1
         if self._timestamps is None:
             tally.latencies_us.append((arrived - connection.sent_at) // 1000)
-        return has_moved
+        if has_moved:
+            self._disconnect(connection, "")
+        elif connection.records_left > 0:
+            self._send_fetch(connection)
+        else:
+            self._unregister(connection)
+
+    def _count_batches(self, connection: ConsumeConnection, partition: int, batches: list[int], arrived: int) -> None:
+        tally, buffer = self._ticker.tally, connection.buffer
+        offset = next_offset(buffer, batches[-2])
+        count = offset - connection.offsets[partition]
+        connection.offsets[partition] = offset
+        connection.records_left -= count
+        if self._is_compacted:
+            count = min(count, count_records(buffer, batches))
+        tally.records += count
+        tally.bytes += batches[-1] - batches[0] if self._mean_value_bytes is None else count * self._mean_value_bytes
+        if self._timestamps is not None:
+            sent = self._timestamps.read(buffer, batches)
+            # The records of other producers can seem to come from the future.
+            tally.latencies_us.fromlist([(arrived - at) // 1000 if at < arrived else 0 for at in sent])
 
     def _count_error(self, name: str) -> None:
         self.errors[name] = self.errors.get(name, 0) + 1

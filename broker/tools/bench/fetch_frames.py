@@ -6,25 +6,19 @@ every request names all partitions of its connection.
 
 from __future__ import annotations
 
-import bisect
 import itertools
-import random
 import struct
-import time
-from contextlib import suppress
+from collections.abc import Iterator
 
 from millstream.broker.tools.bench.payload import IdentityReader, is_compressed
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError, encode
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import RequestHeader, encode_request_header
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from millstream.protocol.records import read_batch_header, read_records
 
 FETCH_VERSION = 11
 CLIENT_ID = "millstream-bench"
-# A consumer spends at most this share of its time on decoding batches, and decodes none that is larger.
-SAMPLING_SHARE_MAX = 0.02
-SAMPLE_BYTES_MAX = 64 << 20
+BATCHES_AT_ONCE = 256
 
 _CORRELATION_ID_AT = 8
 _PLACEHOLDER = 0x7A5B_3C1D_0000_0000  # marks the offset fields; occurs nowhere else in the request
@@ -41,6 +35,7 @@ _ABORTED_BYTES = 16
 _LOG_OVERHEAD = 12
 _LAST_OFFSET_DELTA_AT = 23
 _RECORD_COUNT_AT = 57
+_ONE_WALK = range(BATCHES_AT_ONCE)
 
 Part = tuple[int, int, int, int]  # partition, error code, start and end position of its records
 
@@ -79,7 +74,7 @@ class FetchFrame:
             _INT64.pack_into(self.buffer, at, offsets[index])
 
 
-def parse_fetch_response(buffer: bytearray | bytes, correlation_id: int) -> list[Part]:
+def parse_fetch_response(buffer: bytearray | bytes, correlation_id: int) -> Iterator[Part]:
     """The positions of each partition's records. Raises KafkaError if the response has a top-level error."""
     _, found_id, _, error, _, topics = _HEAD.unpack_from(buffer)
     if found_id != correlation_id:
@@ -87,7 +82,6 @@ def parse_fetch_response(buffer: bytearray | bytes, correlation_id: int) -> list
     if error:
         raise KafkaError(ErrorCode(error), "fetch")
     position = _HEAD.size
-    parts: list[Part] = []
     for _ in range(topics):
         (length,) = _INT16.unpack_from(buffer, position)
         (count,) = _INT32.unpack_from(buffer, position + 2 + length)
@@ -98,19 +92,21 @@ def parse_fetch_response(buffer: bytearray | bytes, correlation_id: int) -> list
             _, size = _PREFERRED_AND_SIZE.unpack_from(buffer, position)
             position += _PREFERRED_AND_SIZE.size
             end = position + max(size, 0)
-            parts.append((index, error, position, end))
+            yield index, error, position, end
             position = end
-    return parts
 
 
 def walk_batches(buffer: bytearray | bytes, position: int, end: int) -> list[int]:
-    """The start positions of all complete batches, followed by the end of the last one.
+    """The start positions of the next BATCHES_AT_ONCE complete batches, followed by the end of the last one.
 
     Returns only [position] if there is no complete batch. Raises ProtocolError for an invalid batch length.
     """
     positions = [position]
     unpack = _INT32.unpack_from
-    while end - position > _LOG_OVERHEAD:
+    last_start = end - _LOG_OVERHEAD
+    for _ in _ONE_WALK:
+        if position >= last_start:
+            break
         (length,) = unpack(buffer, position + 8)
         if length <= 0:
             raise ProtocolError(f"a fetched batch has an invalid length of {length} bytes")
@@ -149,32 +145,3 @@ class TimestampReader:
             if not is_compressed(buffer, start)
         ]
         return [identity[2] for identity in identities if identity is not None]
-
-
-class ValueSampler:
-    """Estimates the size of the values in fetched batches, which every mode counts.
-
-    Decoding all batches would make the consumer slower than the broker. So a sample gives the ratio of the values to
-    the fetched bytes."""
-
-    def __init__(self) -> None:
-        self._value_bytes = self._batch_bytes = 0
-        self._due_s = 0.0
-
-    def value_bytes(self, buffer: bytearray | bytes, positions: list[int]) -> int:
-        """The estimate for the batches at `positions`, as `walk_batches` returns them."""
-        if (began_s := time.monotonic()) >= self._due_s:
-            # Any byte is as likely to be sampled, so that small batches such as transaction markers do not dominate.
-            place = bisect.bisect(positions, random.randrange(positions[0], positions[-1]))
-            self._sample(bytes(buffer[positions[place - 1] : positions[place]]))
-            self._due_s = began_s + (time.monotonic() - began_s) / SAMPLING_SHARE_MAX
-        fetched = positions[-1] - positions[0]
-        return round(fetched * self._value_bytes / self._batch_bytes) if self._batch_bytes else fetched
-
-    def _sample(self, batch: bytes) -> None:
-        with suppress(KafkaError):  # a batch that cannot be decoded is no sample
-            header = read_batch_header(batch)
-            if not header.is_control:
-                records = read_records(batch, 0, header, decompressed_bytes_max=SAMPLE_BYTES_MAX)
-                self._value_bytes += sum([len(record.value or b"") for record in records])
-                self._batch_bytes += len(batch)

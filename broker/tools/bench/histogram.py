@@ -1,69 +1,63 @@
-"""Latency histograms in microseconds, with at least three significant digits.
+"""Latency histograms in microseconds.
 
-The workers only append latencies to a list. `count_latencies` rounds and counts them, and `LatencyHistogram` merges
-the counts of all workers.
+Latencies below 10 ms are kept exactly. Larger ones are rounded down to four significant digits.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Mapping
-
-SIGNIFICANT_DIGITS = 3
-
-# Latencies below this many µs are kept exactly. Larger ones are rounded down to four significant digits.
-_EXACT_BELOW = 10_000
+from bisect import bisect_left
+from collections.abc import Collection
+from itertools import accumulate
+from operator import add
 
 PERCENTILES = (50.0, 90.0, 95.0, 99.0, 99.9)
 
-
-def quantise(value_us: int) -> int:
-    """Round a latency down, so that there are few distinct values to transfer and to keep."""
-    if value_us < _EXACT_BELOW:
-        return max(value_us, 0)
-    unit = int(10 ** (len(str(value_us)) - SIGNIFICANT_DIGITS - 1))
-    return value_us - value_us % unit
-
-
-def count_latencies(values_us: Iterable[int]) -> dict[int, int]:
-    """The number of samples for each rounded latency."""
-    counts = dict(Counter(values_us))
-    for value in [value for value in counts if not 0 <= value < _EXACT_BELOW]:
-        key, count = quantise(value), counts.pop(value)
-        counts[key] = counts.get(key, 0) + count
-    return counts
+_EXACT_BELOW = 10_000
+_BUCKETS_PER_DECADE = 9000
+# One call of a builtin holds the GIL to its end, so it gets at most this many buckets.
+_BUCKETS_AT_ONCE = 1000
 
 
 class LatencyHistogram:
-    """Latencies of all workers, for one second or for the whole run."""
+    """Counts latencies, for one second or for the whole run."""
 
-    def __init__(self) -> None:
-        self._counts: Counter[int] = Counter()
+    def __init__(self, values_us: Collection[int] = ()) -> None:
+        self.count = 0
+        self._counts: list[int] = []  # by bucket, up to the last one that has a sample
+        self.add(values_us)
 
-    def add_counts(self, counts: Mapping[int, int] | Mapping[str, int]) -> None:
-        """Add counts by rounded latency in µs. The keys may be strings, because JSON object keys are."""
-        for key, count in counts.items():
-            self._counts[int(key)] += count
+    def add(self, values_us: Collection[int]) -> None:
+        counts = self._counts
+        for value in values_us:
+            bucket = value if 0 <= value < _EXACT_BELOW else _bucket_of(value)
+            try:
+                counts[bucket] += 1
+            except IndexError:
+                counts += [0] * (bucket - len(counts))
+                counts.append(1)
+        self.count += len(values_us)
 
     def merge(self, other: LatencyHistogram) -> None:
-        self._counts.update(other._counts)
-
-    @property
-    def count(self) -> int:
-        return self._counts.total()
+        shared = min(len(self._counts), len(other._counts))
+        for start in range(0, shared, _BUCKETS_AT_ONCE):
+            part = slice(start, min(start + _BUCKETS_AT_ONCE, shared))
+            if any(added := other._counts[part]):
+                self._counts[part] = map(add, self._counts[part], added)
+        self._counts += other._counts[shared:]
+        self.count += other.count
 
     @property
     def max_us(self) -> int:
-        return max(self._counts, default=0)
+        return _latency_of(len(self._counts) - 1) if self.count else 0
 
     def percentile_us(self, percentile: float) -> int:
         """The shortest latency that is not exceeded by this share of the samples. Returns 0 if there are none."""
-        wanted = round(self.count * percentile / 100)
-        seen = 0
-        for value in sorted(self._counts):
-            seen += self._counts[value]
-            if seen >= wanted:
-                return value
+        wanted = max(round(self.count * percentile / 100), 1)
+        for start in range(0, len(self._counts), _BUCKETS_AT_ONCE):
+            part = self._counts[start : start + _BUCKETS_AT_ONCE]
+            if (samples := sum(part)) >= wanted:
+                return _latency_of(start + bisect_left(list(accumulate(part)), wanted))
+            wanted -= samples
         return 0
 
     def percentiles_us(self) -> dict[str, int]:
@@ -73,9 +67,24 @@ class LatencyHistogram:
 
     def distribution(self) -> list[tuple[float, float]]:
         """The cumulative distribution: ascending pairs of a latency in µs and the share of samples up to it."""
-        points: list[tuple[float, float]] = []
-        total, seen = self.count, 0
-        for value in sorted(self._counts):
-            seen += self._counts[value]
-            points.append((float(value), seen / total))
-        return points
+        return [
+            (float(_latency_of(bucket)), seen / self.count)
+            for bucket, seen in enumerate(accumulate(self._counts))
+            if self._counts[bucket]
+        ]
+
+
+def _bucket_of(value_us: int) -> int:
+    skipped = 0
+    while value_us >= _EXACT_BELOW:
+        value_us //= 10
+        skipped += _BUCKETS_PER_DECADE
+    return skipped + value_us if value_us > 0 else 0
+
+
+def _latency_of(bucket: int) -> int:
+    unit_us = 1
+    while bucket >= _EXACT_BELOW:
+        bucket -= _BUCKETS_PER_DECADE
+        unit_us *= 10
+    return bucket * unit_us

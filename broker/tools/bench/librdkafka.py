@@ -7,7 +7,7 @@ records is in flight: each delivery report triggers the next record.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections import deque
 from typing import Any
 
 from millstream.broker.installation import how_to_install
@@ -16,12 +16,12 @@ from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.pauses import Pauses
 from millstream.broker.tools.bench.payload import IDENTITY, IDENTITY_BYTES, IDENTITY_HEADER, identity_of
 from millstream.broker.tools.bench.spec import WorkerSpec
-from millstream.broker.tools.bench.window import DRAIN_NS, NS_PER_S, Tally, Window, overdue
+from millstream.broker.tools.bench.window import DRAIN_NS, NS_PER_S, Reporter, Tally, Ticker, Window, overdue
 
 _POLL_S = 0.05
 # poll() rounds its timeout down to milliseconds. A shorter timeout would make the loop spin.
 _POLL_RESOLUTION_S = 0.001
-_CONSUME_BATCH = 1000
+_CONSUME_BATCH = 250
 # How long to sleep if no consumer had records. It is the maximum error of a measured latency.
 _CONSUMERS_IDLE_S = 0.0005
 
@@ -42,27 +42,10 @@ def _wait_until(instant_ns: int) -> None:
         time.sleep(wait / NS_PER_S)
 
 
-class _Ticking:
-    """Collects the counts of one reporting interval, and passes them to `on_tick` when the interval ends."""
-
-    def __init__(self, window: Window, on_tick: Callable[[Tally], None]) -> None:
-        self._window = window
-        self._on_tick = on_tick
-        self.tally = Tally(window.start_ns, window)
-        self.boundary = window.next_boundary(window.start_ns)
-
-    def tick(self, now: int) -> None:
-        self.tally.to_ns = now
-        self.tally.done = len(self.tally.latencies_us)
-        self._on_tick(self.tally)
-        self.tally = Tally(now, self._window)
-        self.boundary = self._window.next_boundary(now)
-
-
 class LibrdkafkaProducer:
-    def __init__(self, spec: WorkerSpec, on_tick: Callable[[Tally], None]) -> None:
+    def __init__(self, spec: WorkerSpec, reporter: Reporter) -> None:
         self.spec = spec
-        self._on_tick = on_tick
+        self._reporter = reporter
         self._connection_id = spec.plans[0].connection_id  # this process has only one producer
         self._producer = import_confluent_kafka().Producer(
             {
@@ -86,14 +69,14 @@ class LibrdkafkaProducer:
         self._pauses = Pauses()
         self._partitions: set[int] = set()
         self._sent = 0
-        self._failed: dict[str, list[int]] = {}
+        self._failed: deque[int] = deque()
         self._unknown: dict[int, int] = {}  # the send times of the records without a delivery report
         self._errors: dict[str, int] = {}
         self._outstanding = 0
 
     def run(self, window: Window) -> dict[str, object]:
         _wait_until(window.start_ns)
-        self._ticking = _Ticking(window, self._on_tick)
+        self._ticker = Ticker(window, self._reporter)
         self._pauses.begin(window.measured_from_ns)
         self._limit = self.spec.request_limit or (1 << 62)
         interval_ns = NS_PER_S / self.spec.rate_per_s if self.spec.rate_per_s else 0.0
@@ -101,8 +84,8 @@ class LibrdkafkaProducer:
         max_in_flight = len(self.spec.plans) * self.spec.in_flight
         while True:
             now = now_ns()
-            if now >= self._ticking.boundary:
-                self._ticking.tick(now)
+            if now >= self._ticker.due_ns:
+                self._ticker.advance(now)
             if now >= window.end_ns or self._sent >= self._limit:
                 break
             while self._outstanding < max_in_flight and self._sent < self._limit and (not interval_ns or due <= now):
@@ -113,9 +96,8 @@ class LibrdkafkaProducer:
         drained_by = now_ns() + self.spec.request_timeout_ms * 1_000_000
         while self._outstanding and now_ns() < drained_by:
             self._producer.poll(_POLL_S)
-            if now_ns() >= self._ticking.boundary:
-                self._ticking.tick(now_ns())
-        self._ticking.tick(now_ns())
+            self._ticker.advance(now_ns())
+        self._ticker.tick(now_ns())
         if self._unknown:
             self._pauses.wait_for(None).requested(min(self._unknown.values()))
         return {
@@ -151,7 +133,7 @@ class LibrdkafkaProducer:
         def delivered(error: Any, message: Any) -> None:
             self._outstanding -= 1
             del self._unknown[sequence]
-            tally, now, partition = self._ticking.tally, now_ns(), message.partition()
+            tally, now, partition = self._ticker.tally, now_ns(), message.partition()
             # Only the report has the partition. The reports of a partition arrive in the order of its records.
             wait = self._pauses.wait_for(partition)
             wait.requested(sent_at)
@@ -159,6 +141,7 @@ class LibrdkafkaProducer:
                 wait.acknowledged(now)
                 self._partitions.add(partition)
                 tally.latencies_us.append((now - sent_at) // 1000)
+                tally.done += 1
                 tally.records += 1
                 tally.bytes += len(value)
             else:
@@ -167,7 +150,7 @@ class LibrdkafkaProducer:
                 else:
                     wait.failed()
                 tally.failed += 1
-                self._failed[str(sequence)] = [1]
+                self._failed.append(sequence)
                 self._errors[error.str()] = self._errors.get(error.str(), 0) + 1
 
         self._producer.produce(self.spec.topic, value=value, key=key, headers=headers, on_delivery=delivered)
@@ -178,7 +161,7 @@ class LibrdkafkaProducer:
             "stream_id": self._connection_id,
             "partitions": [],
             "sent": self._sent,
-            "failed": self._failed,
+            "failed": {str(sequence): [1] for sequence in self._failed},
             "unknown": sorted(self._unknown),
         }
 
@@ -186,9 +169,9 @@ class LibrdkafkaProducer:
 class LibrdkafkaConsumer:
     """Consumers of one group, polled one after another. There is one for each entry of `spec.plans`."""
 
-    def __init__(self, spec: WorkerSpec, on_tick: Callable[[Tally], None]) -> None:
+    def __init__(self, spec: WorkerSpec, reporter: Reporter) -> None:
         self.spec = spec
-        self._on_tick = on_tick
+        self._reporter = reporter
         kafka = import_confluent_kafka()
         self._consumers = [
             kafka.Consumer(
@@ -220,14 +203,16 @@ class LibrdkafkaConsumer:
 
     def run(self, window: Window) -> dict[str, object]:
         _wait_until(window.start_ns)
-        ticking = _Ticking(window, self._on_tick)
+        ticker = Ticker(window, self._reporter)
         errors: dict[str, int] = {}
         left = self.spec.request_limit or (1 << 62)
+        drain_ns = DRAIN_NS if self.spec.timestamps else 0
         while left > 0:
             found = 0
             # With a timeout, consume() would wait for a full batch, and delay the records of the other consumers.
             for consumer in self._consumers:
                 messages = consumer.consume(_CONSUME_BATCH, 0)
+                arrived = now_ns()
                 found += len(messages)
                 for message in messages:
                     if message.error() is not None:
@@ -235,22 +220,21 @@ class LibrdkafkaConsumer:
                         errors[name] = errors.get(name, 0) + 1
                         continue
                     left -= 1
-                    self._count(ticking.tally, message)
+                    self._count(ticker.tally, message, arrived)
             if not found:
                 time.sleep(_CONSUMERS_IDLE_S)
             now = now_ns()
-            if now >= ticking.boundary:
-                ticking.tick(now)
-                if now >= window.end_ns + (DRAIN_NS if self.spec.timestamps else 0):
-                    break
-        ticking.tick(now_ns())
+            if now >= ticker.due_ns and ticker.advance(now) and now >= window.end_ns + drain_ns:
+                break
+        ticker.tick(now_ns())
         for consumer in self._consumers:
             consumer.close()
         return {"errors": errors, "accounts": []}
 
-    def _count(self, tally: Tally, message: Any) -> None:
+    def _count(self, tally: Tally, message: Any, arrived: int) -> None:
         value = message.value() or b""
         tally.records += 1
         tally.bytes += len(value)
         if self.spec.timestamps and (identity := identity_of(value, message.headers())) is not None:
-            tally.latencies_us.append((now_ns() - identity[2]) // 1000)
+            tally.done += 1
+            tally.latencies_us.append(max(arrived - identity[2], 0) // 1000)

@@ -9,11 +9,11 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
-from typing import Any
 
 from millstream.broker.tools.bench import worker
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.histogram import LatencyHistogram
+from millstream.broker.tools.bench.messages import Message, read_messages
 from millstream.broker.tools.bench.pauses import Pause
 from millstream.broker.tools.bench.spec import WorkerSpec
 from millstream.broker.tools.python_command import python_command
@@ -22,8 +22,6 @@ START_DELAY_NS = 50_000_000  # long enough for the start message to reach every 
 READY_TIMEOUT_S = 120.0
 # How long to wait for a message from the workers. The warm-up time is added, because they first report at its end.
 SILENCE_LIMIT_S = 60.0
-
-Message = dict[str, Any]
 
 
 @dataclass(slots=True)
@@ -77,11 +75,11 @@ class LoadResult:
     has_split_requests: bool = False  # whether the partitions of one request had different leaders
     distinct_keys: int | None = None  # None if no key is repeated
 
-    def add_second(self, second: Second, counts: list[dict[int, int]]) -> None:
-        """Add a second with the latency counts of its workers. Earlier ones keep only percentiles, to save memory."""
+    def add_second(self, second: Second, histograms: list[LatencyHistogram]) -> None:
+        """Add a second with the latencies of its workers. Earlier ones keep only percentiles, to save memory."""
         latencies = second.latencies
-        for found in counts:
-            latencies.add_counts(found)
+        for found in histograms:
+            latencies.merge(found)
         second.p50_us, second.p99_us = latencies.percentile_us(50), latencies.percentile_us(99)
         second.max_us = latencies.max_us
         self.latencies.merge(latencies)
@@ -98,7 +96,6 @@ class WorkerProcess:
             python_command(worker.__name__),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            text=True,
             start_new_session=True,  # so that Ctrl-C reaches only the parent, which then stops the workers
         )
         self._number = number
@@ -109,14 +106,16 @@ class WorkerProcess:
 
     def send(self, line: str) -> None:
         assert self.process.stdin is not None
-        self.process.stdin.write(line + "\n")
+        self.process.stdin.write(line.encode() + b"\n")
         self.process.stdin.flush()
 
     def _read(self) -> None:
         assert self.process.stdout is not None
-        for line in self.process.stdout:
-            self._messages.put((self._number, json.loads(line)))
-        self._messages.put((self._number, None))
+        try:
+            for message in read_messages(self.process.stdout):
+                self._messages.put((self._number, message))
+        finally:
+            self._messages.put((self._number, None))
 
     def close(self) -> None:
         if self.process.poll() is None:
@@ -223,7 +222,7 @@ class ResultCollector:
             self.result.failed += tick["failed"]
             if number in self._measured:
                 # Responses that arrived after the end. They count for no rate, but may be the slowest ones.
-                self.result.latencies.add_counts(tick["latencies_us"])
+                self.result.latencies.merge(tick["latencies"])
         elif tick["phase"] == "run":
             self._cpu_usage[number].add(tick)
             if number in self._measured:
@@ -250,7 +249,7 @@ class ResultCollector:
             second.records += tick["records"]
             second.bytes += tick["bytes"]
             second.elapsed_s = max(second.elapsed_s, (tick["to_ns"] - tick["from_ns"]) / 1e9)
-        self.result.add_second(second, [tick.pop("latencies_us") for tick in ticks])
+        self.result.add_second(second, [tick.pop("latencies") for tick in ticks])
 
     def _sum(self) -> None:
         result = self.result

@@ -21,10 +21,11 @@ from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.requests import produce_request
 from millstream.broker.client.topics import create_topic, delete_topic
 from millstream.broker.tools.bench.cluster import BenchError, all_leaders, new_client, wait_for_leaders
-from millstream.broker.tools.bench.histogram import count_latencies
+from millstream.broker.tools.bench.histogram import LatencyHistogram
 from millstream.broker.tools.bench.load import LoadResult, Second
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.results import BenchResult, Observer, result_of
+from millstream.broker.tools.bench.stalls import short_interpreter_pauses
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import ProduceResponse
 from millstream.protocol.records import Record, build_batch
@@ -35,6 +36,8 @@ _RETRY_INTERVAL_S, _RETRY_INTERVAL_S_MAX = 0.001, 0.1
 _TOPICS_WITHOUT_LIMIT = 1 << 62
 # The same Produce version is sent to every broker, so that results are comparable.
 PRODUCE_VERSION = 7
+# The clients share the GIL with the progress display. Each client that waits for the GIL wakes up this often.
+_GIL_WAIT_S = 0.001
 
 now_ns = time.monotonic_ns
 
@@ -93,7 +96,7 @@ class _SharedState:
         self.lock = threading.Lock()
         self.begun = 0
         self.limit = options.message_count or _TOPICS_WITHOUT_LIMIT
-        self.latencies_us: list[int] = []
+        self.latencies = LatencyHistogram()  # of the current second
         self.errors: dict[str, int] = {}
         self.remaining_topics: set[str] = set()  # topics that may exist and must be deleted at the end
         self.prefix = f"{options.topic}-{os.urandom(3).hex()}"
@@ -108,7 +111,7 @@ class _SharedState:
 
     def add_success(self, topic: str, latency_us: int, *, still_exists: bool) -> None:
         with self.lock:
-            self.latencies_us.append(latency_us)
+            self.latencies.add((latency_us,))
             if still_exists:
                 self.remaining_topics.add(topic)
             else:
@@ -121,10 +124,15 @@ class _SharedState:
             self.errors[name] = self.errors.get(name, 0) + 1
             self.remaining_topics.add(topic)
 
+    def take_latencies(self) -> LatencyHistogram:
+        with self.lock:
+            taken, self.latencies = self.latencies, LatencyHistogram()
+        return taken
+
     def reset(self) -> None:
         """Discard the results of the warm-up."""
         with self.lock:
-            self.latencies_us.clear()
+            self.latencies = LatencyHistogram()
             self.errors.clear()
 
 
@@ -139,11 +147,12 @@ def run_metadata(
         if options.metadata_step == "delete":
             _prepare_topics(shared, workers[0])
         observer.on_start()
-        for thread in threads:
-            thread.start()
-        _warm_up(shared, threads)
-        cpu_before, began = time.process_time(), now_ns()
-        load = _watch(shared, threads, began, observer, should_stop)
+        with short_interpreter_pauses(_GIL_WAIT_S):
+            for thread in threads:
+                thread.start()
+            _warm_up(shared, threads)
+            cpu_before, began = time.process_time(), now_ns()
+            load = _watch(shared, threads, began, observer, should_stop)
         cpu_s = time.process_time() - cpu_before
     finally:
         shared.stop = True
@@ -224,7 +233,7 @@ def _watch(
 ) -> LoadResult:
     """Collect the results every second until all threads have finished."""
     load = LoadResult()
-    seen, last = 0, began
+    last = began
     deadline = began + round(shared.options.duration_s * 1e9)
     working = True
     while working:
@@ -234,15 +243,14 @@ def _watch(
         now = now_ns()
         if now >= deadline or should_stop():
             shared.stop = True
-        found = shared.latencies_us[seen:]
-        seen += len(found)
-        second = Second((now - began) / 1e9, requests=len(found), records=len(found), elapsed_s=(now - last) / 1e9)
+        found = shared.take_latencies()
+        second = Second((now - began) / 1e9, requests=found.count, records=found.count, elapsed_s=(now - last) / 1e9)
         last = now
-        load.add_second(second, [count_latencies(found)])
+        load.add_second(second, [found])
         observer.on_second(second)
     load.elapsed_s = (last - began) / 1e9
-    load.requests = load.records = seen
-    load.requests_per_s = load.records_per_s = seen / load.elapsed_s
+    load.requests = load.records = load.latencies.count
+    load.requests_per_s = load.records_per_s = load.requests / load.elapsed_s
     load.failed = sum(shared.errors.values())
     load.errors = shared.errors
     return load

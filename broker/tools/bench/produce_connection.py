@@ -9,10 +9,10 @@ Here, a "sequence" is the number of a request in its stream, from 0. It is not K
 from __future__ import annotations
 
 import itertools
+import socket
 from collections import Counter, deque
 
 from millstream.broker.client.connection import Address
-from millstream.broker.tools.bench.cluster import Connect
 from millstream.broker.tools.bench.pauses import Wait
 from millstream.broker.tools.bench.produce_frames import ProduceFrame
 from millstream.broker.tools.bench.spec import ConnectionPlan
@@ -36,7 +36,8 @@ class Stream:
         self.partitions = own.partitions
         self.wait = wait
         self.sent = 0  # sequence of the next request
-        self.failed: dict[int, tuple[int, ...]] = {}  # by sequence: the error codes of its partitions
+        # Sequences, each with the error codes of its partitions. A large dict would stall the loop when it grows.
+        self.failed: deque[tuple[int, tuple[int, ...]]] = deque()
         self.unknown: list[int] = []  # sequences without a response: their records may be stored or not
         # The producer ids that were used, each with its first sequence. Empty without producer ids.
         self.producers: list[tuple[int, int]] = []
@@ -72,7 +73,7 @@ class Stream:
         return [
             partition
             for place, partition in enumerate(self.partitions)
-            if self.sent > len(self.unknown) + sum(bool(codes[place]) for codes in self.failed.values())
+            if self.sent > len(self.unknown) + sum(bool(codes[place]) for _, codes in self.failed)
         ]
 
     def account(self) -> dict[str, object]:
@@ -84,7 +85,7 @@ class Stream:
             "stream_count": self._stream_count,
             "partitions": self.partitions,
             "sent": self.sent,
-            "failed": {str(sequence): list(codes) for sequence, codes in self.failed.items()},
+            "failed": {str(sequence): list(codes) for sequence, codes in self.failed},
             "unknown": self.unknown,
             "producers": self.producers,
         }
@@ -98,8 +99,7 @@ class ProduceConnection:
         "streams", "unsent",
     )  # fmt: skip
 
-    def __init__(self, address: Address, streams: list[Stream], connect: Connect, timeout_s: float) -> None:
-        """Raises ClientError if it cannot connect."""
+    def __init__(self, address: Address, streams: list[Stream], connected: socket.socket) -> None:
         self.address = address
         self.streams = streams
         self.only_stream = streams[0] if len(streams) == 1 else None  # for the fast path
@@ -108,7 +108,7 @@ class ProduceConnection:
         # For each request from `answered` on: its stream, and when it was sent or was due.
         self.requests: deque[Stream] = deque()
         self.sent_at: deque[int] = deque()
-        self.socket = connect(address, timeout_s)
+        self.socket = connected
         self.socket.setblocking(False)
         self.fd = self.socket.fileno()
         self.recv = self.socket.recv
@@ -135,7 +135,7 @@ class ProduceConnection:
     def fail_request(self, codes: tuple[int, ...]) -> None:
         """The oldest request has failed, with these error codes for its partitions."""
         stream = self.requests[0]
-        stream.failed[stream.sent - self._unanswered()[stream]] = codes
+        stream.failed.append((stream.sent - self._unanswered()[stream], codes))
         stream.wait.failed(next(itertools.compress(stream.partitions, codes)))
         self.answered += 1
         self.requests.popleft()

@@ -10,24 +10,24 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable
 
 from millstream.broker.tools.bench.pauses import Pauses
 from millstream.broker.tools.bench.poller import READABLE, WRITABLE, new_poller, poll_precisely
 from millstream.broker.tools.bench.produce_connection import ProduceConnection
 from millstream.broker.tools.bench.produce_frames import CORRELATION_ID_MAX, ProduceResponseFormat
-from millstream.broker.tools.bench.reconnect import MOVED, ProducerReconnector
-from millstream.broker.tools.bench.window import NS_PER_S, Tally, Window, overdue
+from millstream.broker.tools.bench.reconnect import MOVED, RECONNECTING_WAIT_S, ProducerReconnector
+from millstream.broker.tools.bench.window import NS_PER_S, Reporter, Ticker, Window, overdue
 
 _SENDS_AT_ONCE = 64  # with acks=0: requests on one connection before the loop continues with the next one
+_TIMEOUT_CHECKS_AT_ONCE = 256
 _IN, _OUT = READABLE, WRITABLE
-_IDLE_WAIT_S = 0.05  # maximum delay of ticks and reconnects while no events arrive
+_IDLE_WAIT_S = 0.05  # maximum delay of ticks while no events arrive
 
 now_ns = time.monotonic_ns
 
 
 class ProduceLoop:
-    """Sends requests for the time of a `Window`. `on_tick` receives the counts of each interval."""
+    """Sends requests for the time of a `Window`. `reporter` receives the counts of each interval."""
 
     def __init__(
         self,
@@ -39,7 +39,7 @@ class ProduceLoop:
         request_limit: int,
         timeout_s: float,
         pauses: Pauses,
-        on_tick: Callable[[Tally], None],
+        reporter: Reporter,
     ) -> None:
         """`response` is None with acks=0.
 
@@ -52,14 +52,15 @@ class ProduceLoop:
         self.interval_ns = NS_PER_S / rate_per_s if rate_per_s else 0.0
         self.requests_left = request_limit or (1 << 62)
         self.timeout_ns = round(timeout_s * NS_PER_S)
-        self.on_tick = on_tick
+        self._reporter = reporter
         self.errors: dict[str, int] = {}
         self._reconnector = reconnector
         # No more can arrive, and a small buffer is cheaper to allocate.
         self._read_bytes = response.size_bytes * in_flight if response else 1
         self._poller = new_poller()
         self._by_fd: dict[int, ProduceConnection] = {}
-        self._free: deque[ProduceConnection] = deque()
+        self._free: deque[ProduceConnection] = deque()  # may contain closed connections
+        self._unchecked: list[int] = []  # descriptors that were not checked for a timeout since the last tick
         self._in_flight_total = 0
         self.overdue = 0  # with a fixed rate: requests that were due before the end, but never sent
 
@@ -68,9 +69,8 @@ class ProduceLoop:
         self._window = window
         while (wait := window.start_ns - now_ns()) > 0:
             time.sleep(wait / NS_PER_S)
-        self._tally = Tally(window.start_ns, window)
+        self._ticker = Ticker(window, self._reporter)
         self._pauses.begin(window.measured_from_ns)
-        self._boundary = window.next_boundary(window.start_ns)
         self._due = float(window.start_ns)
         self._sending = True
         for connection in list(self._reconnector.connections):
@@ -78,16 +78,18 @@ class ProduceLoop:
         self._loop()
         if self.interval_ns and self.requests_left > 0:
             self.overdue = overdue(self._due, self.interval_ns, window)
-        self._tick(now_ns())
+        self._ticker.tick(now_ns())
         while self._by_fd:
             self._poller.unregister(self._by_fd.popitem()[0])
 
     def _loop(self) -> None:
         """Run until the window is over and all responses have arrived, or the request timeout has passed."""
+        ticker = self._ticker
         while self._sending or self._in_flight_total:
-            events = self._poller.poll(_IDLE_WAIT_S) if not self.interval_ns else self._poll_until_due()
+            wait_s = RECONNECTING_WAIT_S if self._reconnector.waiting else _IDLE_WAIT_S
+            events = self._poll_until_due(wait_s) if self.interval_ns else self._poller.poll(wait_s)
             now = now_ns()
-            if now >= self._boundary and not self._tick(now):
+            if now >= ticker.due_ns and not self._keep_time(now):
                 return
             if self.response is None or self.interval_ns:
                 self._handle_events(events)
@@ -99,17 +101,23 @@ class ProduceLoop:
                 for connection in self._reconnector.connected(now):
                     self._register(connection)
 
-    def _tick(self, now: int) -> bool:
-        """Report and reset the counts. Returns False when the loop must end, even without all responses."""
-        self._tally.to_ns = now
-        self.on_tick(self._tally)
-        self._tally = Tally(now, self._window)
-        self._boundary = self._window.next_boundary(now)
-        if now >= self._window.end_ns:
-            self._sending = False
-        for connection in [c for c in self._by_fd.values() if c.sent_at and now - c.sent_at[0] > self.timeout_ns]:
-            self._disconnect(connection, "request timed out")
-        return now < self._window.end_ns + self.timeout_ns
+    def _keep_time(self, now: int) -> bool:
+        """Report, and look for timeouts. Returns False when the loop must end, even without all responses."""
+        is_over = False
+        if self._ticker.advance(now):
+            if now >= self._window.end_ns:
+                self._sending = False
+            self._unchecked = self._unchecked or list(self._by_fd)
+            is_over = now >= self._window.end_ns + self.timeout_ns
+        if self._unchecked:
+            self._close_timed_out(list(self._by_fd) if is_over else self._unchecked[-_TIMEOUT_CHECKS_AT_ONCE:], now)
+            del self._unchecked[-_TIMEOUT_CHECKS_AT_ONCE:]
+        return not is_over
+
+    def _close_timed_out(self, descriptors: list[int], now: int) -> None:
+        for connection in map(self._by_fd.get, descriptors):
+            if connection and connection.sent_at and now - connection.sent_at[0] > self.timeout_ns:
+                self._disconnect(connection, "request timed out")
 
     # --- responses -------------------------------------------------------------------------------------
 
@@ -117,7 +125,7 @@ class ProduceLoop:
         """Fast path of `_handle_events` in a closed loop, for a successful response on a connection with one stream.
 
         It does the same as `_handle_response`, `_start_request` and `_send`, without their calls."""
-        by_fd, latencies_us = self._by_fd, self._tally.latencies_us
+        by_fd, latencies_us = self._by_fd, self._ticker.tally.latencies_us
         size, unpack, no_errors = response.size_bytes, response.unpack_outcome, response.no_errors
         checked = None  # the later responses of one poll end no further pause of the same partitions
         for fd, event in events:
@@ -205,13 +213,13 @@ class ProduceLoop:
             return
         self._in_flight_total -= 1
         if fields[2:] == response.no_errors:
-            self._tally.latencies_us.append(connection.complete_request(now_ns()))
+            self._ticker.tally.latencies_us.append(connection.complete_request(now_ns()))
         else:
             self._count_failure(connection, fields[2:])
 
     def _count_failure(self, connection: ProduceConnection, codes: tuple[int, ...]) -> None:
         connection.fail_request(codes)
-        self._tally.failed += 1
+        self._ticker.tally.failed += 1
         for code in filter(None, codes):
             self._count_error(str(code))
         # With a producer id, the broker would reject all later requests because of the gap in the sequence numbers.
@@ -312,23 +320,23 @@ class ProduceLoop:
     def _complete_unacknowledged(self, connection: ProduceConnection) -> None:
         """Count a request as complete. With acks=0, it is complete when it was sent."""
         self._in_flight_total -= 1
-        self._tally.latencies_us.append(connection.complete_request(now_ns()))
+        self._ticker.tally.latencies_us.append(connection.complete_request(now_ns()))
         if self.interval_ns:
             self._free.append(connection)
 
     # --- open loop -------------------------------------------------------------------------------------
 
-    def _poll_until_due(self) -> list[tuple[int, int]]:
+    def _poll_until_due(self, wait_s_max: float) -> list[tuple[int, int]]:
         """Wait for events, but no longer than until the next request is due."""
-        wait_s = (self._due - now_ns()) / NS_PER_S if self._free and self._sending else _IDLE_WAIT_S
-        return poll_precisely(self._poller, min(wait_s, _IDLE_WAIT_S))
+        wait_s = (self._due - now_ns()) / NS_PER_S if self._free and self._sending else wait_s_max
+        return poll_precisely(self._poller, min(wait_s, wait_s_max))
 
     def _send_due(self) -> None:
         """Send all requests that are due, each on the next free connection."""
         now = now_ns()
         while self._due <= now and self._free and self._sending:
             connection = self._free.popleft()
-            if connection.fd in self._by_fd:
+            if self._by_fd.get(connection.fd) is connection:
                 due, self._due = int(self._due), self._due + self.interval_ns
                 self._start_request(connection, due)
 
@@ -355,8 +363,7 @@ class ProduceLoop:
             self._count_error(f"connection lost: {reason}")
         given_up = connection.give_up()
         self._in_flight_total -= given_up
-        self._tally.failed += given_up
-        self._free = deque(free for free in self._free if free is not connection)
+        self._ticker.tally.failed += given_up
         self._reconnector.lost(connection)
 
 

@@ -12,16 +12,20 @@ from dataclasses import dataclass
 from html import escape
 from pathlib import Path
 
+from millstream.broker.text import count_text
 from millstream.broker.tools.bench.console import duration_text, error_name, pause_text, setup_rows, unverified_rows
 from millstream.broker.tools.bench.results import MEBIBYTE, BenchResult
 
 _TIME_AXIS = "seconds after the warm-up"
+_FAULTS = ("lost", "duplicated", "out_of_order", "corrupted")
 _STYLE = """<style>
 :root { color-scheme: light dark; }
 body { font-family: system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; line-height: 1.45; }
 table { border-collapse: collapse; margin: 1rem 0; } td, th { padding: .2rem .8rem; border-bottom: 1px solid #8884; }
 th { text-align: left; } td { text-align: right; font-variant-numeric: tabular-nums; }
 .figures { display: grid; gap: 1rem; } svg { max-width: 100%; height: auto; } .fault { color: #e03131; }
+.verdict { font-size: 1.25rem; font-weight: 600; } dl { display: flex; flex-wrap: wrap; gap: 1rem 3rem; }
+dd { margin: 0; font-size: 2rem; font-weight: 600; }
 </style>"""
 
 
@@ -38,13 +42,48 @@ def write_report(directory: str, runs: list[tuple[str, BenchResult]]) -> str:
     }
     for name, picture in pictures.items():
         (target / f"{name}.svg").write_text(picture)
-    body = [f"<h1>{escape(runs[0][1].options.mode)} benchmark</h1>", _result_table(runs)]
-    body += ['<div class="figures">', *pictures.values(), "</div>"]
-    body += [f"<p>{escape(warning)}</p>" for _, result in runs for warning in result.warnings]
+    body = [f"<h1>{escape(runs[0][1].options.mode)} benchmark</h1>"]
+    for label, result in runs:
+        if len(runs) > 1:
+            body.append(f"<h2>{escape(label)}</h2>")
+        body += _summary(result)
+    body += ['<div class="figures">', *pictures.values(), "</div>", "<h2>Details</h2>", _result_table(runs)]
     body += [f'<p class="fault">{escape(line)}</p>' for _, result in runs for line in _what_went_wrong(result)]
     options = json.dumps({label: result.as_json()["options"] for label, result in runs}, indent=1)
     body.append(f"<details><summary>Options</summary><pre>{escape(options)}</pre></details>")
     return write_page(target, "benchmark", body)
+
+
+def _summary(result: BenchResult) -> list[str]:
+    """The verdict, the rate, the p99, and the warnings that qualify them."""
+    options = result.options
+    figures = {"Topics/s" if options.mode == "metadata" else "Records/s": f"{result.throughput_msg_per_sec:,.0f}"}
+    until = " until sent" if options.mode == "produce" and not options.acks else ""
+    figures[f"Latency p99{until}"] = duration_text(result.latency_us["p99"]) if result.distribution else "not measured"
+    style = "verdict" if result.is_clean and not result.failed_messages else "verdict fault"
+    failures = f" {count_text(result.failed_messages, 'message')} failed." if result.failed_messages else ""
+    return [
+        f'<p class="{style}">{escape(_verdict(result) + failures)}</p>',
+        f"<dl>{''.join(f'<div><dt>{name}</dt><dd>{value}</dd></div>' for name, value in figures.items())}</dl>",
+        *(f"<p>Warning: {escape(warning)}</p>" for warning in result.warnings),
+    ]
+
+
+def _verdict(result: BenchResult) -> str:
+    found = result.verification
+    if found is not None and found.faults:
+        counts = {name: getattr(found, name) for name in _FAULTS}
+        faults = [f"{count_text(count, 'record')} {name.replace('_', ' ')}" for name, count in counts.items() if count]
+        return f"The check failed: {', '.join(faults)}."
+    if found is not None and found.read_error:
+        return f"It is unknown whether records were lost: {found.read_error}."
+    if not result.total_messages:
+        return "Nothing was measured."
+    if found is None:
+        return "This run did not check for lost records."
+    if not found.acknowledged:
+        return "No record was acknowledged, so none can count as lost."
+    return f"The check passed: {found.read_back:,} of {found.acknowledged:,} acknowledged records read back, none lost."
 
 
 def throughput_chart(runs: list[tuple[str, list[dict[str, float]]]]) -> str:
@@ -89,7 +128,7 @@ def _result_table(runs: list[tuple[str, BenchResult]]) -> str:
         rows.append((f"Latency {label}", [duration_text(result.latency_us[name]) for _, result in runs]))
     rows.append(("Longest pause", [pause_text(result) for _, result in runs]))
     rows.append(("Failed", [f"{result.failed_messages:,}" for _, result in runs]))
-    for name in ("acknowledged", "read_back", "lost", "duplicated", "out_of_order", "corrupted"):
+    for name in ("acknowledged", "read_back", *_FAULTS):
         values = ["" if r.verification is None else f"{getattr(r.verification, name):,}" for _, r in runs]
         rows.append((name.replace("_", " ").capitalize(), values))
     unverified = [dict(unverified_rows(result)) for _, result in runs]

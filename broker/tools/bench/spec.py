@@ -1,7 +1,6 @@
-"""Messages between the benchmark and its worker processes: JSON objects, one per line, on stdin and stdout.
+"""Messages from the benchmark to a worker process: JSON objects, one per line, on its stdin.
 
-to the worker      a WorkerSpec; then, when all workers are ready, {"start_ns": …}
-from the worker    {"kind": "ready"}, then {"kind": "tick", …} every second, and finally {"kind": "result", …}
+The first is a WorkerSpec. When all workers are ready, {"start_ns": …} follows. messages.py has the other direction.
 """
 
 from __future__ import annotations

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import math
 import time
+from array import array
+from typing import Final, Protocol
 
 NS_PER_S = 1_000_000_000
 # Consumers that measure latency continue for this time after the end, to receive the last records.
 DRAIN_NS = NS_PER_S
+PROGRESS_INTERVAL_NS = 4_000_000
+LATENCY_TYPE: Final = "Q"  # an array appends unsigned numbers faster
 
 
 class Window:
@@ -42,14 +46,77 @@ def overdue(next_due_ns: float, interval_ns: float, window: Window) -> int:
 class Tally:
     """A worker's requests, records, bytes and latencies in one reporting interval."""
 
-    __slots__ = ("bytes", "done", "failed", "from_ns", "latencies_us", "phase", "records", "to_ns")
+    __slots__ = ("_taken", "bytes", "done", "failed", "from_ns", "latencies_us", "phase", "records", "to_ns")
 
     def __init__(self, from_ns: int, window: Window) -> None:
         self.from_ns = from_ns
         self.to_ns = from_ns
         self.phase = "warmup" if from_ns < window.measured_from_ns else "run" if from_ns < window.end_ns else "drain"
-        self.latencies_us: list[int] = []  # of successful requests
+        self.latencies_us = array(LATENCY_TYPE)  # of successful requests
+        self._taken = 0
         self.failed = 0  # requests that failed for at least one partition
         self.done = 0  # successful requests
         self.records = 0
-        self.bytes = 0  # sum of the values' sizes
+        self.bytes = 0  # sum of the values' sizes, or of the batches' sizes if a consumer samples them
+
+    @property
+    def latency_count(self) -> int:
+        """Includes the latencies that `take_latencies` has removed."""
+        return self._taken + len(self.latencies_us)
+
+    def take_latencies(self) -> array[int]:
+        taken, self.latencies_us = self.latencies_us, array(LATENCY_TYPE)
+        self._taken += len(taken)
+        return taken
+
+
+class Reporter(Protocol):
+    """Receives the counts of an I/O loop, which waits meanwhile."""
+
+    def on_progress(self, tally: Tally) -> None:
+        """The interval continues. Called at most every PROGRESS_INTERVAL_NS."""
+
+    def on_tick(self, tally: Tally) -> None:
+        """The interval has ended."""
+
+
+class RequestCounter:
+    """A `Reporter` that only counts the successful requests."""
+
+    def __init__(self) -> None:
+        self.requests = 0
+
+    def on_progress(self, tally: Tally) -> None:
+        tally.take_latencies()
+
+    def on_tick(self, tally: Tally) -> None:
+        self.requests += tally.done
+
+
+class Ticker:
+    """Owns the tally of the current interval. An I/O loop calls `advance` whenever `due_ns` has passed."""
+
+    def __init__(self, window: Window, reporter: Reporter) -> None:
+        self._window = window
+        self._reporter = reporter
+        self._begin(window.start_ns)
+
+    def advance(self, now: int) -> bool:
+        """Returns whether an interval has ended."""
+        if now >= self._boundary:
+            self.tick(now)
+            return True
+        self._reporter.on_progress(self.tally)
+        self.due_ns = min(now + PROGRESS_INTERVAL_NS, self._boundary)
+        return False
+
+    def tick(self, now: int) -> None:
+        """End the interval."""
+        self.tally.to_ns = now
+        self._reporter.on_tick(self.tally)
+        self._begin(now)
+
+    def _begin(self, now: int) -> None:
+        self.tally = Tally(now, self._window)
+        self._boundary = self._window.next_boundary(now)
+        self.due_ns = now

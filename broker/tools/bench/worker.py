@@ -1,17 +1,16 @@
 """Main module of a load generator process, which load.py starts.
 
-It receives a WorkerSpec, prepares the requests, and starts at the given time. spec.py describes the messages.
+It receives a WorkerSpec, prepares the requests, and starts at the given time. spec.py and messages.py describe the
+messages.
 """
 
 from __future__ import annotations
 
 import gc
 import json
-import os
 import signal
 import sys
 import time
-from collections.abc import Callable
 from functools import partial
 from statistics import fmean
 from typing import Protocol
@@ -21,19 +20,23 @@ from millstream.broker.platform.descriptors import raise_descriptor_limit
 from millstream.broker.tools.bench.cluster import connector
 from millstream.broker.tools.bench.consume_loop import ConsumeConnection, ConsumeLoop
 from millstream.broker.tools.bench.fetch_frames import FetchFrame
-from millstream.broker.tools.bench.histogram import count_latencies
+from millstream.broker.tools.bench.messages import MessageWriter
 from millstream.broker.tools.bench.pauses import Pauses
 from millstream.broker.tools.bench.produce_connection import ProduceConnection, Stream
 from millstream.broker.tools.bench.produce_frames import PreparedBatch, ProduceFrame, ProduceResponseFormat
 from millstream.broker.tools.bench.produce_loop import ProduceLoop
 from millstream.broker.tools.bench.reconnect import ConsumerReconnector, LeaderWatch, ProducerReconnector
 from millstream.broker.tools.bench.spec import ConnectionPlan, WorkerSpec
-from millstream.broker.tools.bench.window import Tally, Window
+from millstream.broker.tools.bench.stalls import short_interpreter_pauses
+from millstream.broker.tools.bench.value_sizes import BatchSampler
+from millstream.broker.tools.bench.window import Reporter, Tally, Window
 from millstream.protocol import KafkaError, ProtocolError
 from millstream.protocol.records import Compression
 
 STDOUT_FILENO = 1
 _CONNECT_TIMEOUT_S = 10.0
+# While a background thread computes, the I/O loop waits this long after each system call.
+_GIL_WAIT_S = 0.00005
 
 
 class Runner(Protocol):
@@ -46,17 +49,16 @@ class Runner(Protocol):
 def main() -> int:
     raise_descriptor_limit()
     spec = WorkerSpec.from_json(sys.stdin.readline())
-    reporter = Reporter()
     try:
-        return _work(spec, reporter)
+        return _work(spec, MessageWriter(STDOUT_FILENO))
     except (ClientError, KafkaError, ProtocolError, OSError) as error:
         sys.stderr.write(f"millstream: the load generator failed: {error}\n")
         return 1
 
 
-def _work(spec: WorkerSpec, reporter: Reporter) -> int:
-    runner = make_runner(spec, reporter)
-    write_message({"kind": "ready"})
+def _work(spec: WorkerSpec, writer: MessageWriter) -> int:
+    runner = make_runner(spec, writer)
+    writer.send_and_wait({"kind": "ready"})
     start_message = sys.stdin.readline()
     if not start_message:
         return 1  # the parent process has exited
@@ -66,79 +68,34 @@ def _work(spec: WorkerSpec, reporter: Reporter) -> int:
     # Exclude the prepared objects from garbage collection while the load is generated.
     gc.collect()
     gc.freeze()
-    reporter.begin()
-    write_message({"kind": "result", **runner.run(window)})
+    writer.begin()
+    with short_interpreter_pauses(_GIL_WAIT_S):
+        result = runner.run(window)
+    writer.send_and_wait({"kind": "result", **result})
     return 0
 
 
-def make_runner(spec: WorkerSpec, reporter: Reporter) -> Runner:
+def make_runner(spec: WorkerSpec, writer: MessageWriter) -> Runner:
     match spec.kind:
         case "produce":
-            return RawProducer(spec, reporter.report)
+            return RawProducer(spec, writer)
         case "consume":
-            return _Consumer(spec, reporter)
+            return _Consumer(spec, writer)
         case "librdkafka-produce":
             from millstream.broker.tools.bench.librdkafka import LibrdkafkaProducer
 
-            return LibrdkafkaProducer(spec, reporter.report)
+            return LibrdkafkaProducer(spec, writer)
         case "librdkafka-consume":
             from millstream.broker.tools.bench.librdkafka import LibrdkafkaConsumer
 
-            return LibrdkafkaConsumer(spec, reporter.report)
+            return LibrdkafkaConsumer(spec, writer)
     raise AssertionError(spec.kind)
 
 
-def write_message(message: dict[str, object]) -> None:
-    """Write a message to stdout. `sys.stdout` would lose bytes if a signal arrives while the pipe is full."""
-    line = memoryview(json.dumps(message, separators=(",", ":")).encode() + b"\n")
-    while line:
-        line = line[os.write(STDOUT_FILENO, line) :]
-
-
-class Reporter:
-    """Sends the counts of each interval as a "tick" message, with the CPU time that this process used."""
-
-    def begin(self) -> None:
-        self._last = _cpu_usage()
-
-    def report(self, tally: Tally) -> None:
-        now, before = _cpu_usage(), self._last
-        self._last = now
-        names = ("cpu_s", "loop_s", "starved_s")
-        write_message(
-            {
-                "kind": "tick",
-                "phase": tally.phase,
-                "from_ns": tally.from_ns,
-                "to_ns": tally.to_ns,
-                "requests": tally.done,
-                "failed": tally.failed,
-                "records": tally.records,
-                "bytes": tally.bytes,
-                "latencies_us": count_latencies(tally.latencies_us),
-                **{name: later - earlier for name, later, earlier in zip(names, now, before, strict=True)},
-            }
-        )
-
-
-def _cpu_usage() -> tuple[float, float, float]:
-    """CPU seconds of this process and of the calling thread (the I/O loop), and seconds of waiting for a free CPU."""
-    return time.process_time(), time.thread_time(), _run_queue_wait_s()
-
-
-def _run_queue_wait_s() -> float:
-    """How long the main thread was runnable while no CPU was free. Returns 0 if the kernel does not report it."""
-    try:
-        with open(f"/proc/{os.getpid()}/schedstat") as file:
-            return int(file.read().split()[1]) / 1e9
-    except (OSError, IndexError):
-        return 0.0
-
-
 class RawProducer:
-    """Connections that send prepared Produce requests. `report` receives the counts of each interval."""
+    """Connections that send prepared Produce requests. Completes the loop's tallies for `reporter`."""
 
-    def __init__(self, spec: WorkerSpec, report: Callable[[Tally], None]) -> None:
+    def __init__(self, spec: WorkerSpec, reporter: Reporter) -> None:
         self.spec = spec
         self._connect = connector(spec.command_config)
         self._pauses = Pauses()
@@ -148,12 +105,12 @@ class RawProducer:
         self._mean_value_bytes = fmean([each.value_bytes for own in batches for each in own]) / spec.records_per_request
         partitions_per_request = len(self._streams[0].partitions)
         self._records_per_frame = partitions_per_request * spec.records_per_request
-        self._report = report
+        self._reporter = reporter
         with_ids = bool(self._streams[0].producers)
-        self._watch = LeaderWatch(
+        watch = LeaderWatch(
             spec.bootstrap_servers, spec.topic, with_producer_ids=with_ids, command_config=spec.command_config
         )
-        self._reconnector = ProducerReconnector(self._watch, connections, self._connect)
+        self._reconnector = ProducerReconnector(watch, connections, self._connect)
         self.loop = ProduceLoop(
             self._reconnector,
             ProduceResponseFormat(spec.topic, partitions_per_request) if spec.acks else None,
@@ -162,7 +119,7 @@ class RawProducer:
             request_limit=spec.request_limit,
             timeout_s=spec.request_timeout_ms / 1000,
             pauses=self._pauses,
-            on_tick=self._on_tick,
+            reporter=self,
         )
 
     def _batches(self, plan: ConnectionPlan) -> list[PreparedBatch]:
@@ -184,13 +141,17 @@ class RawProducer:
             Stream(plan, place, frames, self._pauses.wait_for(*stream.partitions))
             for place, stream in enumerate(plan.streams)
         ]
-        return ProduceConnection((plan.host, plan.port), streams, self._connect, _CONNECT_TIMEOUT_S)
+        address = (plan.host, plan.port)
+        return ProduceConnection(address, streams, self._connect(address, _CONNECT_TIMEOUT_S))
 
-    def _on_tick(self, tally: Tally) -> None:
-        tally.done = len(tally.latencies_us)
+    def on_progress(self, tally: Tally) -> None:
+        self._reporter.on_progress(tally)
+
+    def on_tick(self, tally: Tally) -> None:
+        tally.done = tally.latency_count
         tally.records = tally.done * self._records_per_frame
         tally.bytes = round(tally.records * self._mean_value_bytes)
-        self._report(tally)
+        self._reporter.on_tick(tally)
 
     def run(self, window: Window) -> dict[str, object]:
         self.loop.run(window)
@@ -201,7 +162,7 @@ class RawProducer:
     def close(self) -> None:
         for connection in self._reconnector.connections:
             connection.give_up()
-        self._watch.close()
+        self._reconnector.close()
 
     def result(self) -> dict[str, object]:
         return {
@@ -214,11 +175,11 @@ class RawProducer:
 
 
 class _Consumer:
-    def __init__(self, spec: WorkerSpec, reporter: Reporter) -> None:
+    def __init__(self, spec: WorkerSpec, writer: MessageWriter) -> None:
         connect = connector(spec.command_config)
         connections = [
             ConsumeConnection(
-                (plan.host, plan.port),
+                connect((plan.host, plan.port), _CONNECT_TIMEOUT_S),
                 plan.start_offsets,
                 partial(
                     FetchFrame,
@@ -229,23 +190,24 @@ class _Consumer:
                     read_committed=spec.read_committed,
                 ),
                 plan.record_limit,
-                connect,
             )
             for plan in spec.plans
         ]
-        self._watch = LeaderWatch(
+        watch = LeaderWatch(
             spec.bootstrap_servers, spec.topic, with_producer_ids=False, command_config=spec.command_config
         )
+        self._reconnector = ConsumerReconnector[ConsumeConnection](watch, connect)
         self.loop = ConsumeLoop(
             connections,
-            ConsumerReconnector(self._watch),
+            self._reconnector,
             timestamps=spec.timestamps,
             is_compacted=spec.is_compacted,
             mean_value_bytes=spec.payload.mean_size if spec.timestamps else None,
-            on_tick=reporter.report,
+            sampler=BatchSampler(writer.send_batch),
+            reporter=writer,
         )
 
     def run(self, window: Window) -> dict[str, object]:
         self.loop.run(window)
-        self._watch.close()
+        self._reconnector.close()
         return {"errors": self.loop.errors, "accounts": []}

@@ -1,4 +1,4 @@
-"""The charts of a benchmark report."""
+"""The order and the charts of a benchmark report."""
 
 from __future__ import annotations
 
@@ -7,7 +7,19 @@ from xml.etree import ElementTree
 
 import pytest
 
-from millstream.broker.tools.bench.report import Line, chart, errors_chart, latency_over_time_chart, number_text
+from millstream.broker.tools.bench.histogram import LatencyHistogram
+from millstream.broker.tools.bench.load import LoadResult
+from millstream.broker.tools.bench.options import BenchOptions
+from millstream.broker.tools.bench.report import (
+    Line,
+    chart,
+    errors_chart,
+    latency_over_time_chart,
+    number_text,
+    write_report,
+)
+from millstream.broker.tools.bench.results import result_of
+from millstream.broker.tools.bench.verify import Verification
 
 
 def test_chart_without_points_is_valid() -> None:
@@ -39,3 +51,25 @@ def test_latency_has_a_gap_in_a_second_without_responses() -> None:
 
 def test_axis_numbers_are_short() -> None:
     assert [number_text(value) for value in (0.25, 12, 3400, 1_200_000)] == ["0.25", "12", "3.4k", "1.2M"]
+
+
+@pytest.mark.parametrize(
+    ("records", "failed", "check", "verdict"),
+    [
+        (9, 0, Verification(acknowledged=9, read_back=9), '"verdict">The check passed: 9 of 9'),
+        (9, 2, Verification(acknowledged=9, read_back=9), "none lost. 2 messages failed."),
+        (9, 0, Verification(acknowledged=9, lost=1), 'fault">The check failed: 1 record lost.'),
+        (9, 0, Verification(acknowledged=9, read_error="interrupted"), 'fault">It is unknown'),
+        (9, 0, Verification(unacknowledged=9), "No record was acknowledged"),
+        (9, 0, None, "did not check"),
+        (0, 0, Verification(), 'fault">Nothing was measured'),
+    ],
+)
+def test_report_begins_with_verdict_rate_p99_and_charts(records, failed, check, verdict, tmp_path) -> None:
+    load = LoadResult(records=records, failed=failed, records_per_s=1234.0, latencies=LatencyHistogram([5670]))
+
+    write_report(str(tmp_path), [("ours", result_of(BenchOptions(), load, check))])
+
+    page = (tmp_path / "index.html").read_text()
+    places = [page.index(part) for part in (verdict, "1,234", "5.67 ms", "<svg", "<table")]
+    assert places == sorted(places)

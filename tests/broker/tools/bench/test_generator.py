@@ -25,6 +25,7 @@ from millstream.broker.tools.bench.cli import bench
 from millstream.broker.tools.bench.cluster import BenchError, new_client
 from millstream.broker.tools.bench.command import FAILURE, USAGE_ERROR, Interrupt, execute
 from millstream.broker.tools.bench.console import Progress, load_text
+from millstream.broker.tools.bench.histogram import LatencyHistogram
 from millstream.broker.tools.bench.librdkafka import LibrdkafkaProducer
 from millstream.broker.tools.bench.load import LoadResult, ResultCollector, Second
 from millstream.broker.tools.bench.options import BenchOptions
@@ -34,7 +35,7 @@ from millstream.broker.tools.bench.results import BenchResult, SilentObserver, g
 from millstream.broker.tools.bench.run import run_benchmark, run_produce
 from millstream.broker.tools.bench.spec import ConnectionPlan
 from millstream.broker.tools.bench.topic import TopicWishes, topic_for_run
-from millstream.broker.tools.bench.window import Window, overdue
+from millstream.broker.tools.bench.window import RequestCounter, Window, overdue
 from millstream.protocol import ErrorCode
 from millstream.protocol.messages.topics import DeletableTopicResult
 
@@ -157,7 +158,7 @@ def test_librdkafka_open_loop_does_not_spin(monkeypatch: pytest.MonkeyPatch) -> 
     options = BenchOptions(client="librdkafka", rate_limit=2000.0, duration_s=0.25, warmup_s=0.0)
     plans = [ConnectionPlan(connection_id=1, host="", port=0, partitions=[])] * 64
     (spec,) = worker_specs(options, plans)
-    producer = LibrdkafkaProducer(spec, lambda tally: None)
+    producer = LibrdkafkaProducer(spec, RequestCounter())
 
     result = producer.run(Window(time.monotonic_ns(), 0.0, 0.25))
 
@@ -186,7 +187,7 @@ def test_progress_includes_the_errors_when_the_terminal_is_narrow() -> None:
     screen = io.StringIO()
     console = Console(file=screen, force_terminal=True, width=80, highlight=False)
     second = Second(at_s=3.0, failed=7, records=1_234_567, bytes=1 << 30, elapsed_s=1.0)
-    second.latencies.add_counts({3980: 90, 12_330: 10})
+    second.latencies.add([3980] * 90 + [12_330] * 10)
 
     with Progress(console, total_s=300.0, warmup_s=0.0, interval_s=1.0, quiet=False) as progress:
         progress.on_second(second)
@@ -198,8 +199,8 @@ def test_progress_lines_in_a_pipe_cover_every_second() -> None:
     log, load = io.StringIO(), LoadResult()
 
     with Progress(Console(file=log), total_s=7.0, warmup_s=0.0, interval_s=5.0, quiet=False) as progress:
-        for at, latencies in enumerate([{1000: 300}, {}, {2_000_000: 1}, {1000: 199}, {}, {500: 10}, {500: 30}], 1):
-            load.add_second(Second(float(at), records=sum(latencies.values()), elapsed_s=1.0), [latencies])
+        for at, latencies in enumerate([[1000] * 300, [], [2_000_000], [1000] * 199, [], [500] * 10, [500] * 30], 1):
+            load.add_second(Second(float(at), records=len(latencies), elapsed_s=1.0), [LatencyHistogram(latencies)])
             progress.on_second(load.seconds[-1])
 
     assert log.getvalue().splitlines() == [
@@ -315,7 +316,7 @@ def test_bench_fails_but_keeps_its_figures_when_records_cannot_be_read_back(monk
 def tick(phase: str, latency_us: int) -> dict[str, Any]:
     counts = dict.fromkeys(("requests", "records", "bytes", "failed", "cpu_s", "loop_s", "starved_s"), 1)
     instants = {"from_ns": 0, "to_ns": 1_000_000_000}
-    return {"kind": "tick", "phase": phase, **counts, **instants, "latencies_us": {str(latency_us): 1}}
+    return {"kind": "tick", "phase": phase, **counts, **instants, "latencies": LatencyHistogram([latency_us])}
 
 
 def test_late_responses_count_only_in_the_latencies() -> None:

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from millstream.broker.tools.bench.histogram import LatencyHistogram, count_latencies, quantise
+from millstream.broker.tools.bench.histogram import LatencyHistogram
 
 AN_HOUR_US = 3_600_000_000
 
 
 def histogram_of(*values: int) -> LatencyHistogram:
-    histogram = LatencyHistogram()
-    histogram.add_counts(count_latencies(values))
-    return histogram
+    return LatencyHistogram(values)
 
 
 def test_very_short_and_very_long_samples_are_counted() -> None:
@@ -28,12 +26,12 @@ def test_percentiles_have_three_significant_digits() -> None:
 
 
 def test_short_latencies_are_not_rounded() -> None:
-    assert [quantise(value) for value in (0, 7, 1999)] == [0, 7, 1999]
+    assert [histogram_of(value).max_us for value in (-3, 0, 7, 9999)] == [0, 0, 7, 9999]
 
 
 def test_long_latencies_are_rounded_down_by_less_than_a_thousandth() -> None:
-    for value in (2001, 12_345, 9_999_999):
-        assert 0 <= value - quantise(value) < value / 1000
+    for value in (10_000, 10_009, 12_345, 99_999, 100_000, 9_999_999):
+        assert 0 <= value - histogram_of(value).max_us < value / 1000
 
 
 def test_merged_histogram_equals_one_with_all_samples() -> None:
@@ -45,12 +43,11 @@ def test_merged_histogram_equals_one_with_all_samples() -> None:
     assert one.percentiles_us() == together.percentiles_us()
 
 
-def test_counts_may_have_string_keys() -> None:
-    histogram = LatencyHistogram()
-    histogram.add_counts({"100": 3, "200": 1})
+def test_merge_adds_the_samples_of_shared_buckets() -> None:
+    one = histogram_of(5, 1500, 70_000)
+    one.merge(histogram_of(1500))
 
-    assert histogram.count == 4
-    assert histogram.percentile_us(50) == 100
+    assert one.distribution() == [(5, 0.25), (1500, 0.75), (70_000, 1)]
 
 
 def test_distribution_ascends_to_one() -> None:

@@ -15,7 +15,6 @@ from millstream.broker.tools.bench.fetch_frames import (
     FETCH_VERSION,
     FetchFrame,
     TimestampReader,
-    ValueSampler,
     next_offset,
     parse_fetch_response,
     walk_batches,
@@ -25,6 +24,7 @@ from millstream.broker.tools.bench.metadata_mode import _SharedState
 from millstream.broker.tools.bench.payload import IDENTITY, IDENTITY_BYTES
 from millstream.broker.tools.bench.results import SilentObserver
 from millstream.broker.tools.bench.run import run_benchmark
+from millstream.broker.tools.bench.value_sizes import BatchSampler, ValueShare
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError, decode, encode
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import decode_request_header, response_header
@@ -70,7 +70,7 @@ def test_fetch_response_parser_returns_the_positions_of_records() -> None:
 
 def test_fetch_response_parser_raises_when_there_is_a_top_level_error() -> None:
     with pytest.raises(KafkaError):
-        parse_fetch_response(answer_frame(FetchResponse(error_code=ErrorCode.UNKNOWN_SERVER_ERROR)), 9)
+        list(parse_fetch_response(answer_frame(FetchResponse(error_code=ErrorCode.UNKNOWN_SERVER_ERROR)), 9))
 
 
 def test_incomplete_batch_is_ignored() -> None:
@@ -104,18 +104,25 @@ def test_timestamp_reader_skips_batches_without_a_send_time() -> None:
     assert TimestampReader().read(data, walk_batches(data, 0, len(data))) == []
 
 
+def estimated_value_bytes(data: bytes) -> int:
+    share = ValueShare()
+    sampler = BatchSampler(lambda parts: share.add_sample(b"".join(parts)))
+    list(sampler.sample(data, walk_batches(data, 0, len(data)), 0))
+    return share.value_bytes(len(data))
+
+
 @pytest.mark.parametrize("codec", [Compression.NONE, Compression.ZSTD])
 def test_sampler_counts_only_the_values_as_they_were_produced(codec: Compression) -> None:
-    records = [Record(index, 1, b"key", bytes(100), [("name", b"header")]) for index in range(10)]
+    records = [Record(index, 1, b"key", bytes(20_000), [("name", b"header")]) for index in range(10)]
     data = build_batch(records, compression=codec) * 3
 
-    assert ValueSampler().value_bytes(data, walk_batches(data, 0, len(data))) == 3000
+    assert estimated_value_bytes(data) == 600_000
 
 
 def test_sampler_counts_the_fetched_bytes_when_it_cannot_decode_them() -> None:
     data = batch_sent_at(5)[:-30] + b"\xff" * 30
 
-    assert ValueSampler().value_bytes(data, [0, len(data)]) == len(data)
+    assert estimated_value_bytes(data) == len(data)
 
 
 @pytest.mark.slow
@@ -220,7 +227,7 @@ def test_metadata_mode_does_not_count_the_warm_up(monkeypatch: pytest.MonkeyPatc
 
     def end_warm_up(shared: _SharedState) -> None:
         nonlocal created_before
-        while not shared.latencies_us:
+        while not shared.latencies.count:
             time.sleep(0.01)  # the clients are other threads
         counted(shared)
         created_before = server.produce_count

@@ -20,12 +20,11 @@ pytestmark = pytest.mark.slow
 
 WRITE_LARGE_MESSAGES = """
 import signal
-from millstream.broker.tools.bench.worker import write_message
-from millstream.broker.tools.python_command import python_command
+from millstream.broker.tools.bench.messages import MessageWriter
 
 signal.signal(signal.SIGTERM, lambda *_: None)
 for number in range(20):
-    write_message({"number": number, "latencies": list(range(30_000))})
+    MessageWriter(1).send_and_wait({"number": number, "latencies": list(range(30_000))})
 """
 
 
