@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import re
 import time
+from base64 import urlsafe_b64encode
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypeVar
@@ -21,6 +22,7 @@ from millstream.broker.platform.real_time import monotonic_s
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, Request, Response, TopicPartition
 from millstream.protocol.messages.find_coordinator import (
     GROUP_KEY,
+    SHARE_KEY,
     TRANSACTION_KEY,
     FindCoordinatorRequest,
     FindCoordinatorResponse,
@@ -193,6 +195,11 @@ class Client:
     def transaction_coordinator(self, transactional_id: str) -> Connection:
         """A connection to the coordinator of a transactional id. Raises KafkaError if it is not available."""
         return self._coordinator(TRANSACTION_KEY, transactional_id, about=f"transactional id {transactional_id}")
+
+    def share_coordinator(self, group: str, topic_id: bytes, index: int) -> Connection:
+        """A connection to the node that stores a share group's state for one partition. Raises KafkaError."""
+        key = f"{group}:{urlsafe_b64encode(topic_id).decode().rstrip('=')}:{index}"
+        return self._coordinator(SHARE_KEY, key, about=f"share group {group}")
 
     def _coordinator(self, key_type: int, key: str, *, about: str) -> Connection:
         connection = self.any()

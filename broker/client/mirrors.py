@@ -239,6 +239,8 @@ class Outcome(msgspec.Struct, omit_defaults=True):
     # Whether a creation left out topics that this cluster lacks, a sync some of `ESSENTIALS`, or a comparison anything.
     # Exit codes depend on it. Nodes up to release 0.6.0 do not send it, so read it with `is_partial`.
     is_partial: bool | None = None
+    # The kinds of state that the mirror does not copy, or only in part. `failover` cannot ask the source for details.
+    left_out: list[str] = []
 
 
 def is_partial(command: type[CreateMirror | SyncMirror | ChangeTopics], outcome: Outcome) -> bool:

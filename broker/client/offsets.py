@@ -38,6 +38,13 @@ OFFSET_COMMIT_BY_NAME_MAX_VERSION = 9
 # The last version of OffsetCommit that has a retention time.
 OFFSET_COMMIT_RETENTION_MAX_VERSION = 4
 GROUPS_MIN_VERSION = 8
+# The errors with which a group that has members refuses the offsets of a tool.
+HAS_MEMBERS = (
+    ErrorCode.UNKNOWN_MEMBER_ID,
+    ErrorCode.ILLEGAL_GENERATION,
+    ErrorCode.STALE_MEMBER_EPOCH,
+    ErrorCode.NON_EMPTY_GROUP,
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -117,6 +117,18 @@ def share_offsets(client: Client, group: str) -> dict[TopicPartition, ShareOffse
     return describe_queue(client, group).partitions
 
 
+def started_partitions(client: Client, group: str) -> dict[TopicPartition, bytes]:
+    """The partitions in which a share group has a start offset, with their topic ids."""
+    request = DescribeShareGroupOffsetsRequest(groups=queue_request(group).groups)
+
+    def describe() -> dict[TopicPartition, bytes]:
+        response = client.coordinator(group).send(request, DescribeShareGroupOffsetsResponse)
+        ids = {topic.topic_name: topic.topic_id for topic in response.groups[0].topics}
+        return {one: ids[one[0]] for one, each in read_queue(response).partitions.items() if each.start is not None}
+
+    return client.retry(describe)
+
+
 class SharePosition(NamedTuple):
     """A share group's position in a partition.
 

@@ -15,10 +15,19 @@ from dataclasses import dataclass, field
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import TimedOut, check
+from millstream.broker.client.offsets import CommittedOffset
 from millstream.broker.client.requests import produce_request
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+from millstream.protocol.messages.committed_offsets import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+    TxnOffsetCommitResponse,
+)
 from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.messages.transactions import (
+    AddOffsetsToTxnRequest,
+    AddOffsetsToTxnResponse,
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
     AddPartitionsToTxnTopic,
@@ -35,6 +44,7 @@ TRANSACTION_TIMEOUT_MS_MIN = 2_000
 # or are only for requests between brokers.
 PRODUCE_MAX_VERSION = 11
 ADD_PARTITIONS_MAX_VERSION = 3
+OFFSET_COMMIT_MAX_VERSION = 4
 END_MAX_VERSION = 4
 # The pause before a retry. After a transaction has ended, its markers take a few milliseconds.
 RETRY_S = 0.01
@@ -149,6 +159,16 @@ class TransactionalProducer:
             self._client.retry(self._commit, interval_s=RETRY_S)
             self._added.clear()
 
+    def commit_with_offsets(self, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
+        """Commit the transaction with offsets of a group, which may have members. Returns when they are in effect."""
+        self._client.retry(lambda: self._add_group(group), interval_s=RETRY_S)
+        self._client.retry(lambda: self._send_offsets(group, offsets))
+        self._client.retry(self._commit, interval_s=RETRY_S)
+        # The coordinator grants the next epoch only after it has written the markers.
+        self._producer_id, self._producer_epoch = self._client.retry(self._initialize, interval_s=RETRY_S)
+        self._added.clear()
+        self._sequences.clear()
+
     def _initialize(self) -> tuple[int, int]:
         request = InitProducerIdRequest(transactional_id=self._transactional_id, transaction_timeout_ms=self.timeout_ms)
         response = self._coordinator().send(request, InitProducerIdResponse)
@@ -228,6 +248,39 @@ class TransactionalProducer:
         if failures:
             failures[0].also = failures[1:]
             raise failures[0]
+
+    def _add_group(self, group: str) -> None:
+        request = AddOffsetsToTxnRequest(
+            transactional_id=self._transactional_id,
+            producer_id=self._producer_id,
+            producer_epoch=self._producer_epoch,
+            group_id=group,
+        )
+        check(self._coordinator().send(request, AddOffsetsToTxnResponse).error_code, None, about=f"group {group}")
+
+    def _send_offsets(self, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
+        topics: dict[str, TxnOffsetCommitRequestTopic] = {}
+        for (topic, index), each in offsets.items():
+            topics.setdefault(topic, TxnOffsetCommitRequestTopic(name=topic)).partitions.append(
+                TxnOffsetCommitRequestPartition(
+                    partition_index=index,
+                    committed_offset=each.offset,
+                    committed_leader_epoch=each.leader_epoch,
+                    committed_metadata=each.metadata,
+                )
+            )
+        request = TxnOffsetCommitRequest(
+            transactional_id=self._transactional_id,
+            group_id=group,
+            producer_id=self._producer_id,
+            producer_epoch=self._producer_epoch,
+            topics=list(topics.values()),
+        )
+        coordinator = self._client.coordinator(group)
+        response = coordinator.send(request, TxnOffsetCommitResponse, max_version=OFFSET_COMMIT_MAX_VERSION)
+        for answered in response.topics:
+            for result in answered.partitions:
+                check(result.error_code, None, about=f"group {group} in {answered.name}-{result.partition_index}")
 
     def _commit(self) -> None:
         request = EndTxnRequest(

@@ -155,6 +155,7 @@ from millstream.broker.metadata.snapshot import (
     scram_record,
     token_record,
 )
+from millstream.broker.metadata.state_kinds import StateKind, left_out_sentence
 from millstream.broker.metadata.topic_names import (
     CONSUMER_OFFSETS,
     SCHEMAS,
@@ -262,6 +263,7 @@ __all__ = [
     "ReplicaReports",
     "ReplicaState",
     "SettingsHistory",
+    "StateKind",
     "TopicImage",
     "TopicRecord",
     "UnknownMetadata",
@@ -286,6 +288,7 @@ __all__ = [
     "is_own",
     "is_recovered",
     "is_supported",
+    "left_out_sentence",
     "machine_in",
     "min_isr_source",
     "must_report_loss",

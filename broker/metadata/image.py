@@ -13,7 +13,7 @@ from types import MappingProxyType
 
 import msgspec
 
-from millstream.broker.metadata.mirrors import Mirror, MirrorState, MirrorTopic
+from millstream.broker.metadata.mirrors import Mirror, MirrorTopic
 from millstream.broker.metadata.records import APART_SUFFIX, RESOURCE_BROKER, RESOURCE_TOPIC
 from millstream.broker.metadata.remote_logs import RemoteLog
 from millstream.broker.security import Acl, DelegationToken, Quotas, ScramCredential
@@ -138,11 +138,7 @@ class MetadataImage:
             return configs
         topic = self.topics_by_name.get(name)
         mirrored = None if topic is None else self.mirror_topics.get(topic.topic_id)
-        return (
-            configs
-            if mirrored is None or mirrored.state == MirrorState.STOPPED
-            else {**configs, **CONFIGS_OF_MIRRORED_TOPICS}
-        )
+        return configs if mirrored is None or mirrored.is_writable else {**configs, **CONFIGS_OF_MIRRORED_TOPICS}
 
     def mirror_of(self, topic_id: bytes, partition: int) -> str:
         """The mirror that writes to this partition, so that clients cannot. Empty for an ordinary partition."""

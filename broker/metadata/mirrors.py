@@ -7,17 +7,19 @@ Names and numbers of the states are those of KIP-1279. A topic has a state, and 
         └──promote, failover──> STOPPING ──transactions ended──> STOPPED
 
 A mirrored topic accepts records of clients only when it is STOPPED. The leader of a partition does the work of a state
-and then reports to the controller, which decides about the next one.
+and then reports to the controller, which decides about the next one. `_COPIED` says what each state copies.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from enum import IntEnum
+from enum import Enum, IntEnum, auto
 from itertools import takewhile
 from types import MappingProxyType
 
 import msgspec
+
+from millstream.broker.metadata.state_kinds import StateKind
 
 # How many events of a partition the metadata keep.
 EVENTS_MAX = 10
@@ -33,6 +35,40 @@ class MirrorState(IntEnum):
     STOPPED = 6  # an ordinary topic again
     FAILED = 7
     UNKNOWN = 16
+
+    def copies(self, kind: StateKind, *, on_command: bool = False) -> bool:
+        """Whether a topic in this state gets `kind` from the source. `on_command`: during `sync` or `promote`."""
+        rule = _COPIED[self][_COLUMNS.index(kind)]
+        return rule is _YES or (rule is _ASKED and on_command)
+
+    @property
+    def is_promoted(self) -> bool:
+        """Whether the source decides nothing for the topic any more, after a promotion or a failover."""
+        return self in (MirrorState.STOPPING, MirrorState.STOPPED)
+
+
+class _Copied(Enum):
+    NO = auto()
+    ASKED = auto()  # only by a command
+    YES = auto()
+
+
+_NO, _ASKED, _YES = _Copied.NO, _Copied.ASKED, _Copied.YES
+_COLUMNS = (StateKind.RECORDS, StateKind.SETTINGS, StateKind.OFFSETS, StateKind.JOBS, StateKind.ACLS, StateKind.SCHEMAS)
+# Positions are valid only while the copy has the source's history. Clients can read a copy in every state, so ACLs and
+# schemas follow until the promotion. No topic has one of the last three states.
+_COPIED = {
+    #                            records settings offsets jobs    ACLs  schemas
+    MirrorState.MIRRORING:      (_YES,   _YES,    _YES,   _YES,   _YES, _YES),
+    MirrorState.LOG_TRUNCATION: (_YES,   _NO,     _NO,    _NO,    _YES, _YES),
+    MirrorState.PAUSED:         (_NO,    _ASKED,  _ASKED, _ASKED, _YES, _YES),
+    MirrorState.FAILED:         (_NO,    _NO,     _NO,    _NO,    _YES, _YES),
+    MirrorState.STOPPING:       (_NO,    _NO,     _NO,    _NO,    _NO,  _NO),
+    MirrorState.STOPPED:        (_NO,    _NO,     _NO,    _NO,    _NO,  _NO),
+    MirrorState.EPOCH_FENCING:  (_NO,    _NO,     _NO,    _NO,    _NO,  _NO),
+    MirrorState.PAUSING:        (_NO,    _NO,     _NO,    _NO,    _NO,  _NO),
+    MirrorState.UNKNOWN:        (_NO,    _NO,     _NO,    _NO,    _NO,  _NO),
+}  # fmt: skip
 
 
 class MirrorEventKind(IntEnum):
@@ -91,6 +127,10 @@ class MirrorPartition(msgspec.Struct, frozen=True, omit_defaults=True):
         cuts = takewhile(lambda event: event.kind == MirrorEventKind.CUT, reversed(self.events))
         return any((cut.offset, cut.end_offset) == (offset, end_offset) for cut in cuts)
 
+    def has_cut_from(self, offset: int) -> bool:
+        """Whether a reported cut begins at `offset` or later. A log that ends at `offset` has not grown past it."""
+        return any(event.kind == MirrorEventKind.CUT and event.offset >= offset for event in self.events)
+
 
 FOLLOWS_TOPIC = MirrorPartition()
 NO_PARTITIONS: Mapping[int, MirrorPartition] = MappingProxyType({})
@@ -114,6 +154,14 @@ class MirrorTopic(msgspec.Struct, frozen=True):
     def state_of(self, index: int) -> MirrorState:
         state = self.partition(index).state
         return MirrorState(self.state if state < 0 else state)
+
+    def copies(self, kind: StateKind, *, on_command: bool = False) -> bool:
+        return MirrorState(self.state).copies(kind, on_command=on_command)
+
+    @property
+    def is_writable(self) -> bool:
+        """Whether all partitions accept the records of clients."""
+        return self.state == MirrorState.STOPPED
 
     def is_read_only(self, index: int) -> bool:
         return self.state_of(index) is not MirrorState.STOPPED

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import msgspec
 
 from millstream.broker.metadata.image import MetadataImage
-from millstream.broker.metadata.mirrors import NO_PARTITIONS, Mirror, MirrorState, MirrorTopic
+from millstream.broker.metadata.mirrors import NO_PARTITIONS, Mirror, MirrorTopic
 from millstream.broker.metadata.records import (
     MirrorPartitionRecord,
     MirrorRecord,
@@ -82,7 +82,7 @@ class MirrorsDelta:
         if mirrored is None:
             return
         mirror = self.mirrors[mirrored.mirror]
-        if mirrored.state == MirrorState.STOPPED:
+        if mirrored.is_writable:
             mirror = msgspec.structs.replace(mirror, deleted_topics=mirror.deleted_topics | {name})
         else:
             mirror = msgspec.structs.replace(mirror, deleted_copies=mirror.deleted_copies | {topic_id})

@@ -198,7 +198,11 @@ class SharePartition:
             return
         # Ignore stored state beyond the end of the log. After an unclean election, the log may be shorter than before.
         end_offset = max(self.partition.log.log_end_offset, self.partition.log.log_start_offset)
-        batches = [each for each in decoded_batches(stored.state_batches) if each.last_offset < end_offset]
+        batches = [
+            each._replace(last_offset=min(each.last_offset, end_offset - 1))
+            for each in decoded_batches(stored.state_batches)
+            if each.first_offset < end_offset
+        ]
         self._locks = RecordLocks(min(start_offset, end_offset), batches)
         self._dead_letters.add(found_dead(batches, self._config()))
         self.loaded.set_result(None)

@@ -191,7 +191,7 @@ class MirrorsResponse(Response, api=PrivateApiKey.MIRRORS, versions=(0, 0)):
 
 
 class MirrorChangeRequest(Request, api=PrivateApiKey.MIRROR_CHANGE, versions=(0, 0)):
-    # The requested change to a mirror: a struct from `broker/controller/mirrors.py`, encoded as MessagePack.
+    # The requested change to a mirror: a struct from `broker/controller/mirrors/changes.py`, encoded as MessagePack.
     change: Bytes = b""
 
 

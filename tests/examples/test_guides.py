@@ -75,10 +75,12 @@ def test_tiered_storage_guide_shows_the_real_output(tmp_path):
 
 
 def test_guide_on_moving_from_kafka_shows_the_real_output(tmp_path):
-    with millstream.Cluster() as source, millstream.Cluster() as cluster:
+    settings = {"schema.registry.enable": True}
+    with millstream.Cluster(settings=settings) as source, millstream.Cluster(settings=settings) as cluster:
         for topic in ("orders", "payments"):
             source.produce(topic, ["coffee", "tea"])
-        with guide("moving-from-kafka.md", tmp_path, cluster, {"kafka:9092": source.bootstrap}) as page:
+        places = {"kafka:9092": source.bootstrap, "http://kafka:8081": source.schema_registry}
+        with guide("moving-from-kafka.md", tmp_path, cluster, places) as page:
             page.run_through("create main")
             page.repeat("status")
             page.run_through("--to ")

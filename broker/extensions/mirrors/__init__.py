@@ -16,8 +16,9 @@ Read `mirrors.py` first, then `link.py` and `mirrored_partition.py`.
 | `appending.py` | appends what the threads deliver, and syncs it without delaying other clients |
 | `mirrored_partition.py` | one copy: appends, follows the source's log start, ends transactions |
 | `partition_states.py` | the states of copies, and what happens when a copy and its source differ |
+| `rewinder.py` | moves groups back to the end of a truncated copy |
 | `refresh.py` | looks for new topics; calls what copies settings, groups and access control lists |
-| `setting_rules.py`, `group_settings.py`, `cluster_differences.py` | each difference is copied or named |
+| `setting_rules.py`, `group_settings.py`, `cluster_differences.py`, `left_out.py` | differences are copied or named |
 | `outgoing.py` | the other direction |
 | `verify.py`, `late_records.py` | compare both sides as a client; `checks.py` does so on a node |
 | `deletions.py` | which records a failback will delete |

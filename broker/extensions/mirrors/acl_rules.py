@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable, Set
 from contextlib import suppress
 
 import msgspec
@@ -16,6 +16,7 @@ from millstream.broker.security import Acl, AclEffect, Operation, PatternType, R
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 
 EVERY_NAME = "*"
+EVERY_USER = "User:*"
 # The parts of a rule of `acls.include`, in this order.
 PARTS = ("resource", "name", "operation", "permission", "principal", "host")
 
@@ -30,6 +31,16 @@ def name_missing_acls(settings: MirrorSettings, skip: Skip, source: Client, targ
         return
     if names := sorted(f"{acl.principal} on {word_of(acl.resource)} {acl.name}" for acl in missing):
         skip("acl", name_first(names, "entries"), "the cluster of the copy lacks it. To add it: millstream acls create")
+
+
+def unselected_acls(settings: MirrorSettings, source: Client) -> list[str]:
+    """The names of the source's entries that `acls.include` leaves out. Raises ClientError or KafkaError."""
+    is_wanted = rules(settings.acls_include)
+    return sorted(_name_of(row) for row in _entries(source) if not is_wanted(row))
+
+
+def _name_of(row: Row) -> str:
+    return f"{row['principal']} on {row['resource']} {row['name']}"
 
 
 def _entries(client: Client) -> list[Row]:
@@ -58,7 +69,7 @@ def wanted_acls(settings: MirrorSettings, rows: list[Row], skip: Skip) -> set[Ac
         try:
             found.add(_for_target(acl_of(row), settings))
         except ValueError as problem:
-            skip("acl", f"{row['principal']} on {row['resource']} {row['name']}", str(problem))
+            skip("acl", _name_of(row), str(problem))
     return found
 
 
@@ -119,6 +130,35 @@ def _for_source(acl: Acl, settings: MirrorSettings) -> Acl:
     if name := settings.source_name(acl.name):
         return msgspec.structs.replace(acl, name=name)
     return msgspec.structs.replace(acl, pattern=PatternType.LITERAL, name=EVERY_NAME)
+
+
+def acls_of_topics(acls: Collection[Acl], topics: Set[str]) -> set[Acl]:
+    """The entries on which the clients of these topics depend.
+
+    These are the entries that match one of the topics, and those of the same users for groups and other resources."""
+    if not topics:
+        return set()
+    matching = {acl for acl in acls if names_topic(acl, topics) or _is_for_every_topic(acl)}
+    users = {acl.principal for acl in matching}
+    return matching | {
+        acl
+        for acl in acls
+        if acl.resource is not Resource.TOPIC
+        if acl.principal in users or acl.principal == EVERY_USER or EVERY_USER in users
+    }
+
+
+def names_topic(acl: Acl, topics: Set[str]) -> bool:
+    """Whether the entry matches one of `topics` by its literal name or its prefix."""
+    if acl.resource is not Resource.TOPIC:
+        return False
+    if acl.pattern is PatternType.PREFIXED:
+        return any(name.startswith(acl.name) for name in topics)
+    return acl.name in topics
+
+
+def _is_for_every_topic(acl: Acl) -> bool:
+    return (acl.resource, acl.pattern, acl.name) == (Resource.TOPIC, PatternType.LITERAL, EVERY_NAME)
 
 
 def _constant(word: str) -> str:

@@ -25,7 +25,7 @@ from millstream.broker.extensions.mirrors.source import ask_once, read_metadata
 from millstream.broker.extensions.mirrors.sync import on_both
 from millstream.broker.extensions.mirrors.verify import Report, Verifier
 from millstream.broker.handler_support import Services
-from millstream.broker.metadata import MetadataImage, Mirror, MirrorState
+from millstream.broker.metadata import MetadataImage, Mirror
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 T = TypeVar("T")
@@ -121,7 +121,7 @@ def promoted(image: MetadataImage, mirror: str, matches: Callable[[str], bool]) 
     return {
         (topic.name, index): max(0, mirrored.partition(index).end_offset)
         for mirrored in image.mirror_topics.values()
-        if mirrored.mirror == mirror and mirrored.state == MirrorState.STOPPED
+        if mirrored.mirror == mirror and mirrored.is_writable
         if (topic := image.topics_by_id.get(mirrored.topic_id)) is not None and matches(topic.name)
         for index in range(len(topic.partitions))
     }

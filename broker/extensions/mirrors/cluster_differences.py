@@ -74,7 +74,7 @@ def _replicas(client: Client, names: list[str]) -> dict[str, int]:
 
 
 def _brokers(skip: Skip, source: Client, target: Client) -> None:
-    name_broker_differences(skip, _broker_settings(source), _broker_settings(target))
+    name_broker_differences(skip, broker_settings(source), broker_settings(target))
 
 
 def name_broker_differences(skip: Skip, source: Configs, target: Configs) -> None:
@@ -96,7 +96,7 @@ def _allows_more(difference: Difference) -> bool:
     return int(target) < int(source) if ".min." in setting else int(target) > int(source)
 
 
-def _broker_settings(client: Client) -> Configs:
+def broker_settings(client: Client) -> Configs:
     if ApiKey.DESCRIBE_CONFIGS not in client.any().api_versions:
         return {}
     if not (brokers := client.retry(client.brokers)):

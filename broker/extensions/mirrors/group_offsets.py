@@ -2,8 +2,8 @@
 
 A group keeps its offsets at the target if it has members there, or has read further there than at the source.
 
-There is one exception to the second case. If the copy was truncated below the group's offset, that offset is set back.
-Otherwise the group would skip the records that replaced the truncated ones.
+There is one exception to the second case. If the group has read up to a truncation of the copy, it gets the source's
+offset. The results that it wrote for the records in between may have been truncated, too.
 """
 
 from __future__ import annotations
@@ -13,19 +13,13 @@ from dataclasses import dataclass, field
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.groups import list_groups
-from millstream.broker.client.offsets import CommittedOffset, commit_each, committed_in_full, list_offsets
+from millstream.broker.client.offsets import HAS_MEMBERS, CommittedOffset, commit_each, committed_in_full, list_offsets
 from millstream.broker.client.share_groups import SharePosition, set_start_offsets, share_offsets, share_positions
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.messages.list_offsets import LATEST
 
-HAS_MEMBERS = (
-    ErrorCode.UNKNOWN_MEMBER_ID,
-    ErrorCode.ILLEGAL_GENERATION,
-    ErrorCode.STALE_MEMBER_EPOCH,
-    ErrorCode.NON_EMPTY_GROUP,
-)
 FINISHED_JOBS = "finished jobs"
 KEEPS_OWN = "it has members at the copy, so it keeps its offsets"
 
@@ -52,8 +46,8 @@ class GroupCopier:
     """Copies the offsets of groups from one cluster to another.
 
     `topics` has the names at the source. `translate` maps an offset of the source to that of the same record at the
-    target, or to None if the partition is not copied yet. `was_cut` says whether the record before an offset of a
-    target partition was truncated."""
+    target, or to None if the partition is not copied yet. `was_cut` says whether a truncation of a target
+    partition has reached an offset."""
 
     settings: MirrorSettings
     skip: Callable[[str, str, str], None]

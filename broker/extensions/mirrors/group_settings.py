@@ -42,20 +42,36 @@ _WITHOUT_MEMBERS = ("", "empty", "dead")
 
 
 def copy_group_settings(
-    settings: MirrorSettings, topics: Collection[str], skip: Skip, source: Client, target: Client
+    settings: MirrorSettings,
+    topics: Collection[str],
+    skip: Skip,
+    source: Client,
+    target: Client,
+    *,
+    promoted: Collection[str] = (),
 ) -> None:
     """Copy the settings of groups, and report those that stay different.
 
-    `topics` are those of the source that are copied. Raises ClientError or KafkaError."""
+    `topics` are those of the source that are copied. A group keeps its settings if it reads one of the target's
+    `promoted` topics. Raises ClientError or KafkaError."""
     remarks = Remarks("groups")
     found = list(settings_of_groups(settings, topics, skip, source, target))
     listed = list_groups(target) if found else ()
     active = {each.group_id for each in listed if each.group_state.lower() not in _WITHOUT_MEMBERS}
+    differing = {group for group, _, _ in found}
+    moved = {
+        each.group_id
+        for each in listed
+        if promoted and each.group_id in differing
+        if not _topics_of(target, each.group_id, each.group_type.lower()).isdisjoint(promoted)
+    }
     for group, theirs, ours in found:
 
         def why_kept(each: Difference, group: str = group, theirs: Configs = theirs, ours: Configs = ours) -> str:
             if group in active:
                 return "The group has members at the copy"
+            if group in moved:
+                return "The group reads a promoted topic"
             # A value set at the source overwrites one set at the target, unless the mirror has a topic prefix. With a
             # prefix, groups of the same name can read different topics on the two sides.
             is_replaced = is_own(theirs, each.setting) and not settings.mirror_topic_prefix
@@ -169,8 +185,13 @@ def _for_target(configs: Configs, settings: MirrorSettings, topics: Collection[s
 
 def _may_read(source: Client, group: str, group_type: str, topics: Collection[str]) -> bool:
     try:
-        read = share_offsets(source, group) if group_type == SHARE_PROTOCOL else committed_offsets(source, group)
+        read = _topics_of(source, group, group_type)
     except KafkaError:
         # Skip the group without a report: copying its offsets fails too, and reports it.
         return False
-    return not read or any(topic in topics for topic, _ in read)
+    return not read or any(topic in topics for topic in read)
+
+
+def _topics_of(client: Client, group: str, group_type: str) -> set[str]:
+    read = share_offsets(client, group) if group_type == SHARE_PROTOCOL else committed_offsets(client, group)
+    return {topic for topic, _ in read}

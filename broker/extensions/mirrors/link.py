@@ -12,7 +12,8 @@ these threads. A second task appends the fetched batches in pieces, so that othe
 | STOPPING | stop fetching, report the end; then end the transactions of the source |
 | others | nothing |
 
-In the first three states, a cut that was interrupted is completed before any other work.
+In the first three states, a cut that was interrupted is completed before any other work. After a cut, the groups are
+rewound before the log grows again. A paused or failed copy does that, too.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from millstream.broker.extensions.mirrors.attention import Attention, in_steps
 from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.partition_states import CREATED_AGAIN, PartitionStates, Report
 from millstream.broker.extensions.mirrors.portions import MirrorMemory
+from millstream.broker.extensions.mirrors.rewinder import Rewinder
 from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings
 from millstream.broker.extensions.mirrors.source import Source, SourceMetadata, connection_problem
 from millstream.broker.extensions.mirrors.source_reader import (
@@ -52,6 +54,7 @@ from millstream.broker.metadata import (
     Mirror,
     MirrorEventKind,
     MirrorState,
+    StateKind,
 )
 from millstream.broker.partition import PartitionTable
 from millstream.broker.platform.clock import Clock
@@ -65,7 +68,7 @@ FIRST_RETRY_S = 0.05
 # The shortest time in which a source could be restored from a backup. Only after a longer interruption is the last
 # copied batch compared with the source.
 RESTORE_S_MIN = 1.0
-READ_STATES = (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION)
+READ_STATES = tuple(state for state in MirrorState if state.copies(StateKind.RECORDS))
 # Errors that mean that another broker leads the partition at the source, or will soon.
 MOVED = (
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
@@ -105,6 +108,7 @@ class Link:
         clock: Clock,
         report: Report,
         memory: MirrorMemory,
+        rewinder: Rewinder,
     ) -> None:
         """Raises ConfigError if the settings of the mirror cannot be used."""
         self.mirror = mirror
@@ -118,6 +122,7 @@ class Link:
         self._readers: dict[int, SourceReader] = {}
         self._pace = Pace(float(self.settings.mirror_replication_throttled_rate))
         self._memory = memory
+        self._rewinder = rewinder
         self._appender = Appender(self.name, partitions, self)
         self._attention = Attention(self.name, self._examine)
         # Mirrored partitions that have no reader thread yet, because their leader at the source must be looked up
@@ -184,6 +189,9 @@ class Link:
             return
         if state in (*READ_STATES, MirrorState.STOPPING) and self._states.is_half_cut(mirrored):
             self._begin(mirrored, self._states.complete_cut(mirrored))
+        elif self._states.must_rewind(mirrored):
+            self._stop_reading(mirrored)
+            self._begin(mirrored, self._rewinder.rewind(mirrored))
         elif state is MirrorState.STOPPING:
             self._begin(mirrored, self._states.finish(mirrored))
         elif state in READ_STATES and mirrored.has_deleted_remote_records:

@@ -94,6 +94,8 @@ class MirroredPartition:
         self.events: list[tuple[MirrorEventKind, int, int]] = []
         # Whether a fetch has succeeded, which confirms that the copy's log does not diverge from the source's.
         self.has_compared = False
+        # Whether the groups were rewound to the end of the log. Each cut is followed by a new object.
+        self.is_rewound = False
         self.records = BulkRecords(partition, partitions, Work.MIRROR)
         # The source's high watermark in an earlier response, and the time of that response. When the copy reaches the
         # offset, it counts as complete as of that time, and this becomes None.

@@ -18,6 +18,7 @@ from millstream.broker.extensions.mirrors.link import Link
 from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.portions import MirrorMemory
 from millstream.broker.extensions.mirrors.refresh import Refresher, runner_of
+from millstream.broker.extensions.mirrors.rewinder import Rewinder
 from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings, require_named_token
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataDelta, MetadataImage, Mirror
@@ -54,6 +55,7 @@ class Mirrors:
         # Mirrors whose settings cannot be used on this node, and why.
         self.problems: dict[str, str] = {}
         self._memory = MirrorMemory(memory)
+        self._rewinder = Rewinder(services)
         self._channel = channel
         self._wait_applied = wait_applied
         self._stopping: set[asyncio.Task[None]] = set()
@@ -126,6 +128,7 @@ class Mirrors:
                 clock=services.clock,
                 report=self.change,
                 memory=self._memory,
+                rewinder=self._rewinder,
             )
         except ConfigError as error:
             self.problems[name] = str(error)

@@ -30,6 +30,7 @@ from millstream.broker.extensions.mirrors.completeness import (
     still_growing,
     without_source,
 )
+from millstream.broker.extensions.mirrors.left_out import NEVER_COPIED, kinds_left_out
 from millstream.broker.extensions.mirrors.link import require_same_cluster
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
 from millstream.broker.extensions.mirrors.origins import find_own
@@ -150,7 +151,15 @@ async def _change_state(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
         if not command.dry_run:
             await _wait_for_ends(mirrors, [topic for topic in topics if topic.name in outcome.topics])
         outcome.messages[:0] = at_risk(topics, mirrors.services.metadata.image)
+        outcome.left_out = _left_out(mirrors, command.name, status.topics)
     return outcome
+
+
+def _left_out(mirrors: Mirrors, name: str, topics: Sequence[TopicStatus]) -> list[str]:
+    if name not in mirrors.links:  # this node cannot use the mirror's settings
+        return sorted(NEVER_COPIED)
+    settings = mirrors.links[name].settings
+    return sorted(kinds_left_out(settings, [settings.source_name(topic.name) for topic in topics]))
 
 
 def name_topics(names: Sequence[str]) -> str:
@@ -307,6 +316,9 @@ async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
         following = [topic for topic in status.topics if topic.state != MirrorState.STOPPED.name]
         if following:
             _report_missing(await find_missing(mirrors.link(command.name), following), outcome)
+        if promoted := [topic.name for topic in status.topics if topic.state == MirrorState.STOPPED.name]:
+            why = "the source decides nothing after a promotion"
+            outcome.messages.append(_sentence(Skipped("settings and offsets", f"of {name_topics(promoted)}", why)))
         outcome.messages += known_losses(status.topics)
         outcome.differences += await _spot_check(mirrors, command.name, following, outcome)
         outcome.late, doubts = await _checks(mirrors, command.name).late_records(lambda name: True)
@@ -365,8 +377,7 @@ async def _copy_the_rest(mirrors: Mirrors, name: str) -> list[Skipped]:
     wanted = wanted_topics(link.settings, metadata)
     if name not in mirrors.refreshers:
         link.source.forget()
-    run = MirrorRun(link.mirror, link.settings, mirrors.services, link.source, wanted)
-    run.states = (MirrorState.MIRRORING, MirrorState.PAUSED)
+    run = MirrorRun(link.mirror, link.settings, mirrors.services, link.source, wanted, on_command=True)
     await copy_the_rest(run)
     try:
         await sync_schema_settings(run)

@@ -21,6 +21,7 @@ from millstream.broker.extensions.mirrors.acl_rules import name_missing_acls
 from millstream.broker.extensions.mirrors.cluster_differences import name_cluster_differences, name_fewer_replicas
 from millstream.broker.extensions.mirrors.group_offsets import GroupCopier
 from millstream.broker.extensions.mirrors.group_settings import copy_group_settings
+from millstream.broker.extensions.mirrors.left_out import name_left_out
 from millstream.broker.extensions.mirrors.outgoing_offsets import PartitionOffsets, read_current_table
 from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.remarks import Skip, skipped_by
@@ -170,3 +171,4 @@ def copy_all_but_topics(
     name_missing_acls(settings, skip, own, target)
     name_fewer_replicas(settings, topics, skip, own, target)
     name_cluster_differences(skip, own, target)
+    name_left_out(settings, topics, skip, own, target)

@@ -19,7 +19,7 @@ from millstream.broker.client.topics import add_partitions, create_topic
 from millstream.broker.extensions.mirrors.remarks import Remarks, Skip, name_first
 from millstream.broker.extensions.mirrors.setting_rules import Configs, Difference, copy_settings, deletes_more, is_own
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
-from millstream.broker.metadata import MetadataImage, MirrorState, TopicImage, is_internal
+from millstream.broker.metadata import MetadataImage, TopicImage, is_internal
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.fetch import PartitionData
@@ -54,7 +54,7 @@ def sent_topics(settings: MirrorSettings, image: MetadataImage) -> list[TopicIma
         topic
         for name, topic in image.topics_by_name.items()
         if not is_internal(name) and settings.includes_topic(name)
-        if (mirrored := image.mirror_topics.get(topic.topic_id)) is None or mirrored.state == MirrorState.STOPPED
+        if (mirrored := image.mirror_topics.get(topic.topic_id)) is None or mirrored.is_writable
     ]
 
 

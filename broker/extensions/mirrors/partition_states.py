@@ -1,6 +1,6 @@
 """The states of copies in the metadata, as the leaders of their partitions read and change them.
 
-The controller decides about each change (`controller/mirrors.py`). `Link` runs these coroutines, at most one at a time
+The controller decides about each change (`controller/mirrors/`). `Link` runs these coroutines, at most one at a time
 for each partition.
 """
 
@@ -147,8 +147,9 @@ class PartitionStates:
             offset = min(offset, log.log_start_offset)
         first_deleted = max(offset, mirrored.partition.log_start_offset)
         cut = (MirrorEventKind.CUT, first_deleted, mirrored.end_offset, self._clock.now_ms())
-        if mirrored.leaves_hole(offset):
-            # Only this event shows a later leader that it must complete the cut.
+        is_unreported = self._is_in_unclean_epoch(mirrored) and not self._status(mirrored).has_cut_from(offset)
+        if is_unreported or mirrored.leaves_hole(offset):
+            # Only this event shows a later leader that it must complete the cut, and rewind the groups.
             await self._send(mirrored, with_event(self._status(mirrored), *cut))
         await mirrored.cut_remote(offset)
         if not mirrored.is_current:
@@ -173,6 +174,10 @@ class PartitionStates:
             await mirrored.cut(mirrored.partition.whole.remote.end_offset)
         else:
             await self._send(mirrored, accepts_loss=True)
+
+    def must_rewind(self, mirrored: MirroredPartition) -> bool:
+        """Whether groups may have positions beyond the end of the copy, because it has not grown since a cut."""
+        return not mirrored.is_rewound and self._status(mirrored).has_cut_from(mirrored.end_offset)
 
     def _is_in_unclean_epoch(self, mirrored: MirroredPartition) -> bool:
         assigned = self._publisher.image.topics_by_id[mirrored.partition.topic_id].partitions[mirrored.partition.index]

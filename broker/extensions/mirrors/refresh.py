@@ -24,13 +24,13 @@ from millstream.broker.extensions.mirrors.resuming import resume_failed
 from millstream.broker.extensions.mirrors.run import MirrorRun, is_another
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.source import ABSENT, SourceMetadata, connection_problem
-from millstream.broker.extensions.mirrors.sync import sync_cluster_settings
+from millstream.broker.extensions.mirrors.sync import sync_cluster_settings, sync_unselected_state
 from millstream.broker.extensions.mirrors.sync_acls import sync_acls
 from millstream.broker.extensions.mirrors.sync_groups import sync_group_offsets, sync_group_settings, sync_share_groups
 from millstream.broker.extensions.mirrors.sync_schemas import FAILURES, sync_schemas
 from millstream.broker.extensions.mirrors.sync_topics import sync_partitions, sync_topic_settings
 from millstream.broker.handler_support import Services
-from millstream.broker.metadata import MetadataImage, MirrorState, MirrorTopic
+from millstream.broker.metadata import MetadataImage, MirrorState, MirrorTopic, StateKind
 from millstream.protocol.errors import KafkaError, ProtocolError
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 
@@ -46,6 +46,7 @@ SYNCS = (
     sync_share_groups,
     sync_acls,
     sync_cluster_settings,
+    sync_unselected_state,
 )
 # If a function of SYNCS fails, the status lists a skipped item with the name ALL. Its kind comes from the function's
 # name, such as GROUP_OFFSETS for `sync_group_offsets`.
@@ -123,11 +124,15 @@ class Refresher:
 
     def _following(self, image: MetadataImage, *, reason: str = "") -> dict[str, MirrorTopic]:
         """The copies that still follow the source, by name. With `reason`: the copies that failed for that reason."""
-        states = (MirrorState.FAILED,) if reason else (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION)
         return {
             image.topics_by_id[topic.topic_id].name: topic
             for topic in image.mirror_topics.values()
-            if topic.mirror == self._link.name and topic.state in states and (not reason or topic.reason == reason)
+            if topic.mirror == self._link.name
+            if (
+                (topic.state, topic.reason) == (MirrorState.FAILED, reason)
+                if reason
+                else topic.copies(StateKind.RECORDS)
+            )
         }
 
     async def _find_deleted(self, metadata: SourceMetadata) -> None:

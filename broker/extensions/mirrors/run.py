@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from millstream.broker.client.mirrors import Skipped
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.source import Source
 from millstream.broker.handler_support import Services
-from millstream.broker.metadata import MetadataImage, Mirror, MirrorState, MirrorTopic
+from millstream.broker.metadata import MetadataImage, Mirror, MirrorState, MirrorTopic, StateKind
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 
 
@@ -23,21 +23,32 @@ class MirrorRun:
     source: Source
     source_topics: Mapping[str, MetadataResponseTopic]
     skipped: list[Skipped] = field(default_factory=list)
-    # Only copies in these states are refreshed. Commands such as `sync` add PAUSED.
-    states: tuple[MirrorState, ...] = (MirrorState.MIRRORING,)
+    # Whether `sync` or `promote` has asked for this refresh.
+    on_command: bool = False
 
     @property
     def image(self) -> MetadataImage:
         return self.services.metadata.image
 
-    def topics(self) -> list[MirrorTopic]:
-        """This mirror's topics that the refresh covers: those whose state is in `states`."""
+    def topics(self, kind: StateKind) -> list[MirrorTopic]:
+        """This mirror's topics for which the refresh copies `kind`."""
+        return [topic for topic in self.all_topics() if topic.copies(kind, on_command=self.on_command)]
+
+    def all_topics(self) -> list[MirrorTopic]:
         image = self.image
         return [
             topic
             for topic in image.mirror_topics.values()
-            if topic.mirror == self.mirror.name and topic.state in self.states and topic.topic_id in image.topics_by_id
+            if topic.mirror == self.mirror.name and topic.topic_id in image.topics_by_id
         ]
+
+    def promoted_names(self) -> set[str]:
+        """The topics that this mirror has promoted, including those that were deleted since."""
+        names = {self.name_of(topic) for topic in self.all_topics() if MirrorState(topic.state).is_promoted}
+        return names | self.image.mirrors.get(self.mirror.name, self.mirror).deleted_topics
+
+    def source_names(self, topics: Iterable[MirrorTopic]) -> set[str]:
+        return {self.settings.source_name(self.name_of(topic)) for topic in topics}
 
     def name_of(self, topic: MirrorTopic) -> str:
         return self.image.topics_by_id[topic.topic_id].name

@@ -107,11 +107,12 @@ def copy_schemas(
     *,
     may_begin: Callable[[], bool],
     also_as: SubjectName = lambda subject: None,
+    kept: Collection[str] = (),
 ) -> None:
     """Copy the schemas that the target registry lacks.
 
     `may_begin` says whether the target may be switched to IMPORT mode. `also_as` gives an additional name under which a
-    subject is copied, or None.
+    subject is copied, or None. Deletions are not repeated in the target's subjects in `kept`.
 
     Raises ClientError if a registry does not answer."""
     wanted, known = _read_schemas(source), _read_schemas(target)
@@ -135,6 +136,8 @@ def copy_schemas(
     # Schemas that refer to others are deleted before them.
     for version in reversed(ordered):
         there = (version[0], numbers[version])
+        if version[0] in kept and there in known:
+            continue
         original = originals.get(version[0], version[0]), version[1]
         if wanted[version]["deleted"] and not known.get(there, {}).get("deleted") and _is_deleted(source, original):
             _ask(target, skip, there, "DELETE", _path_of(there))
@@ -169,19 +172,20 @@ def copy_configs(
     *,
     subjects_max: int | None = None,
     also_as: SubjectName = lambda subject: None,
+    kept: Collection[str] = (),
 ) -> None:
     """Copy the compatibility levels of all subjects, or of some. They matter when the target accepts new schemas again.
 
-    Nothing is copied to a context of the target that is not in IMPORT mode."""
+    Nothing is copied to a context of the target that is not in IMPORT mode, nor to its subjects in `kept`."""
     subjects: list[str] = source.ask("GET", f"/subjects?subjectPrefix={EVERY_CONTEXT}") or []
     if subjects_max is not None and len(subjects) > subjects_max:
         subjects = random.sample(subjects, subjects_max)
     importing = {scope for scope in set(map(_context, subjects)) if _mode(target, scope) == "IMPORT"}
     for subject in sorted(subjects):
-        if _context(subject) in importing:
+        if _context(subject) in importing and subject not in kept:
             _copy_config(source, target, subject, skip)
     for second, subject in _second_names(subjects, also_as).items():
-        if "" in importing:
+        if "" in importing and second not in kept:
             _copy_config(source, target, subject, skip, there=second)
 
 

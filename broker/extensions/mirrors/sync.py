@@ -12,9 +12,11 @@ from typing import TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.mirrors.cluster_differences import name_cluster_differences, name_fewer_replicas
+from millstream.broker.extensions.mirrors.left_out import name_left_out
 from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.run import MirrorRun
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID
+from millstream.broker.metadata import StateKind
 
 T = TypeVar("T")
 
@@ -34,6 +36,11 @@ async def on_both(run: MirrorRun, work: Callable[[Client, Client], T]) -> T:
 
 async def sync_cluster_settings(run: MirrorRun) -> None:
     """Report differences in cluster-wide settings and numbers of replicas. Nothing is copied."""
-    if topics := [run.settings.source_name(run.name_of(topic)) for topic in run.topics()]:
+    if topics := run.source_names(run.topics(StateKind.SETTINGS)):
         await on_both(run, partial(name_fewer_replicas, run.settings, topics, run.skip))
         await on_both(run, partial(name_cluster_differences, run.skip))
+
+
+async def sync_unselected_state(run: MirrorRun) -> None:
+    """Report what the settings of the mirror leave out. Nothing is copied."""
+    await on_both(run, partial(name_left_out, run.settings, run.source_names(run.all_topics()), run.skip))

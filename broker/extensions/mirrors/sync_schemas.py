@@ -23,14 +23,13 @@ from millstream.broker.metadata import (
     MetadataImage,
     Mirror,
     MirrorState,
+    StateKind,
 )
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.mirrors.schemas import Registry
 
-# The states of mirrored topics that have become ordinary topics, or soon will.
-ENDED = frozenset({MirrorState.STOPPING, MirrorState.STOPPED})
 # The kind under which the status reports that no schema could be copied.
 ALL_SCHEMAS = "schemas"
 # The shortest pause between two copies of schemas on a client's demand, because clients may keep asking for ids that do
@@ -98,7 +97,7 @@ async def _copy_schemas(run: MirrorRun) -> None:
         # switch either if the mirror was deleted or changed while this thread was reading.
         mirror = run.image.mirrors.get(name)
         is_current = mirror is not None and mirror.settings == run.mirror.settings
-        if not is_current or _states(run.image, name) & ENDED:
+        if not is_current or run.promoted_names():
             return False
         # If the source also copies schemas from here, only one of the two registries may import. Go on if ours already
         # does, or if `_begins_first` chooses this cluster.
@@ -106,7 +105,9 @@ async def _copy_schemas(run: MirrorRun) -> None:
 
     def copy(client: Client) -> None:
         own = OwnRegistry(client)
-        copy_schemas(source, own, run.skip, may_begin=lambda: may_begin(own), also_as=also_as)
+        copy_schemas(
+            source, own, run.skip, may_begin=lambda: may_begin(own), also_as=also_as, kept=_promoted_subjects(run)
+        )
 
     await _with_own_client(run.services, copy)
 
@@ -117,6 +118,13 @@ def _mirrored_topics(run: MirrorRun) -> Callable[[str], bool]:
     mirrored_ids = {topic.topic_id for topic in image.mirror_topics.values() if topic.mirror == run.mirror.name}
     names = {image.topics_by_id[topic_id].name for topic_id in mirrored_ids if topic_id in image.topics_by_id}
     return lambda topic: target_name(topic) in names
+
+
+def _promoted_subjects(run: MirrorRun) -> set[str]:
+    """The subjects that serializers name after the promoted topics.
+
+    They still get new schemas, because this registry accepts none from clients until all topics are promoted."""
+    return {f"{topic}-{part}" for topic in run.promoted_names() for part in ("key", "value")}
 
 
 async def _is_copied_back(run: MirrorRun) -> bool:
@@ -175,7 +183,14 @@ async def sync_schema_settings(run: MirrorRun, subjects_max: int | None = None) 
         source, also_as = OtherRegistry(run.settings), topic_subjects(run.settings, _mirrored_topics(run))
         await _with_own_client(
             run.services,
-            lambda own: copy_configs(source, OwnRegistry(own), run.skip, subjects_max=subjects_max, also_as=also_as),
+            lambda own: copy_configs(
+                source,
+                OwnRegistry(own),
+                run.skip,
+                subjects_max=subjects_max,
+                also_as=also_as,
+                kept=_promoted_subjects(run),
+            ),
         )
 
 
@@ -197,7 +212,7 @@ def send_schemas(
     def is_sent(name_of_topic: str) -> bool:
         topic = image.topics_by_name.get(name_of_topic)
         mirrored = None if topic is None else image.mirror_topics.get(topic.topic_id)
-        is_own = topic is not None and (mirrored is None or mirrored.state == MirrorState.STOPPED)
+        is_own = topic is not None and (mirrored is None or mirrored.is_writable)
         return is_own and settings.includes_topic(name_of_topic)
 
     also_as = topic_subjects(settings, is_sent)
@@ -248,7 +263,7 @@ def _copies_schemas(image: MetadataImage, mirror: Mirror) -> bool:
 def _has_ended(image: MetadataImage, mirror: str) -> bool:
     """Whether all copies of a mirror became ordinary topics. False if it has none yet."""
     states = _states(image, mirror)
-    return bool(states) and states <= ENDED
+    return bool(states) and not any(state.copies(StateKind.SCHEMAS) for state in states)
 
 
 def _states(image: MetadataImage, mirror: str) -> set[MirrorState]:

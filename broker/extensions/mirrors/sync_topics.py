@@ -29,6 +29,7 @@ from millstream.broker.extensions.mirrors.setting_rules import (
     is_own,
 )
 from millstream.broker.extensions.mirrors.sync import on_both
+from millstream.broker.metadata import StateKind
 from millstream.protocol import ApiKey, KafkaError
 from millstream.protocol.config_numbers import ResourceType
 
@@ -46,7 +47,7 @@ async def sync_partitions(run: MirrorRun) -> None:
     The leaders of the new partitions then copy their records from the first offset on."""
     image = run.image
     missing = {}
-    for topic in run.topics():
+    for topic in run.topics(StateKind.SETTINGS):
         mirrored = image.topics_by_id[topic.topic_id]
         found = run.source_topics.get(mirrored.name)
         if found is not None and len(found.partitions) > len(mirrored.partitions):
@@ -65,7 +66,7 @@ def _add_partitions(run: MirrorRun, missing: Mapping[str, int], source: Client, 
 
 async def sync_topic_settings(run: MirrorRun) -> None:
     """Give the copies the settings that are in effect at the source."""
-    if names := [run.name_of(topic) for topic in run.topics()]:
+    if names := [run.name_of(topic) for topic in run.topics(StateKind.SETTINGS)]:
         await on_both(run, partial(_copy_settings, run, names))
 
 

@@ -39,6 +39,7 @@ from millstream.broker.extensions.mirrors.group_settings import (
     settings_of_groups,
 )
 from millstream.broker.extensions.mirrors.late_records import LateRecords
+from millstream.broker.extensions.mirrors.left_out import name_left_out
 from millstream.broker.extensions.mirrors.outgoing_groups import Translator
 from millstream.broker.extensions.mirrors.outgoing_offsets import PartitionOffsets, read_table
 from millstream.broker.extensions.mirrors.outgoing_topics import partition_counts
@@ -78,11 +79,13 @@ _UNREAD_KINDS = (UNREAD, "acls", "group settings")
 class Report:
     """The result of a comparison.
 
-    `excluded`: differences that settings of either side ask for. `unchecked`: what could not be compared."""
+    `excluded`: differences that settings of either side ask for. `unchecked`: what could not be compared.
+    `left_out`: what the mirror was not asked to copy."""
 
     differences: list[Skipped] = field(default_factory=list)
     excluded: list[Skipped] = field(default_factory=list)
     unchecked: list[Skipped] = field(default_factory=list)
+    left_out: list[Skipped] = field(default_factory=list)
     partitions: int = 0
     records: int = 0
     groups: int = 0
@@ -158,6 +161,7 @@ class Verifier:
             self._compare_groups()
         name_missing_acls(self._settings, self._differs, self._source, self._target)
         name_cluster_differences(self._differs, self._source, self._target)
+        name_left_out(self._settings, self._topics, self._leaves_out, self._source, self._target)
         if registries is not None:
             with self._checking("schemas", "all"):
                 if missing := missing_schemas(*registries):
@@ -172,6 +176,9 @@ class Verifier:
 
     def _is_meant(self, kind: str, name: str, why: str) -> None:
         self.report.excluded.append(Skipped(kind, name, why))
+
+    def _leaves_out(self, kind: str, name: str, why: str) -> None:
+        self.report.left_out.append(Skipped(kind, name, why))
 
     @contextmanager
     def _checking(self, kind: str, name: str) -> Iterator[None]:

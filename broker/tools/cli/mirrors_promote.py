@@ -23,6 +23,7 @@ from millstream.broker.client.mirrors import (
     send_command,
 )
 from millstream.broker.client.retention import stored_records_warning
+from millstream.broker.metadata import left_out_sentence
 from millstream.broker.tools.cli.mirrors_options import DryRun, Name, Topics, end_with_differences
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import counted, say, show_json, warn
@@ -134,6 +135,7 @@ def failover(client: Client, name: Name, topics: Topics = ".*", dry_run: DryRun 
         show_json(msgspec.to_builtins(outcome))
     else:
         _say_writable(outcome.topics, outcome.messages or ["Nothing is known to be missing."])
+        _say_left_out(outcome)
     if outcome.refusals:
         for refusal in outcome.refusals:
             say(f"Unchanged: {refusal}")
@@ -189,6 +191,12 @@ def _show_plan(outcome: Outcome, as_json: bool, complete: str) -> None:
     say(f"This would make {counted(len(outcome.topics), 'topic')} writable: {', '.join(outcome.topics)}.")
     for message in outcome.messages or [f"{complete}."]:
         say(message)
+    _say_left_out(outcome)
+
+
+def _say_left_out(outcome: Outcome) -> None:
+    if outcome.left_out:
+        say(left_out_sentence(outcome.left_out))
 
 
 def _say_writable(topics: Sequence[str], messages: Sequence[str]) -> None:

@@ -20,6 +20,7 @@ from millstream.broker.metadata import (
     PartitionRecord,
     RemoveMirrorRecord,
     RemoveTopicRecord,
+    StateKind,
     TopicRecord,
     decode_records,
     decode_snapshot,
@@ -132,3 +133,22 @@ def test_metadata_that_level_30_has_written_can_be_read() -> None:
     )  # fmt: skip
     expected = PartitionRecord(ID, 0, [1, 2], [1], 1, 5, 2, eligible_replicas=[2], unclean_leader_epoch=4)
     assert decode_records(written) == [expected]
+
+
+COPIED = {StateKind[name] for name in ("RECORDS", "SETTINGS", "OFFSETS", "JOBS", "ACLS", "SCHEMAS")}
+
+
+@pytest.mark.parametrize("state", MirrorState)
+def test_only_a_running_copy_gets_everything_and_a_promoted_one_nothing(state):
+    assert all(map(state.copies, COPIED)) == (state is MirrorState.MIRRORING)
+    assert not (state.is_promoted and any(state.copies(kind, on_command=True) for kind in COPIED))
+
+
+def test_paused_copy_gets_offsets_only_on_command():
+    assert not MirrorState.PAUSED.copies(StateKind.OFFSETS)
+    assert MirrorState.PAUSED.copies(StateKind.OFFSETS, on_command=True)
+
+
+def test_cut_counts_until_the_log_has_grown_past_it():
+    events = MirrorEvent(MirrorEventKind.CUT, 0, 10, 60), MirrorEvent(MirrorEventKind.EXPIRED, 0, 20, 30)
+    assert [MirrorPartition(events=events).has_cut_from(end) for end in (9, 10, 11)] == [True, True, False]

@@ -64,9 +64,11 @@ class Leader(RawClient):
         topic = messages.InitializeStateData(topic_id=self.topic_id, partitions=[requested])
         return ErrorCode(self._result(messages.InitializeShareGroupStateRequest(topics=[topic]), 0).error_code)
 
-    def write(self, *batches: tuple[int, int, int, int], start_offset: int = 0, leader_epoch: int = 0) -> ErrorCode:
+    def write(
+        self, *batches: tuple[int, int, int, int], start_offset: int = 0, leader_epoch: int = 0, state_epoch: int = 1
+    ) -> ErrorCode:
         requested = messages.WriteShareGroupStateRequestPartitionData(
-            state_epoch=1,
+            state_epoch=state_epoch,
             leader_epoch=leader_epoch,
             start_offset=start_offset,
             delivery_complete_count=0,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.extensions.mirrors.acl_rules import acl_of
+from millstream.broker.extensions.mirrors.acl_rules import acl_of, acls_of_topics
 from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource
 
 ROW = {
@@ -37,3 +37,34 @@ def test_entry_of_the_source_is_read() -> None:
 def test_entry_that_this_cluster_cannot_have_does_not_stop_the_others(changed: dict[str, str], reason: str) -> None:
     with pytest.raises(ValueError, match=reason):  # the mirror then reports the entry, and continues
         acl_of(ROW | changed)
+
+
+def entry(text):
+    user, resource, pattern, name = text.split()
+    return acl_of(ROW | {"principal": f"User:{user}", "resource": resource, "pattern": pattern, "name": name})
+
+
+@pytest.mark.parametrize(
+    ("text", "depends"),
+    [
+        ("bank topic literal orders", True),
+        ("bank topic prefixed ord", True),
+        ("bank topic literal *", True),
+        ("shop group literal billing", True),
+        ("shop transactional-id prefixed shop-", True),
+        ("* group literal billing", True),
+        ("shop topic literal payments", False),
+        ("bank topic literal ord", False),
+        ("bank topic prefixed *", False),
+        ("bank group literal orders", False),
+    ],
+)
+def test_clients_of_a_topic_depend_on_its_entries_and_on_those_of_its_users(text, depends):
+    acls = {entry("shop topic literal orders"), entry(text)}
+    assert (entry(text) in acls_of_topics(acls, {"orders"})) == depends
+    assert not acls_of_topics(acls, set())
+
+
+def test_every_group_can_belong_to_a_topic_that_is_open_to_every_user():
+    acls = {entry("* topic literal orders"), entry("bank group literal billing")}
+    assert acls_of_topics(acls, {"orders"}) == acls

@@ -12,6 +12,7 @@ from support.waiting import wait_until
 
 from millstream.broker.client.acls import EVERYTHING, create_acls, delete_acls, describe_acls
 from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource
+from millstream.broker.tools.cli.app import run
 
 pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]
 WITH_ACLS = {
@@ -38,6 +39,10 @@ def without_earlier_acls(source, target):
     delete_mirrors(target.bootstrap)
     for node in (source, target):
         revoke_all(node)
+        with connected(node.bootstrap) as client:  # the ACL for `*` would concern a promoted topic
+            names = [topic.name for topic in client.metadata(None).topics if not topic.is_internal]
+        for name in names:
+            assert not run(["topics", "delete", name, "--yes", "-b", node.bootstrap])
 
 
 def acl(user, resource, name, pattern=PatternType.LITERAL, effect=AclEffect.ALLOW):

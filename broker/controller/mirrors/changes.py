@@ -1,0 +1,82 @@
+"""The changes of mirrors that nodes request from the controller."""
+
+from __future__ import annotations
+
+import msgspec
+
+from millstream.broker.metadata import (
+    MirrorPartition,
+)
+
+
+class SetMirror(msgspec.Struct, tag="mirror", frozen=True):
+    """Create a mirror, or change the settings of one. `is_new`: it must not exist."""
+
+    name: str
+    source_cluster_id: str
+    settings: dict[str, str]
+    is_new: bool
+
+    def __repr__(self) -> str:
+        return f"SetMirror({self.name!r})"
+
+
+class RemoveMirror(msgspec.Struct, tag="remove", frozen=True):
+    name: str
+
+
+class SourceTopic(msgspec.Struct, frozen=True):
+    """A topic at the source, with the leader epochs of its partitions. `topic_id` is empty before Kafka 2.8."""
+
+    name: str
+    topic_id: bytes
+    leader_epochs: list[int]
+
+
+class AddMirroredTopics(msgspec.Struct, tag="copy", frozen=True):
+    """Create a mirrored topic for each source topic.
+
+    If a topic already exists in this cluster, it is refused, unless `existing` allows turning it into a mirrored
+    one."""
+
+    mirror: str
+    topics: list[SourceTopic]
+    existing: bool = False
+
+
+class SetTopicState(msgspec.Struct, tag="state", frozen=True):
+    """Change the state of mirrored topics. `state` is MIRRORING, PAUSED, STOPPING, FAILED or LOG_TRUNCATION."""
+
+    mirror: str
+    topic_ids: list[bytes]
+    state: int
+    reason: str = ""
+
+
+class PartitionReport(msgspec.Struct, tag="report", frozen=True):
+    """A report from the leader of a mirrored partition. `status` is None if it did not change.
+
+    `source_epoch` is the partition's leader epoch in the source cluster. The local leader epoch must stay above it.
+    `accepts_loss` means that the leader will delete committed records that the source lacks, and that the other
+    replicas must do the same."""
+
+    broker_id: int
+    topic_id: bytes
+    partition: int
+    leader_epoch: int
+    status: MirrorPartition | None = None
+    source_epoch: int = -1
+    accepts_loss: bool = False
+
+
+class ResumeFailed(msgspec.Struct, tag="resume", frozen=True):
+    """Resume failed mirrored partitions, after a comparison has shown that the source has their records again."""
+
+    mirror: str
+    topic_id: bytes
+    partitions: list[int]
+
+
+Change = SetMirror | RemoveMirror | AddMirroredTopics | SetTopicState | PartitionReport | ResumeFailed
+# Topics or partitions that were refused, with the reason.
+Refusals = dict[str, str]
