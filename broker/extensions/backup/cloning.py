@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from millstream.broker.extensions.backup.manifest import METADATA, Manifest, read_manifest
-from millstream.broker.extensions.backup.restoring import check_backup, crc_of, require_one_process, with_replicas_on
+from millstream.broker.extensions.backup.restoring import check_backup, crc_of, with_replicas_on
 from millstream.broker.log import RESTORED
 from millstream.broker.metadata_log import (
     MetaProperties,
@@ -23,7 +23,7 @@ from millstream.broker.metadata_log import (
     uuid_text,
     write_meta_properties,
 )
-from millstream.wal import OsFilesystem
+from millstream.wal import OsFilesystem, StorageError
 
 
 def clone_backup(backup: str, directories: Mapping[int, str]) -> None:
@@ -32,8 +32,12 @@ def clone_backup(backup: str, directories: Mapping[int, str]) -> None:
     Every node has a replica of every partition. Partitions that the backup lacks are empty. Nothing is synced to disk.
     Raises StorageError if the backup is incomplete or of a newer version, UnknownMetadata if only its metadata log is
     too new, and CorruptionError with file and position if it is damaged."""
-    require_one_process(backup)
     manifest = read_manifest(backup)
+    if manifest.processes:
+        raise StorageError(
+            f"{backup} has the data of {len(manifest.processes) + 1} processes. Combine them with `millstream restore "
+            "--as-new-cluster`, and make a backup of the result"
+        )
     if not all(_is_whole(f"{backup}/{name}", size, crc) for name, (size, crc) in manifest.files.items()):
         check_backup(backup)  # a slower check, which raises an error that says what is damaged
     cluster_id, nodes = uuid_text(new_uuid()), list(directories)

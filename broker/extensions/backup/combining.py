@@ -1,4 +1,4 @@
-"""Combines the backups of several nodes of one cluster into the data directory of a single node.
+"""Combines the backups of several nodes or processes of one cluster into the data directory of a single node.
 
 1. Choose one replica of each partition: the latest copy that was in sync, or else the longest one.
 2. Copy the chosen replicas of a backup to a directory of their own, and replay its journal onto them. Their segments
@@ -6,7 +6,7 @@
 3. Move them to the data directory. It gets a checkpoint with their start and end offsets.
 4. Open them there, and check that each has the same offsets as before.
 
-The backups have no common moment, so `reconciling.py` must make the partitions fit together afterwards.
+The backups were copied at different moments, so `reconciling.py` must make the partitions fit together afterwards.
 """
 
 from __future__ import annotations
@@ -62,12 +62,14 @@ def choose_replicas(
             ranks = []
             for each in sources:
                 node = each.node
+                # The processes of one backup have the same time, so their roles decide between them.
+                role = (node.node_id == partition.leader, node.node_id in partition.isr)
                 if is_complete_on(node, topic, partition):
-                    ranks.append((True, each.manifest.moment_ms or each.manifest.created_ms, node.node_id))
+                    ranks.append((True, each.manifest.moment_ms or each.manifest.created_ms, role, node.node_id))
                 elif node.has_directory(topic, index):
-                    ranks.append((False, segment_ends[node.node_id, name], node.node_id))
+                    ranks.append((False, segment_ends[node.node_id, name], role, node.node_id))
             if ranks:
-                chosen[name] = max(ranks)[2]
+                chosen[name] = max(ranks)[-1]
     return chosen
 
 

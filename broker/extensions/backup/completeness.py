@@ -51,6 +51,11 @@ class Completeness:
     elsewhere: list[str] = field(default_factory=list)
     moving: list[str] = field(default_factory=list)
 
+    @property
+    def lacking(self) -> list[str]:
+        """The partitions that may have had more records than the backup has."""
+        return [*self.elsewhere, *self.behind, *self.lost]
+
 
 class CopiedNode:
     """The files of one node in a backup. `image` is its metadata from the time when its records were copied."""

@@ -28,8 +28,10 @@ from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
 from millstream.broker.extensions.backup.completeness import (
     Completeness,
     compare,
+    copied_metadata,
     newest_metadata,
 )
+from millstream.broker.extensions.backup.left_out import left_out_of_backup
 from millstream.broker.extensions.backup.manifest import (
     JOURNAL,
     Manifest,
@@ -53,11 +55,12 @@ class Created:
     """The result of `create_backup`.
 
     With `serve --processes`, each process has its own backup. `manifest` is that of the main process, and `bytes` is
-    the total size of all."""
+    the total size of all. `left_out` are the kinds of state that it lacks, wholly or in part."""
 
     manifest: Manifest
     bytes: int
     completeness: Completeness
+    left_out: Sequence[str]
 
 
 def create_backup(
@@ -97,7 +100,9 @@ def create_backup(
         raise StorageError(f"the node did not pause its clean-up within {PAUSE_WAIT_S:.0f} s: try again") from None
     for copy in copies:
         manifest = copy.finish(processes if copy is first else (), moment_ms)
-    return Created(manifest, sum(file.size for copy in copies for file in copy.files.values()), completeness)
+    size = sum(file.size for copy in copies for file in copy.files.values())
+    left_out = left_out_of_backup(copied_metadata(target, first.files), completeness.lacking)
+    return Created(manifest, size, completeness, left_out)
 
 
 def _require_processes(data: str, processes: Sequence[int]) -> None:

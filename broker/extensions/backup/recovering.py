@@ -1,8 +1,7 @@
 """Begins a new cluster with the partitions in a data directory whose metadata log is lost for good.
 
 The names of directories and the topic ids in them are enough to create the topics again. What only the metadata log had
-is lost: the settings of topics, users that were added later, permissions and quotas. Where a value is unknown, the new
-metadata has one that cannot harm the records:
+is lost (`left_out.py`). Where a value is unknown, the new metadata has one that cannot harm the records:
 
 | value | chosen |
 |---|---|
@@ -11,6 +10,9 @@ metadata has one that cannot harm the records:
 | leader epoch of a partition | the highest in its files; its first leader gets the next one |
 | remote segments | none. A leader takes them back when its topic is tiered again, see `tiering/lost_segments.py` |
 | next producer id | far above those in all records, so that no new producer is taken for an old one |
+| replicas of a partition | the processes of `serve --processes` that have it. Only the most complete one is in sync |
+
+Each process gets the new metadata log. A log that it still has is moved aside: it may be older than the partitions.
 """
 
 from __future__ import annotations
@@ -18,12 +20,15 @@ from __future__ import annotations
 import os
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 from millstream.broker.cluster import read_first_users
 from millstream.broker.config import BrokerConfig
+from millstream.broker.config.node_settings import NODE_ID_STEP, PROCESSES_DIRECTORY
 from millstream.broker.controller import internal_topic, newest_levels
+from millstream.broker.extensions.backup.left_out import left_out_of_recovery
 from millstream.broker.extensions.backup.manifest import ReadOnlyFilesystem
 from millstream.broker.log import (
     METADATA_FILE,
@@ -63,7 +68,7 @@ from millstream.broker.metadata_log import (
     uuid_text,
     write_meta_properties,
 )
-from millstream.broker.platform.data_directory import DirectoryLock
+from millstream.broker.platform.data_directory import LOCK_FILE, DirectoryLock
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader, iterate_batches
 from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError, remove_own_files
@@ -76,11 +81,13 @@ PRODUCER_IDS_SKIPPED = 1_000_000
 
 @dataclass(slots=True)
 class FoundPartition:
-    """What the files of a partition, and the journal, say about it."""
+    """What the files of a partition, and the journal, say about it. `replicas` begins with the node of these files."""
 
     topic: str
     index: int
     topic_id: bytes
+    directory: str
+    replicas: list[int]
     start_offset: int = 0
     end_offset: int = 0
     records: int = 0
@@ -108,12 +115,18 @@ class FoundPartition:
 class Recovered:
     """The result of `recover_partitions`.
 
-    `cluster_id` is "" if the directory was only checked. `missing` are partitions that are empty in the cluster."""
+    `cluster_id` is "" if the directory was only checked. `missing` are partitions that are empty in the cluster.
+    `former_logs` are the places of the metadata logs that other processes still had."""
 
     node_id: int
     cluster_id: str
     partitions: Sequence[FoundPartition]
     missing: Sequence[str]
+    former_logs: Sequence[str]
+
+    @property
+    def left_out(self) -> list[str]:
+        return left_out_of_recovery((found.topic for found in self.partitions), self.missing)
 
 
 def recover_partitions(
@@ -123,40 +136,82 @@ def recover_partitions(
     node_id: int | None = None,
     only_check: bool = False,
 ) -> Recovered:
-    """Create a metadata log and `meta.properties` for the partitions in `data`. Nothing else changes.
+    """Create a metadata log and `meta.properties` for the partitions in `data`, which do not change.
 
     `node_id` is needed if `meta.properties` is lost.
     Raises DirectoryInUse, WrongDirectory, StorageError, and CorruptionError if files that name partitions are damaged.
     """
-    lock = DirectoryLock(data)
-    try:
-        properties = find_meta_properties(ReadOnlyFilesystem(), data)
-        node_id = _node_id(data, properties, node_id)
+    _require_main_directory(data)
+    with ExitStack() as releases:
+        locks = [_lock(data, releases)]
+        main = _identity(data, node_id)
         _require_lost_metadata(data)
-        partitions = _find_partitions(data, on_read)
+        others = _other_processes(data, main.node_id)
+        locks += [_lock(directory, releases) for directory in others]
+        # The main process is written last: until then, the node does not start, and the command can be repeated.
+        nodes = others | {data: main}
+        partitions = _best_replicas(
+            [found for directory, node in nodes.items() for found in _find_partitions(directory, node.node_id, on_read)]
+        )
+        if not partitions:
+            raise StorageError(f"{data} has no partitions: start the node, or restore a backup")
         counts = _partition_counts(partitions)
         names = {f"{found.topic}-{found.index}" for found in partitions}
         wanted = [f"{topic}-{index}" for topic, count in counts.items() for index in range(count)]
         missing = [name for name in wanted if name not in names]
+        former_logs = [log for directory in others if os.path.isdir(log := f"{directory}/metadata")]
         if only_check:
-            return Recovered(node_id, "", partitions, missing)
-        lock.claim()
+            return Recovered(main.node_id, "", partitions, missing, former_logs)
+        for lock in locks:
+            lock.claim()
         cluster_id = uuid_text(new_uuid())
-        image = _new_metadata(data, cluster_id, node_id, partitions, counts)
-        _write(data, image, properties or MetaProperties("", node_id, uuid_text(new_uuid())))
-        return Recovered(node_id, cluster_id, partitions, missing)
-    finally:
-        lock.release()
+        image = _new_metadata(data, cluster_id, main.node_id, partitions, counts)
+        _remove_unused_log(f"{data}/metadata")  # `_require_lost_metadata` has checked that it has no cluster id
+        former_logs = [_move_aside(log, cluster_id) for log in former_logs]
+        for directory, node in nodes.items():
+            _write(directory, image, node, voter_id=main.node_id)
+        return Recovered(main.node_id, cluster_id, partitions, missing, former_logs)
 
 
-def _node_id(data: str, properties: MetaProperties | None, node_id: int | None) -> int:
+def _require_main_directory(data: str) -> None:
+    parent = Path(os.path.abspath(data)).parent
+    if parent.name == PROCESSES_DIRECTORY and (parent.parent / LOCK_FILE).exists():
+        raise WrongDirectory(
+            f"{data} belongs to one of several processes, which need the same metadata: use --data {parent.parent}. "
+            "To make a cluster of this process alone, move its directory to another place first"
+        )
+
+
+def _lock(directory: str, releases: ExitStack) -> DirectoryLock:
+    lock = DirectoryLock(directory)
+    releases.callback(lock.release)
+    return lock
+
+
+def _identity(data: str, node_id: int | None) -> MetaProperties:
+    """The content of `meta.properties`, or a new one for `node_id` if the file is lost."""
+    properties = find_meta_properties(ReadOnlyFilesystem(), data)
     if properties is None:
         if node_id is None:
             raise WrongDirectory(f"{data}/meta.properties is missing: say which node this is, with --node-id")
-        return node_id
+        return MetaProperties("", node_id, uuid_text(new_uuid()))
     if node_id not in (None, properties.node_id):
         raise WrongDirectory(f"{data} is the data directory of node {properties.node_id}, not of node {node_id}")
-    return properties.node_id
+    return properties
+
+
+def _other_processes(data: str, node_id: int) -> dict[str, MetaProperties]:
+    """The identities of the additional processes, by directory. These may have lost `meta.properties`, too."""
+    return {
+        str(path): _identity(str(path), node_id + NODE_ID_STEP * int(path.name))
+        for path in sorted(Path(data, PROCESSES_DIRECTORY).glob("[1-9]*/"))
+        if path.name.isdecimal() and _has_node_data(path)
+    }
+
+
+def _has_node_data(path: Path) -> bool:
+    has_identity = (path / "meta.properties").exists() or (path / "metadata").exists()
+    return has_identity or bool(find_partitions(ReadOnlyFilesystem(), str(path)))
 
 
 def _require_lost_metadata(data: str) -> None:
@@ -173,35 +228,45 @@ def _require_lost_metadata(data: str) -> None:
 # --- reading -----------------------------------------------------------------------------------------------------
 
 
-def _find_partitions(data: str, on_read: Callable[[int], None]) -> list[FoundPartition]:
+def _find_partitions(data: str, node_id: int, on_read: Callable[[int], None]) -> list[FoundPartition]:
     disk = Disk(ReadOnlyFilesystem(), 1)
-    found: dict[tuple[bytes, int], FoundPartition] = {}
-    ids: dict[str, bytes] = {}
+    found = []
     try:
         for name, key in find_partitions(disk.filesystem, data).items() if os.path.isdir(data) else ():
             topic_id = _topic_id(disk, f"{data}/{name}")
             if topic_id is None:
                 continue
-            if ids.setdefault(key[0], topic_id) != topic_id:
-                raise CorruptionError(
-                    f"{data}/{name} belongs to another topic than the first partition of {key[0]}: move the "
-                    "directories of one of them to another place"
-                )
-            if copied := found.get((topic_id, key[1])):
-                raise CorruptionError(
-                    f"{data}/{name} and {data}/{copied.topic}-{copied.index} are copies of the same partition: "
-                    "move one of them to another place"
-                )
-            partition = found[topic_id, key[1]] = FoundPartition(*key, topic_id)
+            partition = FoundPartition(*key, topic_id, f"{data}/{name}", [node_id])
+            found.append(partition)
             _read_start(disk, f"{data}/{name}", partition)
             for batch in _batches(disk, f"{data}/{name}", on_read):
                 partition.add(batch)
     finally:
         disk.close()
-    if not found:
-        raise StorageError(f"{data} has no partitions: start the node, or restore a backup")
-    _add_journal(data, found)
-    return sorted(found.values(), key=lambda partition: (partition.topic, partition.index))
+    _add_journal(data, {(each.topic_id, each.index): each for each in found})
+    return found
+
+
+def _best_replicas(replicas: Sequence[FoundPartition]) -> list[FoundPartition]:
+    """The most complete replica of each partition. Raises CorruptionError if names and topic ids do not fit."""
+    best: dict[tuple[bytes, int], FoundPartition] = {}
+    by_topic: dict[str, FoundPartition] = {}
+    for replica in sorted(replicas, key=lambda each: (each.leader_epoch, each.end_offset), reverse=True):
+        first = by_topic.setdefault(replica.topic, replica)
+        if first.topic_id != replica.topic_id:
+            raise CorruptionError(
+                f"{replica.directory} belongs to another topic than {first.directory}: move the directories of one of "
+                "them to another place"
+            )
+        chosen = best.setdefault((replica.topic_id, replica.index), replica)
+        if chosen.topic != replica.topic:
+            raise CorruptionError(
+                f"{replica.directory} and {chosen.directory} are copies of the same partition: move one of them to "
+                "another place"
+            )
+        if chosen is not replica:
+            chosen.replicas += replica.replicas
+    return sorted(best.values(), key=lambda partition: (partition.topic, partition.index))
 
 
 def _topic_id(disk: Disk, directory: str) -> bytes | None:
@@ -278,13 +343,12 @@ def _new_metadata(
         *newest_levels([]),
         *read_first_users(ReadOnlyFilesystem(), data),
     ]
-    epochs = {(found.topic, found.index): found.leader_epoch for found in partitions}
+    known = {(found.topic, found.index): (found.replicas, found.leader_epoch) for found in partitions}
     for topic, topic_id in {found.topic: found.topic_id for found in partitions}.items():
         records.append(TopicRecord(topic, topic_id))
-        records += [
-            PartitionRecord(topic_id, index, [node_id], [node_id], NO_LEADER, epochs.get((topic, index), 0))
-            for index in range(counts[topic])
-        ]
+        for index in range(counts[topic]):
+            replicas, epoch = known.get((topic, index), ([node_id], 0))
+            records.append(PartitionRecord(topic_id, index, replicas, replicas[:1], NO_LEADER, epoch))
         internal = internal_topic(topic, BrokerConfig.from_properties({}), EMPTY_IMAGE)
         configs = KEEP_EVERYTHING if internal is None else internal.configs
         records += [ConfigRecord(RESOURCE_TOPIC, topic, key, value) for key, value in configs.items()]
@@ -306,20 +370,27 @@ def _remote_search_records(partitions: Sequence[FoundPartition]) -> Iterator[Con
         yield recovered_end_record(*key, end_offset)
 
 
-def _write(data: str, image: MetadataImage, properties: MetaProperties) -> None:
+def _remove_unused_log(directory: str) -> None:
+    if left := remove_own_files(OsFilesystem(), directory, is_metadata_log_file):
+        raise StorageError(f"{directory}/{left[0]} does not belong to a metadata log: move it to another place")
+
+
+def _move_aside(log: str, cluster_id: str) -> str:
+    """Rename the metadata log of an additional process. Returns its new path, which no earlier recovery has used."""
+    target = f"{log}.before.{cluster_id}.old"
+    os.rename(log, target)
+    return target
+
+
+def _write(data: str, image: MetadataImage, properties: MetaProperties, *, voter_id: int) -> None:
     """Write the new metadata log and `meta.properties`.
 
     The log is written under a temporary name and renamed last. After an interruption, the node does not start, and the
     command can be repeated."""
     filesystem = OsFilesystem()
     incomplete = f"{data}/metadata.incomplete"
-    for former in (
-        incomplete,
-        f"{data}/metadata",
-    ):  # safe to remove: `_require_lost_metadata` has checked that an existing metadata log has no cluster id
-        if left := remove_own_files(filesystem, former, is_metadata_log_file):
-            raise StorageError(f"{former}/{left[0]} does not belong to a metadata log: move it to another place")
-    create_first_log(filesystem, incomplete, image, properties.node_id)
+    _remove_unused_log(incomplete)
+    create_first_log(filesystem, incomplete, image, voter_id)
     write_meta_properties(filesystem, data, replace(properties, cluster_id=image.cluster_id))
     filesystem.rename(incomplete, f"{data}/metadata")
     filesystem.sync_directory(data)

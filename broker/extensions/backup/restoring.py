@@ -21,6 +21,7 @@ from millstream.broker.extensions.backup.completeness import (
     newest_metadata,
 )
 from millstream.broker.extensions.backup.expiry import expiring_topics
+from millstream.broker.extensions.backup.left_out import left_out_of_backup
 from millstream.broker.extensions.backup.manifest import JOURNAL, METADATA, Manifest, ReadOnlyFilesystem, read_manifest
 from millstream.broker.extensions.backup.node_backup import COPY_BYTES, copy_files
 from millstream.broker.extensions.backup.reconciling import Moment, Reconciled, is_whole_cluster, reconcile
@@ -65,7 +66,8 @@ class Checked:
     `chosen`: the node whose replica the new cluster gets, by partition.
     `deleted`: topics that only some of several backups have, because they were deleted before the newest one.
     `segment_ends`: where the segments of each partition end, by node id and directory.
-    `oldest_ms`: the time of each topic's oldest segment. `expiring`: the topics that retention will shorten."""
+    `oldest_ms`: the time of each topic's oldest segment. `expiring`: the topics that retention will shorten.
+    `left_out`: the kinds of state that are missing, wholly or in part."""
 
     manifest: Manifest
     partitions: int
@@ -80,6 +82,7 @@ class Checked:
     segment_ends: dict[tuple[int, str], int] = field(default_factory=dict)
     oldest_ms: dict[str, int] = field(default_factory=dict)
     expiring: Sequence[str] = ()
+    left_out: list[str] = field(default_factory=list)
     reconciled: Reconciled = field(default_factory=Reconciled)
 
 
@@ -98,12 +101,11 @@ def check_backup(
 
     Raises StorageError if the backup is incomplete, CorruptionError with file and position if it is damaged, and
     UnknownMetadata if it is of a newer version."""
-    if as_new_cluster or others:
-        for each in (backup, *others):
-            require_one_process(each)
-    manifests = {f"{backup}{part}": manifest for part, manifest in _parts(backup).items()}
-    for other in others:
-        manifests[other] = _of_another_node(other, manifests)
+    manifests: dict[str, Manifest] = {}
+    for each in (backup, *others):
+        parts = _parts(each)
+        _require_another_node(each, parts[""], manifests)
+        manifests |= {f"{each}{part}": manifest for part, manifest in parts.items()}
     checked = Checked(manifests[backup], 0)
     for directory, manifest in manifests.items():
         _check_files(directory, manifest, checked, on_read)
@@ -117,23 +119,24 @@ def check_backup(
     if others:
         topics = {topic_id: topic.name for node in nodes for topic_id, topic in node.image.topics_by_id.items()}
         checked.deleted = sorted(name for topic_id, name in topics.items() if topic_id not in image.topics_by_id)
+    checked.left_out = left_out_of_backup(image, gaps.lacking)
     if as_new_cluster:
+        if any(each.settings.get("mirror.direction") == "out" for each in image.mirrors.values()):
+            checked.left_out.append("outgoing mirrors")
         checked.chosen = choose_replicas(image, checked.sources, checked.segment_ends)
-        checked.missing = [name for name in (*gaps.elsewhere, *gaps.behind, *gaps.lost) if name not in checked.chosen]
+        checked.missing = [name for name in gaps.lacking if name not in checked.chosen]
     if not accept_loss:
         _require_complete(checked, [backup, *others], as_new_cluster=as_new_cluster)
     return checked
 
 
-def _of_another_node(backup: str, known: Mapping[str, Manifest]) -> Manifest:
-    """The manifest of a backup. Raises StorageError unless it can be combined with the `known` ones."""
-    manifest = read_manifest(backup)
+def _require_another_node(backup: str, manifest: Manifest, known: Mapping[str, Manifest]) -> None:
+    """Raises StorageError unless the backup can be combined with the `known` ones."""
     for directory, other in known.items():
-        if manifest.cluster_id != other.cluster_id:
+        if other.cluster_id not in ("", manifest.cluster_id):  # a new process may not have joined yet
             raise StorageError(f"{directory} and {backup} are backups of different clusters")
         if manifest.node_id == other.node_id:
             raise StorageError(f"{directory} and {backup} are both backups of node {other.node_id}: name one of them")
-    return manifest
 
 
 def _require_complete(checked: Checked, backups: Sequence[str], *, as_new_cluster: bool) -> None:
@@ -238,7 +241,7 @@ def restore_backup(
     """Check the backup and copy it to `data`, which must be empty or missing.
 
     With `as_new_cluster`, the node can then run without the other nodes of its cluster. It also gets the partitions in
-    `others`, which are backups of those nodes.
+    `others`, which are backups of those nodes. The partitions of all processes then belong to the main process.
 
     The metadata log is renamed last. Without it, a node does not start, so an incomplete restore is never used.
     Raises DirectoryInUse, StorageError and CorruptionError."""
@@ -246,26 +249,26 @@ def restore_backup(
     if os.path.isdir(data) and not all(map(IGNORED.fullmatch, os.listdir(data))):
         raise StorageError(f"{data} is not empty: a backup can only be restored into an empty directory")
     checked = check_backup(backup, on_copied, others=others, as_new_cluster=as_new_cluster, accept_loss=accept_loss)
-    parts = _parts(backup)
+    is_combined = as_new_cluster and len(checked.sources) > 1
+    parts = {"": checked.manifest} if is_combined else _parts(backup)
     filesystem, metadata = OsFilesystem(), f"{data}/{INCOMPLETE_METADATA}"
     lock = DirectoryLock(data)
     try:
         lock.claim()
-        if others:
+        if is_combined:
             combine(checked.sources, checked.chosen, data, INCOMPLETE_METADATA, on_copied)
         else:
             for part, manifest in parts.items():
                 name = METADATA if part else INCOMPLETE_METADATA
                 copy_files(f"{backup}{part}", f"{data}{part}", manifest.files, name, on_copied)
-        has_peers = bool(others) or len(read_metadata(filesystem, metadata).brokers) > 1
+        has_peers = is_combined or len(read_metadata(filesystem, metadata).brokers) > 1
         if as_new_cluster:
             separate(checked.manifest.node_id, data, metadata)
         # The file BOOT_ID shows that a node ran with flush=os or flush=interval, so that its journal may lack records.
         # Only a complete journal brings all partitions to the same moment. Without one, they must be reconciled.
-        has_journals = not any(BOOT_ID in manifest.files for manifest in parts.values())
-        if has_peers or not has_journals:
-            moment_ms = checked.manifest.moment_ms if has_journals and len(parts) > 1 else None
-            moment = None if moment_ms is None else Moment(moment_ms, checked.segment_ends)
+        has_journals = not any(BOOT_ID in each.manifest.files for each in checked.sources)
+        if has_peers or not has_journals or checked.completeness.lacking:
+            moment = _common_moment(checked) if has_journals and not others else None
             outdated = set(checked.chosen) if others else _outdated(checked)
             checked.reconciled = _reconcile(data, parts, moment, outdated)
         for part in parts:
@@ -277,13 +280,15 @@ def restore_backup(
     return checked
 
 
-def require_one_process(backup: str) -> None:
-    """Raises StorageError if the backup has the data of several processes."""
-    if count := len(read_manifest(backup).processes):
-        raise StorageError(
-            f"{backup} has the data of {count + 1} processes, which are nodes of one cluster. It can only be restored "
-            "as a whole"
-        )
+def _common_moment(checked: Checked) -> Moment | None:
+    """The moment of one backup, if it has several processes that were the whole cluster."""
+    moment_ms, nodes = checked.manifest.moment_ms, [each.node for each in checked.sources]
+    node_ids = {node.node_id for node in nodes}
+    if moment_ms is None or len(nodes) == 1 or not is_whole_cluster(newest_metadata(nodes), node_ids):
+        return None
+    ends = checked.segment_ends
+    moved = {(checked.manifest.node_id, name): ends[node_id, name] for name, node_id in checked.chosen.items()}
+    return Moment(moment_ms, ends | moved)
 
 
 def _outdated(checked: Checked) -> set[str]:

@@ -10,12 +10,14 @@ An object is written to `KEY.tmp` and then renamed. If a broker was killed, that
 from __future__ import annotations
 
 import errno
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from typing import TypeVar
 from urllib.parse import unquote, urlsplit
 
 from millstream.broker.config import ConfigError
 from millstream.broker.event_loop.background import in_worker
+from millstream.broker.extensions.tiering.folder_root import FolderRoot
 from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectsRefused, ObjectStoreError
 from millstream.wal import File, Filesystem, OsFilesystem
 
@@ -24,14 +26,30 @@ TEMPORARY_SUFFIX = ".tmp"
 # sync a directory. And a directory that this process may not read has no entries of ours that would need a sync.
 _CANNOT_SYNC = frozenset({errno.EINVAL, errno.ENOTSUP, errno.EACCES, errno.EPERM})
 
+T = TypeVar("T")
+
 
 class FolderStore:
     def __init__(self, folder: str, filesystem: Filesystem | None = None) -> None:
-        """Creates the folder. Raises OSError."""
+        """Creates the folder, which no later call does. Raises OSError."""
         self._filesystem = filesystem or OsFilesystem()
         self._folder = folder
         self._filesystem.make_directory(folder)
         self._sync_names(folder, "/")
+        # Only the operating system has mounts.
+        self._root = FolderRoot(folder) if filesystem is None else None
+
+    def _require_mounted(self) -> None:
+        if self._root is not None:
+            self._root.require_mounted()
+
+    def _while_mounted(self, work: Callable[[], T]) -> T:
+        """In an empty mount point, objects would seem to be stored, lost or deleted. So no result from there counts."""
+        self._require_mounted()
+        try:
+            return work()
+        finally:
+            self._require_mounted()
 
     async def put(self, key: str, parts: AsyncIterator[bytes]) -> None:
         path = f"{self._folder}/{key}"
@@ -42,7 +60,7 @@ class FolderStore:
                     # Sync each part. One large sync at the end would delay the syncs of the broker's journal (its
                     # write-ahead log), which may be on the same disk.
                     await in_worker(file.write_durably, [part], file.size())
-                await in_worker(self._publish, path)
+                await in_worker(self._while_mounted, lambda: self._publish(path))
             except BaseException:
                 await in_worker(self._remove, path + TEMPORARY_SUFFIX)
                 raise
@@ -50,6 +68,7 @@ class FolderStore:
                 file.close()
 
     def _create(self, path: str) -> File:
+        self._require_mounted()
         self._filesystem.make_directory(_parent(path))
         file = self._filesystem.open(path, create=True)
         file.truncate(0)
@@ -78,7 +97,11 @@ class FolderStore:
             return await in_worker(self._read, f"{self._folder}/{key}", start, end)
 
     def _read(self, path: str, start: int, end: int) -> bytes:
-        file = self._filesystem.open(path)
+        try:
+            file = self._filesystem.open(path)
+        except FileNotFoundError:
+            self._require_mounted()
+            raise
         try:
             return file.pread(end - start, start)
         finally:
@@ -86,7 +109,7 @@ class FolderStore:
 
     async def list(self, prefix: str) -> list[str]:
         with _translated(prefix):
-            return await in_worker(lambda: list(self._keys(prefix)))
+            return await in_worker(self._while_mounted, lambda: list(self._keys(prefix)))
 
     def _keys(self, key: str) -> Iterator[str]:
         """Yields the files below `key`, or `key` itself if it is a file."""
@@ -105,7 +128,7 @@ class FolderStore:
 
         They must not come back after a power failure, because the metadata may now forget their names."""
         with _translated(keys[0] if keys else ""):
-            await in_worker(self._delete, keys)
+            await in_worker(self._while_mounted, lambda: self._delete(keys))
 
     def _delete(self, keys: Sequence[str]) -> None:
         for key in keys:
@@ -122,7 +145,7 @@ class FolderStore:
     async def head(self, key: str) -> int | None:
         try:
             with _translated(key):
-                return await in_worker(self._filesystem.size, f"{self._folder}/{key}")
+                return await in_worker(self._while_mounted, lambda: self._filesystem.size(f"{self._folder}/{key}"))
         except ObjectMissing:
             return None
 

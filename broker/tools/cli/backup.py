@@ -24,6 +24,14 @@ if TYPE_CHECKING:
     from millstream.broker.extensions.backup import Checked, Completeness, Manifest, Reconciled, Recovered
 
 DEFAULT_DATA = "data"
+STOP_CLIENTS = (
+    "Stop all clients before the node takes the place of the former one: they remember offsets and schema ids that "
+    "are no longer valid."
+)
+CORRECT_POSITIONS = (
+    "When all partitions are back, and before clients start, correct the groups that would skip new records: "
+    "millstream groups reset-offsets --all-groups --all-topics --beyond-end --execute"
+)
 
 
 def backup(
@@ -67,12 +75,14 @@ def backup(
             raise ClientError(f"{directory}: {error.strerror}. The copy there is incomplete: delete it") from None
     manifest, size = created.manifest, created.bytes
     show_result(
-        {"cluster_id": manifest.cluster_id, "node_id": manifest.node_id, "bytes": size} | _gaps(created.completeness),
+        {"cluster_id": manifest.cluster_id, "node_id": manifest.node_id, "bytes": size, "left_out": created.left_out}
+        | _gaps(created.completeness),
         f"Copied node {manifest.node_id} of cluster {manifest.cluster_id} to {directory} ({size_text(size)}).",
         as_json=as_json,
     )
     if not as_json:
         _say_gaps(created.completeness)
+        _say_left_out(created.left_out)
 
 
 def restore(
@@ -98,7 +108,7 @@ def restore(
 ) -> None:
     """Check a backup, and restore it into an empty data directory.
 
-    Afterwards, start the node with its former settings. The node.id must be the same.
+    Stop all clients first. Afterwards, start the node with its former settings. The node.id must be the same.
 
     With --as-new-cluster, the restored node is a cluster of its own. You can use it to copy a deleted topic back to the
     old cluster. Start it without the settings that name other nodes. If the node did not have all partitions, name the
@@ -139,7 +149,10 @@ def restore(
     if checked.deleted:
         say(f"Left out, because they were deleted before the newest of these backups: {name_some(checked.deleted)}.")
     _say_changes(checked.reconciled)
+    _say_left_out(checked.left_out)
     if not check:
+        say(STOP_CLIENTS)
+        say(CORRECT_POSITIONS)
         say(f"It was restored to {data}. Start the node with node.id={checked.manifest.node_id}.")
     if checked.missing:
         count, verb = counted(len(checked.missing), "partition"), "would be" if check else "will be"
@@ -167,6 +180,10 @@ def _say_gaps(gaps: Completeness) -> None:
     ):
         if names:
             say(f"{what}: {name_partitions(names)}.")
+
+
+def _say_left_out(kinds: Sequence[str]) -> None:
+    say(f"Left out: {', '.join(kinds)}.")
 
 
 def _say_changes(reconciled: Reconciled) -> None:
@@ -217,6 +234,7 @@ def _as_object(checked: Checked) -> dict[str, object]:
         "bytes": checked.bytes,
         "missing": checked.missing,
         "deleted": checked.deleted,
+        "left_out": checked.left_out,
         "reconciled": asdict(checked.reconciled),
     } | _gaps(checked.completeness)
 
@@ -246,8 +264,8 @@ def recover(
     """Begin a new cluster with the partitions in a data directory whose metadata is lost.
 
     Use it only if no other node has the metadata, and no backup of `metadata` has all your topics. The records, and
-    the offsets of groups, are kept. Settings of topics, permissions, quotas and users are lost. Topics keep their
-    records without limit until you set their retention again. Records in an object store return when you set
+    the offsets of groups, are kept. Settings of topics and groups, permissions, quotas and users are lost. Topics keep
+    their records without limit until you set their retention again. Records in an object store return when you set
     remote.storage.enable=true again.
 
     If several nodes have the same partitions, run it on the one with the most records: --check shows the end offsets.
@@ -273,7 +291,20 @@ def recover(
         missing = counted(len(recovered.missing), "partition")
         say(f"{missing} of these topics will be empty: {name_partitions(recovered.missing)}.")
     _say_remote_records(recovered)
+    _say_left_out(recovered.left_out)
+    if logs := ", ".join(recovered.former_logs):
+        say(
+            f'Other processes still have the metadata: {logs}. To keep it, see "The metadata is lost" in the manual.'
+            if check
+            else f"The former metadata of the other processes is kept in {logs}."
+        )
     if not check:
+        say(STOP_CLIENTS)
+        say(
+            "Set the settings of groups again before workers start. Otherwise delayed jobs run at once, and rejected "
+            "jobs get no dead letters."
+        )
+        say(CORRECT_POSITIONS)
         say(
             f"Created the cluster {recovered.cluster_id}. Start the node with node.id={recovered.node_id}, and without "
             "settings that name other nodes. Then set the retention of your topics again: it is unlimited now."
@@ -301,6 +332,8 @@ def _recovered_as_object(recovered: Recovered) -> dict[str, object]:
         "node_id": recovered.node_id,
         "partitions": _rows(recovered),
         "missing": recovered.missing,
+        "left_out": recovered.left_out,
+        "former_metadata": recovered.former_logs,
         "possibly_remote": [
             {"topic": found.topic, "partition": found.index, "before_offset": found.start_offset}
             for found in recovered.partitions

@@ -37,12 +37,16 @@ def is_consumer_group(group_type: str, protocol_type: str) -> bool:
     return group_type.lower() in _TYPES and protocol_type in _PROTOCOLS
 
 
+def require_choice(names: list[str] | None, *, all_groups: bool) -> None:
+    if bool(names) == all_groups:
+        raise typer.BadParameter("name groups, or give --all-groups")
+
+
 def chosen_groups(client: Client, names: list[str] | None, *, all_groups: bool) -> ChosenGroups:
     """The named groups, or with `all_groups` all consumer groups.
 
     Raises ClientError if there is none, except for kafka-consumer-groups."""
-    if bool(names) == all_groups:
-        raise typer.BadParameter("name groups, or give --all-groups")
+    require_choice(names, all_groups=all_groups)
     if names:
         return ChosenGroups(list(dict.fromkeys(names)))
     found = [

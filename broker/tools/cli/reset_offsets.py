@@ -11,22 +11,24 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.dead_letters import has_redrive_progress
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.groups import GroupDescription, describe_group, is_share_group
-from millstream.broker.client.offsets import commit_offsets, committed_offsets
+from millstream.broker.client.groups import GroupDescription, describe_group, is_share_group, list_groups
+from millstream.broker.client.offsets import commit_offsets, committed_offsets, end_offsets
+from millstream.broker.client.rewinding import rewind_positions
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.client.spreadsheets import harmless
-from millstream.broker.metadata import name_some
+from millstream.broker.metadata import is_internal, name_partitions, name_some
 from millstream.broker.text import plain_text
-from millstream.broker.tools.cli.group_selection import AllGroups, chosen_groups
+from millstream.broker.tools.cli.group_selection import AllGroups, chosen_groups, require_choice
 from millstream.broker.tools.cli.kafka_tools import groups_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.offset_files import GroupOffsets, line_of, offsets_of, read_group_offsets
 from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, named_partitions, parse_partitions, with_options
-from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows, warn
+from millstream.broker.tools.cli.output import counted, partition_names, say, show, show_json, show_rows, warn
 from millstream.broker.tools.cli.reset_targets import NoOffsets, Target, limited_offsets, target_options
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 COLUMNS = {"topic": "TOPIC", "partition": "PARTITION", "before": "BEFORE", "after": "AFTER"}
+DRY_RUN = "This was a dry run. To change the offsets, add --execute."
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +88,9 @@ def reset_offsets(
 
     --all-groups leaves out groups without offsets, and those with the progress of `millstream groups redrive`.
 
+    Use --beyond-end after partitions have lost their newest records, and before clients start. --all-groups then
+    includes every kind of group. Share groups forget only the finished jobs that the partitions have lost.
+
     \b
     Examples:
       millstream groups reset-offsets billing --all-topics --to-earliest
@@ -94,8 +99,15 @@ def reset_offsets(
       millstream groups reset-offsets billing --all-topics --to-current --export > offsets.csv
       millstream groups reset-offsets billing --from-file offsets.csv --execute
       millstream groups reset-offsets thumbnails --share --from-group resizer --execute
+      millstream groups reset-offsets --all-groups --all-topics --beyond-end --execute
     """
     _check_topics(target, topic, all_topics=all_topics)
+    if target.beyond_end:
+        require_choice(groups, all_groups=all_groups)
+        if export or as_written or share:
+            raise typer.BadParameter("it neither exports nor creates groups", param_hint="--beyond-end")
+        _rewind(client, groups or None, topic, execute=execute, as_json=as_json)
+        return
     stored = _stored_offsets(client, target, execute=execute)
     chosen = chosen_groups(client, groups, all_groups=all_groups)
     if all_groups and stored is not None:
@@ -141,6 +153,32 @@ def _check_topics(target: Target, topics: list[str] | None, *, all_topics: bool)
         if target.file is not None:
             raise typer.BadParameter("the file names the topics", param_hint="--from-file")
         raise typer.BadParameter("the offsets of the group name the topics", param_hint="--from-group")
+
+
+def _rewind(
+    client: Client, groups: list[str] | None, topics: list[str] | None, *, execute: bool, as_json: bool
+) -> None:
+    """Correct the positions beyond the ends of the partitions. None stands for all groups, or all topics."""
+    if groups and (unknown := set(groups) - {each.group_id for each in list_groups(client)}):
+        raise ClientError(f"group {min(unknown)} does not exist, or has no coordinator")
+    names = topics or [each.name for each in client.topics(None) if each.name and not is_internal(each.name)]
+    partitions = named_partitions(client, names)
+    ends = end_offsets(client, client.with_leader(partitions))
+    rows: dict[str, list[dict[str, object]]] = {}
+    for each in rewind_positions(client, ends, groups=groups, dry_run=not execute):
+        topic, index = each.partition
+        row = {"topic": topic, "partition": index, "before": each.former, "after": each.end}
+        rows.setdefault(each.group, []).append(row)
+    if as_json:
+        show_json([{"group": group, "executed": execute, "offsets": offsets} for group, offsets in rows.items()])
+    else:
+        table = [{"group": group, **row} for group, offsets in rows.items() for row in offsets]
+        empty = f"No position is beyond the end in {counted(len(ends), 'partition')}."
+        show_rows(table, columns={"group": "GROUP", **COLUMNS}, as_json=False, empty=empty)
+        if rows and not execute:
+            say(DRY_RUN)
+    if offline := partition_names(one for one in partitions if one not in ends):
+        raise ClientError(f"partitions without a leader were left out: {name_partitions(offline)}. Repeat this later")
 
 
 def _stored_offsets(client: Client, target: Target, *, execute: bool) -> GroupOffsets | None:
@@ -228,7 +266,7 @@ def _show(resets: Sequence[Reset], *, is_one: bool, executed: bool, as_json: boo
         rows = [{"group": each.group, **row} for each in resets for row in each.rows()]
         show_rows(rows, columns=COLUMNS if is_one else {"group": "GROUP", **COLUMNS}, as_json=False)
     if not executed:
-        say("This was a dry run. To change the offsets, add --execute.")
+        say(DRY_RUN)
 
 
 def _require_no_members(client: Client, group: str) -> None:

@@ -29,7 +29,8 @@ class NoOffsets(ClientError):
 class Target:
     """Exactly one field is set.
 
-    `file` and `group` are where the new offsets are stored. The others are rules for any partition."""
+    `file` and `group` are where the new offsets are stored. `beyond_end` changes only the positions that a log has
+    lost. The others are rules for any partition."""
 
     earliest: bool = False
     latest: bool = False
@@ -39,6 +40,7 @@ class Target:
     shift: int | None = None
     file: str | None = None
     group: str | None = None
+    beyond_end: bool = False
 
     def offsets(
         self, client: Client, group: str, partitions: Sequence[TopicPartition], committed: Mapping[TopicPartition, int]
@@ -102,6 +104,10 @@ def target_options(
         str | None,
         typer.Option("--from-group", metavar="GROUP", help="Move to the committed offsets of this consumer group."),
     ] = None,
+    beyond_end: Annotated[
+        bool,
+        typer.Option("--beyond-end", help="Move only positions beyond the end of a partition back to its end."),
+    ] = False,
 ) -> Target:
     """Declares the options that choose the new offsets. Exactly one of them must be given."""
     given = {
@@ -114,6 +120,7 @@ def target_options(
         "--shift-by": shift_by is not None,
         "--from-file": from_file is not None,
         "--from-group": from_group is not None,
+        "--beyond-end": beyond_end,
     }
     if sum(given.values()) != 1:
         *first, last = given
@@ -121,7 +128,7 @@ def target_options(
     time_ms = None if to_datetime is None else parse_time_ms(to_datetime)
     if by_duration is not None:
         time_ms = max(0, time.time_ns() // 1_000_000 - _milliseconds(by_duration))
-    return Target(to_earliest, to_latest, to_current, to_offset, time_ms, shift_by, from_file, from_group)
+    return Target(to_earliest, to_latest, to_current, to_offset, time_ms, shift_by, from_file, from_group, beyond_end)
 
 
 def _milliseconds(duration: str) -> int:

@@ -78,11 +78,11 @@ class Service:
         self.message("backup", directory, "--data", self.node.data_directory)
         return directory
 
-    def restore(self, backup):
+    def restore(self, backup, *options):
         self.close()
         self.node.kill()
         shutil.rmtree(self.node.data_directory)
-        said = self.message("restore", backup, "--data", self.node.data_directory)
+        said = self.message("restore", backup, "--data", self.node.data_directory, *options)
         self.node.start()
         self.connect()
         for each in self.committed_offsets():
@@ -107,13 +107,14 @@ def combine(first, second):
     return first
 
 
-def test_transactions_that_end_between_the_copies_of_the_journals_are_in_no_partition(service, tmp_path):
+@pytest.mark.parametrize("options", [(), ("--as-new-cluster",)])
+def test_transactions_that_end_between_the_copies_of_the_journals_are_in_no_partition(service, tmp_path, options):
     service.commit_all(b"before")
     backup = tmp_path / "backup"
     during = once_after(backup / "processes/1/journal", lambda: service.commit_all(b"during"))
     create_backup(str(service.node.data_directory), str(backup), during)
 
-    said = service.restore(backup)
+    said = service.restore(backup, *options)
     service.commit_all(b"after")
 
     assert "records from the last moments of the backup were dropped" in said

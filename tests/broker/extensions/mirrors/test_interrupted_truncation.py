@@ -1,6 +1,5 @@
 """Interruptions of a failback that truncates a tiered topic. The remote records are cut before the local ones."""
 
-import shutil
 import threading
 from contextlib import ExitStack, contextmanager
 
@@ -71,7 +70,7 @@ class Failback:
         self.begin()
         wait_until(lambda: self.cuts() and listed_offset(self.old, TOPIC, EARLIEST) >= 20)
         yield
-        shutil.copytree(away, self.store, dirs_exist_ok=True)  # the node can have created the folder again
+        away.rename(self.store)
 
     def cuts(self):
         [topic] = self.mirror.status().topics

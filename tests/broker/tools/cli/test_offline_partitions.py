@@ -41,6 +41,9 @@ def test_other_partitions_are_shown_when_one_has_no_leader(capfd: pytest.Capture
         assert run(["transactions", "find-hanging", "orders", *address]) == 0
         assert "Left out 1 partition without a leader" in capfd.readouterr().err
 
+        assert run(["groups", "reset-offsets", "--all-groups", "--all-topics", "--beyond-end", *address]) == 1
+        assert "without a leader were left out: orders-1" in capfd.readouterr().err
+
 
 def test_lists_warn_and_the_overview_names_the_cause_when_a_coordinator_is_dead(capfd):
     single = {"offsets.topic.replication.factor": 1, "transaction.state.log.replication.factor": 1}

@@ -14,6 +14,7 @@ from support.processes.broker_process import BrokerProcess
 from millstream.broker.client.groups import delete_group, list_groups
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.producer import Producer
+from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.offset_files import read_group_offsets
 from millstream.broker.tools.cli.options import connected
@@ -235,3 +236,33 @@ def test_names_that_look_like_formulas_are_guarded_and_restored(broker, command,
         assert {group: committed_offsets(client, group)["orders", 0] for group in offsets} == offsets
     changed = {row[0] for row in csv.reader(exported.splitlines())} - {"a", "b", "\\t=e", *offsets}
     assert changed == (set() if options else {"''=1+2", "'@a", "a;'+b", "'-c,d"})
+
+
+BEYOND_END = ("groups", "reset-offsets", "--beyond-end")
+
+
+@pytest.mark.usefixtures("groups")
+def test_only_positions_beyond_the_end_are_moved_in_groups_of_all_kinds(broker, command):
+    first, second = ("orders", 0), ("orders", 1)
+    everywhere = (*BEYOND_END, "--all-groups", "--all-topics", "--json")
+    with connected(broker.bootstrap) as client:
+        commit_offsets(client, "a", {second: 9})
+        set_start_offsets(client, "workers", {first: 8, second: 2})
+
+        assert not command(*BEYOND_END, "a", "-t", "orders:0", "--execute")
+        assert "does not exist" in command(*BEYOND_END, "typo", "--all-topics", code=1)
+        planned = {each["group"]: each["offsets"] for each in json.loads(command(*everywhere))}
+        assert planned.keys() == {"a", "workers"}
+        assert planned["a"] == [{"topic": "orders", "partition": 1, "before": 9, "after": 5}]
+        assert committed_offsets(client, "a")[second] == 9
+
+        command(*everywhere, "--execute")
+
+        assert committed_offsets(client, "a") == {first: 3, second: 5}
+        assert {one: each.start for one, each in share_offsets(client, "workers").items()} == {first: 5, second: 2}
+        assert json.loads(command(*everywhere, "--execute")) == []
+
+
+@pytest.mark.parametrize("options", [(), ("a", "--export"), ("a", "--share"), ("a", "--to-latest")])
+def test_beyond_end_refuses_what_it_would_ignore(command, options):
+    assert command(*BEYOND_END, "--all-topics", *options, code=2)
