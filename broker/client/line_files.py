@@ -9,6 +9,7 @@ is removed, and UTF-16 becomes UTF-8.
 | a value of JSON that takes several lines | it is one record, or one for each item of a list, with a warning |
 | comments before or between such values | they are skipped |
 | such a value after other text | each line is a record, with a warning |
+| a wrapped value after values of one line each, in a file of JSON | each line is a record, with a warning |
 | a row of a .csv or .tsv file with a line break in a quoted cell | it is one record, with a warning |
 
 Each line of standard input is a record, as with Kafka's console producer. So is each line of a file that is read
@@ -58,6 +59,9 @@ _LAST_BRACKETS = re.compile(r"^[\]}]+", re.MULTILINE)
 _MORE_JSON = re.compile(r'[{}\]]|/\*|"[^"\n]*" *:|\[ *(?:$|[\[\]{"]|(?:[-0-9.]+|true|false|null) *[,\]])', re.MULTILINE)
 # A line break after the start of an object, or of a list of objects.
 _JSON_FRAGMENT = re.compile(rb'\n(?:(?<=\{\n)[ \t]*+"[^"\n]++" *:|(?<=\[\n)[ \t]*+\{ *["\n])')
+_JSON_SUFFIXES = (".json", ".jsonl", ".ndjson")
+_CLOSING_BRACKETS = {b"{": b"}", b"[": b"]"}
+_JSON_STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?')
 _INDENTATION = re.compile(r"[\r\n][ \t\r\n]*")
 # Logs begin their lines with a time or a process id in brackets, which is a list of JSON, too.
 _LOG_LINE = re.compile(rb"\[[ 0-9.]+\].")
@@ -237,8 +241,23 @@ def _warning_of_fragments(chunks: Iterator[Chunk], file: str, checks: LineChecks
             finding = "each line of the indented JSON became a record. To keep it whole, remove the text around it"
             checks.warn(checks.with_escape(f"{file}, line {number}: {finding}"))
             break
+        if file.lower().endswith(_JSON_SUFFIXES) and (first := next(filter(_is_unfinished_json, lines), None)):
+            finding = "the JSON does not end in this line, but each line became a record. `jq -c .` joins such lines"
+            checks.warn(checks.with_escape(f"{file}, line {count + lines.index(first) + 1}: {finding}"))
+            break
         count, last = count + len(lines), text[-1:].strip()
     yield from chunks
+
+
+def _is_unfinished_json(line: bytes | None) -> bool:
+    """Whether the line begins an object or a list, and leaves it open. A bracket alone need not be JSON."""
+    text = (line or b"").strip()
+    opening = text[:1]
+    closing = _CLOSING_BRACKETS.get(opening)
+    if closing is None or text == opening or (text.endswith(closing) and text.count(opening) == text.count(closing)):
+        return False
+    outside = _JSON_STRING.sub(b"", text)
+    return outside.count(opening) > outside.count(closing)
 
 
 def _warning_of_rows(chunks: Iterator[Chunk], source: str, checks: LineChecks) -> Iterator[Chunk]:

@@ -8,9 +8,9 @@ The first of these sources that has a setting counts:
 4. the special variables of other Kafka images (image_environment.py)
 5. the image's defaults for the listeners, the admin port and the data directory
 
-The exceptions keep the containers of 0.8.0 working: a data directory that is already in use (image_volumes.py), and an
-unusable `log.dirs` or `advertised.listeners` in the file. The image's scripts set MILLSTREAM_IMAGE, which makes `serve`
-and `storage format` use this module.
+The exceptions keep the containers of 0.8.0 working: a data directory that is already in use or on a volume
+(image_volumes.py), and an unusable `log.dirs` or `advertised.listeners` in the file. The image's scripts set
+MILLSTREAM_IMAGE, which makes `serve` and `storage format` use this module.
 """
 
 from __future__ import annotations
@@ -43,6 +43,8 @@ _OTHER_CONFIG_DIRECTORIES = (
     "etc/kafka/kraft",
     "etc/kafka/docker",
 )
+_SETTING_LINE = re.compile(rb"^[ \t]*[^#\s]", re.MULTILINE)
+_INIT_SCRIPTS = "docker-entrypoint-initdb.d"  # of Bitnami's image
 _DIRECTORY_VARIABLES = ("KAFKA_LOG_DIRS", "KAFKA_LOG_DIR", "KAFKA_CFG_LOG_DIRS", "KAFKA_CFG_LOG_DIR")
 _OPEN_CONSOLE = {"admin.host": "0.0.0.0", "admin.console.remote.enable": "true"}
 _KAFKA_PORT = 9092
@@ -102,7 +104,7 @@ def plan_start(
     config = given.to_config(port)
     if _is_open_to_everybody(config) and given.values.keys().isdisjoint(_OPEN_CONSOLE):
         config = given.with_defaults(_OPEN_CONSOLE).to_config(port)
-    warnings += volumes.warn_of_unused(config.data_directory)
+    warnings += volumes.warn_of_unused(config.data_directory) + _warn_of_init_scripts(root / _INIT_SCRIPTS)
     return ImageStart(config.with_warnings(warnings), cluster_id_of(environ), derived.scram_users, root)
 
 
@@ -116,9 +118,23 @@ def _users_variables(environ: Mapping[str, str], warnings: list[str]) -> dict[st
 
 def _mounted_file(root: Path, warnings: list[str]) -> str | None:
     for directory in _OTHER_CONFIG_DIRECTORIES:
-        if os.path.isfile(file := root / directory / "server.properties"):
+        if os.path.isfile(file := root / directory / "server.properties") and _may_have_settings(file):
             warnings.append(f"{file} is not read. To use it, mount it on {root / _MOUNTED_FILES[0]}")
     return next((str(root / name) for name in _MOUNTED_FILES if os.path.isfile(root / name)), None)
+
+
+def _may_have_settings(file: Path) -> bool:
+    """The image's own files have only comments."""
+    return not os.access(file, os.R_OK) or _SETTING_LINE.search(file.read_bytes()) is not None
+
+
+def _warn_of_init_scripts(directory: Path) -> list[str]:
+    if not os.path.isdir(directory) or (os.access(directory, os.R_OK) and not os.listdir(directory)):
+        return []
+    return [
+        f"the scripts in {directory} are not run. Create topics and users with a set-up file "
+        "(docs/guides/setup-file.md), or run the scripts in another service when this one is healthy"
+    ]
 
 
 def _without_invalid_address(given: GivenSettings, warnings: list[str]) -> GivenSettings:

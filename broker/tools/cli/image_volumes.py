@@ -5,7 +5,8 @@ The first of these is used:
 1. `log.dirs` from a variable or the command line
 2. the directory that 0.8.0 chose, if it has data. That release ignored `log.dirs` in a file, and knew fewer volumes
 3. `log.dirs` from the configuration file. If it is unusable and has no data, the choice of 4 replaces it if that has
-   data, and otherwise 0.8.0's directory. If it is unusable and may have data, the node refuses to start
+   data, and otherwise 0.8.0's directory. If it is unusable and may have data, the node refuses to start. If it
+   is empty and on no volume, a usable volume of 4 or on /data outranks it
 4. a volume on one of USUAL_VOLUMES, preferably one with data. The user's volume on /data outranks those that have no
    data and that 0.8.0 did not know
 5. /data
@@ -66,9 +67,16 @@ class Volumes:
         Raises ClientError if the volume belongs to another user."""
         known = self._mounted_among(_VOLUMES_OF_0_8)
         former = known[0] / _SUBDIRECTORY if known else self._default
-        chosen = Path(configured) if configured else self._usual_directory(known, former)
+        usual = self._usual_directory(known, former)
+        chosen = Path(configured) if configured else usual
         problem = _why_unusable(configured) if configured else ""
-        if problem and (replacement := self._replacement(configured, former, self._usual_directory(known, former))):
+        if configured and not problem and self._outranks(usual, chosen):
+            warnings.append(
+                f"log.dirs of the configuration file is ignored, because {chosen} is on no volume, unlike {usual}. "
+                f"KAFKA_LOG_DIRS={chosen} overrules this"
+            )
+            chosen = usual
+        if problem and (replacement := self._replacement(configured, former, usual)):
             warnings.append(f"log.dirs of the configuration file is ignored, and {replacement} is used: {problem}")
             chosen = replacement
         elif chosen.resolve() != former.resolve() and _may_have_data(former):
@@ -106,6 +114,15 @@ class Volumes:
         # 0.8.0 started beside the other volumes, so one that is not writable only gets a warning.
         usable = with_data or [each for each in self._usual if each in known or os.access(each, os.W_OK)]
         return _directory_in(usable[0]) if usable else self._default
+
+    def _outranks(self, usual: Path, configured: Path) -> bool:
+        """Whether only `usual` outlasts the container, and choosing it abandons no file in `configured`."""
+        volume = self._volume_of(configured)
+        # A container with a read-only filesystem usually has /tmp in memory.
+        is_temporary = volume is None or (volume == self._root / "tmp" and self._mount_points[volume] == "tmpfs")
+        if not is_temporary or _may_have_data(configured) or (configured.is_dir() and os.listdir(configured)):
+            return False
+        return self._volume_of(usual) is not None and not _why_unusable(str(usual))
 
     def _replacement(self, configured: str, former: Path, usual: Path) -> Path | None:
         """The directory to use instead of an unusable one.
@@ -145,18 +162,19 @@ class Volumes:
         return has_data or bool(_NAME_OF_DATA.search(volume.name)) or not os.listdir(volume)
 
 
-def _mount_points(root: Path) -> list[Path]:
-    """The mount points, without the anonymous volume that the engine creates on /data for each new container."""
+def _mount_points(root: Path) -> dict[Path, str]:
+    """The mount points and their filesystem types, without the anonymous volume that a new container gets on /data."""
     try:
         lines = os.fsdecode((root / "proc/self/mountinfo").read_bytes()).split("\n")
     except FileNotFoundError:
-        return [root / name for name in USUAL_VOLUMES if os.path.ismount(root / name)]
-    found = set()
+        return {root / name: "" for name in USUAL_VOLUMES if os.path.ismount(root / name)}
+    found = {}
     for line in filter(None, lines):
         source, target = line.split(" ")[3:5]
         if target != "/" and not (target == "/data" and _ANONYMOUS_VOLUME.search(source)):
-            found.add(root / re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), target[1:]))
-    return sorted(found)
+            path = root / re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), target[1:])
+            found[path] = line.partition(" - ")[2].partition(" ")[0]
+    return dict(sorted(found.items()))
 
 
 def _why_unusable(configured: str) -> str:

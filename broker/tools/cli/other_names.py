@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from itertools import takewhile
 
 from millstream.broker.config import ConfigError
 from millstream.broker.tools.cli.console_client_options import REGISTRY_NEEDED, names_registry
@@ -90,7 +91,9 @@ def known_command(arguments: Sequence[str]) -> list[str]:
     """Translate another tool's command to ours. Raises ConfigError with an alternative if it has no equivalent."""
     brokers, name, rest = _split(arguments)
     if script := _SCRIPTS.get(name):
-        rest[:1] = [] if rest[1:] == ["--version"] else script
+        if "--version" in takewhile(lambda argument: argument != "--", rest):
+            return ["--version"]
+        rest[:1] = script
     elif found := _SCHEMA_SCRIPT.fullmatch(name):
         # Without a registry, our commands would read and write the bytes as they are.
         if not names_registry(rest) and {"--help", "-h"}.isdisjoint(rest):

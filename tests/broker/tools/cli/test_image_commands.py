@@ -43,7 +43,11 @@ def test_login_shell_finds_the_commands(broker, tmp_path):
         set -e
         type millstream /usr/bin/kafka-topics /opt/{{,bitnami/}}kafka/bin/kafka-topics.sh /run.sh
         /entrypoint.sh cub kafka-ready -b {broker.bootstrap} 1 60
-        kafka-topics --bootstrap-server {broker.bootstrap} --create --topic from-login-shell
+        kafka-topics --bootstrap-server {broker.bootstrap} --create --topic from-login-shell \\
+            --command-config /opt/bitnami/kafka/config/producer.properties
+        ls /{{opt/kafka/config,etc/kafka}}/{{,kraft/}}server.properties
+        kafka-storage.sh format -t from-script -c /opt/kafka/config/server.properties
+        kafka-server-start.sh /etc/kafka/server.properties --version
     """
     shared = [ROOT, sys.prefix, Path(sys.executable).resolve().parents[1]]
 

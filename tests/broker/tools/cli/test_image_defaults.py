@@ -134,6 +134,48 @@ def test_unusable_directory_of_the_file_stops_the_start_when_it_has_data(contain
         container.start()
 
 
+@pytest.mark.parametrize(
+    ("volumes", "file", "directory"),
+    [
+        (["data"], "", "data"),
+        (["var/lib/kafka/data"], "", "var/lib/kafka/data/millstream"),
+        (["kafka"], "", "kafka/millstream"),
+        ([], "", "tmp/logs"),
+        (["scripts"], "", "tmp/logs"),
+        (["data", "tmp"], "", "tmp/logs"),
+        (["data", "tmp/logs"], "", "tmp/logs"),
+        (["data"], "tmp/logs/meta.properties", "tmp/logs"),
+        (["data"], "data/bootstrap.checkpoint", "tmp/logs"),
+    ],
+)
+def test_usable_volume_outranks_only_an_empty_directory_that_is_on_no_volume(container, volumes, file, directory):
+    for volume in volumes:
+        container.mount(volume)
+    if file:
+        container.write(file, "")
+    container.write(MOUNTED_FILE, f"log.dirs={container.root}/tmp/logs")
+    container.start()
+    assert container.directory == directory
+    assert ("/tmp/logs is on no volume" in container.log) == (directory != "tmp/logs")
+
+    container.add_data(directory)
+    container.start()
+    assert container.directory == directory
+    assert "To move the data" not in container.log
+
+
+def test_volume_outranks_tmp_in_memory_unless_a_variable_names_it(container):
+    container.mount("data")
+    (container.root / "tmp/logs").mkdir(parents=True)
+    container.write("proc/self/mountinfo", "3 1 0:9 / /tmp rw shared:1 - tmpfs tmpfs rw\n")
+    container.write(MOUNTED_FILE, f"log.dirs={container.root}/tmp/logs")
+    container.start()
+    assert container.directory == "data"
+
+    container.start(KAFKA_LOG_DIRS=f"{container.root}/tmp/logs")
+    assert container.directory == "tmp/logs"
+
+
 def test_volume_of_another_user_stops_the_start_only_when_it_has_data(container, monkeypatch):
     container.mount("records")
     container.write(MOUNTED_FILE, f"log.dirs={container.root}/records")
@@ -259,7 +301,21 @@ def test_file_in_the_shared_directory_outranks_one_in_a_volume_of_bitnami(contai
     assert container.config.num_partitions == 7
 
 
-def test_file_in_another_directory_is_reported(container):
+def test_init_scripts_are_reported_when_there_are_any(container):
+    (container.root / "docker-entrypoint-initdb.d").mkdir()
+    container.start()
+    assert "initdb" not in container.log
+
+    container.write("docker-entrypoint-initdb.d/topics.sh", "")
+    container.start()
+    assert "the scripts in /docker-entrypoint-initdb.d are not run" in container.log
+
+
+def test_file_in_another_directory_is_reported_when_it_has_settings(container):
+    container.write("opt/kafka/config/server.properties", "#node.id=\n\n")
+    container.start()
+    assert "is not read" not in container.log
+
     container.write("opt/kafka/config/server.properties", "num.partitions=7")
     container.start()
     assert f"is not read. To use it, mount it on /{MOUNTED_FILE}" in container.log

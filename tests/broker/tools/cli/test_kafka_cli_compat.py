@@ -8,6 +8,7 @@ import pytest
 from support.boxed_text import unwrapped
 from support.processes.broker_process import BrokerProcess
 
+from millstream.broker.metadata import NEWEST_LEVEL
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.kafka_cli_compat import translate_action, translate_options, with_own_command
 from millstream.broker.tools.cli.other_names import known_command
@@ -100,6 +101,12 @@ from millstream.broker.tools.cli.other_names import known_command
             "--release-version 4.3",
             "--execute metadata.version=30 transaction.version=2 group.version=1 share.version=2 streams.version=1",
         ),
+        (
+            "features upgrade",
+            "--release-version 4.4",
+            f"--execute metadata.version={NEWEST_LEVEL} transaction.version=2 group.version=1 share.version=2 "
+            "streams.version=1",
+        ),
         ("features downgrade", "--feature a", "--execute a=0"),
         ("features upgrade", "a=2", "a=2"),
     ],
@@ -157,6 +164,9 @@ def test_quotas_and_passwords_of_kafka_configs_have_their_own_commands(arguments
         ("topic list --brokers=host:1", "topics list --bootstrap-server=host:1"),
         ("cluster run -- test --brokers", "cluster run -- test --brokers"),
         ("kafka-topics --version", "--version"),
+        ("kafka-broker-api-versions --bootstrap-server a:1 --version", "--version"),
+        ("kafka-topics --version --list", "--version"),
+        ("kafka-topics describe -- --version", "topics describe -- --version"),
         ("kafka-topics.sh --list", "topics --list"),
         ("kafka-delete-records --offset-json-file f", "records delete --offset-json-file f"),
         ("kafka-avro-console-consumer --property schema.registry.url=h", "consume --property schema.registry.url=h"),
