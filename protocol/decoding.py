@@ -36,7 +36,7 @@ def _refuse_elements() -> NoReturn:
     raise ProtocolError(f"more than {REQUEST_ELEMENTS_MAX} elements in one request")
 
 
-_MALFORMED = (IndexError, struct.error, UnicodeDecodeError)
+_MALFORMED = (IndexError, struct.error)
 _NAMESPACE = {
     "new": object.__new__,
     "MALFORMED": _MALFORMED,
@@ -51,6 +51,7 @@ _NAMESPACE = {
     "check_tagged_count": primitives.check_tagged_count,
     "refuse_presence": primitives.refuse_presence,
     "refuse_tagged_size": primitives.refuse_tagged_size,
+    "decode_string": primitives.decode_string,
     "long_string": primitives.read_long_string,
     "long_nullable_string": primitives.read_long_nullable_string,
     "long_bytes": primitives.read_long_bytes,
@@ -180,7 +181,7 @@ class _DecoderWriter:
         if isinstance(wire, Fixed):
             self._pending.append((wire.format, target))
         elif isinstance(wire, Text):
-            self._sized(target, "h", "string", "str(buf[{slice}], 'utf-8')", nullable)
+            self._sized(target, "h", "string", "str(buf[{slice}], 'utf-8', 'replace')", nullable)
         elif isinstance(wire, Blob):
             kind, expression = ("view", "buf[{slice}]") if wire.view else ("bytes", "bytes(buf[{slice}])")
             self._sized(target, "i", kind, expression, nullable)
@@ -203,6 +204,8 @@ class _DecoderWriter:
                 src.line(f"{target}, pos = long_{'nullable_' if nullable else ''}{kind}(buf, pos - 1)")
             return
         length = self._read(code, "length")
+        if kind == "string":
+            expression += f" if {length} <= {primitives.SHORT_STRING_SIZE_MAX} else decode_string(buf[{{slice}}])"
         with src.block(f"if {length} >= 0:"):
             src.line(f"{target} = {expression.format(slice=f'pos:(pos := pos + {length})')}")
         self._null(length, nullable, target)

@@ -131,6 +131,7 @@ _NAMESPACE = {
     "pack_array": struct.pack,
     "uvarint": primitives.uvarint,
     "put_tagged_fields": primitives.put_tagged_fields,
+    "shorten_string": primitives.shorten_string,
     "check_uuid": _check_uuid,
     "pack_uuids": _pack_uuids,
 }
@@ -203,6 +204,8 @@ class _EncoderWriter:
     def _read(self, owner: str, field: Field) -> str:
         """The Python expression that reads a field of `owner`, and substitutes error codes that the version lacks."""
         sent = value = f"{owner}.{field.name}"
+        if field.name.endswith("error_message"):  # it may quote a name that has the maximum length itself
+            return f"({value} and shorten_string({value}))"
         if self.codes and field.name.endswith("error_code"):
             sent = f"{self.src.bind('codes', self.codes)}.get({value}, {value})"
         if self.count_error is not None and field.name in _COUNTED_FIELDS:

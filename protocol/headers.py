@@ -16,7 +16,7 @@ import struct
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ProtocolError
 from millstream.protocol.messages import REQUESTS
-from millstream.protocol.primitives import read_unknown_tagged_fields, read_uvarint
+from millstream.protocol.primitives import decode_string, read_unknown_tagged_fields, read_uvarint
 
 _API_VERSIONS = int(ApiKey.API_VERSIONS)
 _NEVER_FLEXIBLE = 1 << 15  # Greater than any version: requests for an unknown API are read with header v1.
@@ -80,7 +80,7 @@ def decode_request_header(buf: memoryview) -> tuple[RequestHeader, int]:
         api_key, api_version, correlation_id, length = _REQUEST.unpack_from(buf)
         pos = 10
         if length >= 0:
-            client_id = str(buf[10 : 10 + length], "utf-8")
+            client_id = decode_string(buf[10 : 10 + length])
             pos += length
         elif length == -1:
             client_id = None
@@ -88,11 +88,16 @@ def decode_request_header(buf: memoryview) -> tuple[RequestHeader, int]:
             raise ProtocolError(f"client id has the negative length {length}")
         if api_version >= _FLEXIBLE_SINCE[api_key]:  # Inlined, because every request passes here.
             pos = pos + 1 if buf[pos] == 0 else _skip_tagged_fields(buf, pos)
-    except (struct.error, IndexError, UnicodeDecodeError) as error:
+    except (struct.error, IndexError) as error:
         raise ProtocolError(f"malformed request header: {error}") from error
     if pos > len(buf):
         raise ProtocolError("request header is truncated")
     return RequestHeader(api_key, api_version, correlation_id, client_id), pos
+
+
+def encoded_client_id(buf: memoryview) -> bytes:
+    """The client id of a valid request header as it was sent, with its length."""
+    return bytes(buf[8 : 10 + max(_REQUEST.unpack_from(buf)[3], 0)])
 
 
 def encode_request_header(header: RequestHeader) -> bytes:

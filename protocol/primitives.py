@@ -27,6 +27,8 @@ TopicPartition = tuple[str, int]
 TopicIdPartition = tuple[bytes, int]
 STRING_SIZE_MAX = 0x7FFF
 """Kafka refuses longer strings, even if the length is a varint."""
+SHORT_STRING_SIZE_MAX = STRING_SIZE_MAX // 3
+"""A string of this size stays within the limit even if `decode_string` replaces each of its bytes."""
 TAGGED_FIELDS_MAX = 10_000
 """The limit per struct, as in Kafka."""
 
@@ -66,6 +68,21 @@ def uvarint(value: int) -> bytes:
     return bytes(out)
 
 
+def decode_string(data: memoryview) -> str:
+    """As in Kafka, bytes that are not UTF-8 become U+FFFD, which takes three bytes.
+
+    Raises ProtocolError if the string outgrows its limit. It could not be sent, or read again from a stored record."""
+    text = str(data, "utf-8", "replace")
+    if len(data) > SHORT_STRING_SIZE_MAX and len(text.encode()) > STRING_SIZE_MAX:
+        raise ProtocolError(f"string is not UTF-8, and is longer than {STRING_SIZE_MAX} bytes with its replacements")
+    return text
+
+
+def shorten_string(text: str, size_max: int = STRING_SIZE_MAX) -> str:
+    """The beginning of `text` that fits into `size_max` bytes. For a string that embeds another one of any length."""
+    return text.encode()[:size_max].decode(errors="ignore")
+
+
 def read_long_string(buf: memoryview, pos: int) -> tuple[str, int]:
     """Read a compact string of any length. Returns the string and the next position."""
     length, pos = read_uvarint(buf, pos)
@@ -74,7 +91,7 @@ def read_long_string(buf: memoryview, pos: int) -> tuple[str, int]:
     if length - 1 > STRING_SIZE_MAX:
         raise ProtocolError(f"string of {length - 1} bytes is longer than {STRING_SIZE_MAX}")
     stop = pos + length - 1
-    return str(buf[pos:stop], "utf-8"), stop
+    return decode_string(buf[pos:stop]), stop
 
 
 def read_long_nullable_string(buf: memoryview, pos: int) -> tuple[str | None, int]:

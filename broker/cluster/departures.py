@@ -7,8 +7,8 @@ The answer waits until the leader has replied or is replaced, for CONFIRMATION_S
 A crashed broker stays listed for one session timeout, as in Kafka. librdkafka closes the connection to a broker that is
 missing from the list. It then forgets the new leader that the same answer names.
 
-A broker that has stopped cleanly leaves the list at once, or Java's share consumers and admin clients would keep asking
-it. Only librdkafka still gets it, with topics that have a replica there: an idle producer has missed the handover.
+A broker that has stopped cleanly leaves the list at once, as in Kafka. Otherwise Java's share consumers and admin
+clients would keep asking it.
 """
 
 from __future__ import annotations

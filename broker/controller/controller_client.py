@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from typing import Protocol
 
 from millstream.broker.cluster import ControllerChannel, Forwarder
@@ -23,6 +25,7 @@ from millstream.protocol.messages.topics import (
 CREATE_TOPICS_VERSION = 7
 ALLOCATE_PRODUCER_IDS_VERSION = 0
 TIMEOUT_MS = 10_000
+_ISOLATED = "this node cannot reach a controller"
 
 
 class RemoteController(Protocol):
@@ -44,7 +47,10 @@ class RemoteController(Protocol):
 
 
 class ForwardingController:
-    """Implements `RemoteController` over the controller channel."""
+    """Implements `RemoteController` over the controller channel.
+
+    While this node is isolated, its requests fail at once. Otherwise they would keep clients from asking other nodes.
+    """
 
     def __init__(
         self, *, node_id: int, forwarder: Forwarder, channel: ControllerChannel, publisher: MetadataPublisher
@@ -53,6 +59,15 @@ class ForwardingController:
         self._forwarder = forwarder
         self._channel = channel
         self._publisher = publisher
+        self._is_isolated = False
+        self._waits: dict[asyncio.Timeout, None] = {}
+
+    def set_isolated(self, is_isolated: bool) -> None:
+        """Isolation also ends the requests that are already waiting."""
+        self._is_isolated = is_isolated
+        while is_isolated and self._waits:
+            wait, _ = self._waits.popitem()
+            wait.reschedule(0)
 
     async def create_topic(self, topic: NewTopic, client: Session | None) -> None:
         (result,) = await self.create_topics([topic], client)
@@ -72,7 +87,8 @@ class ForwardingController:
             for topic in topics
         ]
         request = CreateTopicsRequest(topics=wanted, timeout_ms=TIMEOUT_MS)
-        response = await self._forwarder.forward(context, request, CreateTopicsResponse, timeout_ms=TIMEOUT_MS)
+        async with self._until_isolated():
+            response = await self._forwarder.forward(context, request, CreateTopicsResponse, timeout_ms=TIMEOUT_MS)
         return [
             TopicResult(
                 result.name,
@@ -86,9 +102,24 @@ class ForwardingController:
         broker = self._publisher.image.brokers.get(self._node_id)
         epoch = -1 if broker is None else broker.broker_epoch
         request = AllocateProducerIdsRequest(broker_id=self._node_id, broker_epoch=epoch)
-        answer = await self._channel.send(
-            request, AllocateProducerIdsResponse, version=ALLOCATE_PRODUCER_IDS_VERSION, timeout_ms=TIMEOUT_MS
-        )
+        async with self._until_isolated():
+            answer = await self._channel.send(
+                request, AllocateProducerIdsResponse, version=ALLOCATE_PRODUCER_IDS_VERSION, timeout_ms=TIMEOUT_MS
+            )
         if answer.error_code:
             raise KafkaError(ErrorCode(answer.error_code), "the controller did not allocate producer ids")
         return answer.producer_id_start, answer.producer_id_start + answer.producer_id_len
+
+    @asynccontextmanager
+    async def _until_isolated(self) -> AsyncIterator[None]:
+        if self._is_isolated:
+            raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, _ISOLATED)
+        wait = asyncio.timeout(None)
+        try:
+            async with wait:
+                self._waits[wait] = None
+                yield
+        except TimeoutError:
+            raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, _ISOLATED) from None
+        finally:
+            self._waits.pop(wait, None)

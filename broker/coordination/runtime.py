@@ -83,10 +83,8 @@ class CoordinatorRuntime(Generic[S, R]):
         if runtime is not None:
             runtime.close(ErrorCode.NOT_COORDINATOR)
 
-    def close(self, code: ErrorCode = ErrorCode.COORDINATOR_NOT_AVAILABLE) -> None:
-        """Close all coordinators, because the node shuts down. Waiting requests get the error `code`."""
-        for runtime in self._runtimes.values():
-            runtime.close(code)
+    def close(self) -> None:
+        """Close all coordinators, because the node shuts down."""
         for index in tuple(self._leader_epochs):
             self.resign(index)
 
@@ -273,7 +271,7 @@ class Coordinator(Protocol):
         ...
 
     def close(self) -> None:
-        """Stop coordinating, because the node shuts down. Waiting requests get COORDINATOR_NOT_AVAILABLE."""
+        """Stop coordinating, because the node shuts down. Waiting requests get NOT_COORDINATOR."""
         ...
 
 

@@ -9,6 +9,7 @@ Read `collector.py` and `delayed_fetch.py` first for consumers, and `replica_ses
 | `collector.py`, `first_record.py` | read whole batches for a response, past markers and empty batches |
 | `tail.py` | the fast path of the collector, at the end of the log |
 | `delayed_fetch.py` | waits for `min_bytes` or the deadline |
+| `replica_selection.py` | refers a consumer to a follower in its rack, and back to the leader |
 | `replica_sessions.py`, `replica_target.py`, `replica_waits.py` | what a leader sends to a follower, and when |
 """
 
@@ -16,7 +17,7 @@ from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION, Colle
 from millstream.broker.fetching.connection_session import ConnectionSession
 from millstream.broker.fetching.delayed_fetch import FetchWait, WaitingFetches, first_steps
 from millstream.broker.fetching.news import News
-from millstream.broker.fetching.replica_selection import replica_selector
+from millstream.broker.fetching.replica_selection import Referrals, replica_selector
 from millstream.broker.fetching.replica_sessions import ReplicaSessions
 from millstream.broker.fetching.replica_target import Follower
 from millstream.broker.fetching.session import EncodedFetch, FetchSession, FetchTarget, Newest
@@ -38,6 +39,7 @@ __all__ = [
     "Follower",
     "Newest",
     "News",
+    "Referrals",
     "ReplicaSessions",
     "WaitingFetches",
     "first_steps",

@@ -213,7 +213,7 @@ class Collector:
             partition_index=target.request.partition,
             error_code=code,
             high_watermark=-1,
-            aborted_transactions=[] if self._is_committed else None,
+            aborted_transactions=None,
             records=b"",
         )
 
@@ -416,8 +416,8 @@ class Collector:
 def require_readable(partition: Partition, version: int, request: FetchPartition) -> None:
     """Raises KafkaError unless this replica may answer a consumer's fetch.
 
-    A follower that cannot follow, or is behind the consumer, answers NOT_LEADER_OR_FOLLOWER. Every client then looks
-    for the leader and keeps its position. After a storage error, some keep asking the same replica."""
+    A follower that cannot follow, or is behind the consumer, answers NOT_LEADER_OR_FOLLOWER. Every client then keeps
+    its position. After a storage error, some keep asking the same replica. See also `Referrals`."""
     may_follow, leader_epoch = version >= FOLLOWER_READS_MIN_VERSION, request.current_leader_epoch
     if error := partition.check_replica(leader_epoch) if may_follow else partition.check_leader(leader_epoch):
         raise KafkaError(error)

@@ -108,6 +108,8 @@ class ConnectionSession(FetchSession):
         except ProtocolError:
             return None
         topic = self._last_topic[1]
+        if isinstance(topic, str) and not topic.isascii():
+            return None  # no topic has this name, and the response must not repeat bytes that are not UTF-8
         known = self._by_request.setdefault(topic, {})
         targets: list[Any] = list(map(known.get, partitions))
         for index in _places(map(not_, targets)):

@@ -1,7 +1,7 @@
 """Selects the replica that a consumer should read from: an in-sync replica in the consumer's rack (KIP-392).
 
 As in Kafka, replicas are selected by rack only if `replica.selector.class` is RACK_AWARE_SELECTOR. Otherwise all
-consumers read from the leader.
+consumers read from the leader. A follower that cannot serve its consumers refers them back to the leader.
 """
 
 from __future__ import annotations
@@ -10,11 +10,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from millstream.broker.config import BrokerConfig
+from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching.collector import ChooseReplica
-from millstream.broker.metadata import BrokerRegistration
+from millstream.broker.fetching.session import FetchTarget, Found, is_urgent
+from millstream.broker.metadata import NO_LEADER, BrokerRegistration, MetadataImage, PartitionImage
 from millstream.broker.partition import Partition
+from millstream.protocol.errors import ErrorCode
 
 RACK_AWARE_SELECTOR = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
+# The errors of a replica that is out of sync, behind, damaged, offline or removed.
+_UNREADABLE = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.KAFKA_STORAGE_ERROR)
 
 
 def replica_selector(
@@ -46,3 +51,51 @@ class _InRack:
             and follower.log_start_offset <= fetch_offset <= follower.end_offset
         ]
         return max(closest, default=(-1, -1))[1]
+
+
+class Referrals:
+    """Sends a consumer with a rack back to the leader, for the partitions that this node cannot serve.
+
+    After an error, many clients refresh their metadata, find the same leader, and stay with their follower. So the
+    response has no error, and has the leader as its preferred replica. Clients follow a referral without a pause and
+    without new metadata. Three rules therefore prevent loops:
+
+    - A client with another leader epoch gets the error, because it may not know the leader.
+    - A client without a leader epoch gets the error if it repeats the fetch that was referred.
+    - While this node is in the ISR, the leader may send the client back. The fetch then waits like an empty one."""
+
+    def __init__(self, found: Found, image: MetadataImage, node_id: int) -> None:
+        self._found = found
+        self._image = image
+        self._node_id = node_id
+        self._leaders: dict[FetchTarget, int] = {}
+        self.is_response_due = False
+
+    def find(self) -> Steps[None]:
+        for target, data in self._found.items():
+            assigned = self._assignment(target) if data.error_code in _UNREADABLE else None
+            if assigned is not None and self._may_refer(target, assigned):
+                self._leaders[target] = assigned.leader
+                self.is_response_due |= self._node_id not in assigned.isr
+            elif data.records or is_urgent(data):
+                target.referred_offset = None
+                self.is_response_due = True
+            yield
+
+    def replace_errors(self) -> None:
+        for target, leader in self._leaders.items():
+            data = self._found[target]
+            data.error_code, data.preferred_read_replica = ErrorCode.NONE, leader
+            target.referred_offset = target.request.fetch_offset
+
+    def _assignment(self, target: FetchTarget) -> PartitionImage | None:
+        key, index = target.key
+        topic = self._image.topics_by_name.get(key) if isinstance(key, str) else self._image.topics_by_id.get(key)
+        return topic.partitions[index] if topic is not None and 0 <= index < len(topic.partitions) else None
+
+    def _may_refer(self, target: FetchTarget, assigned: PartitionImage) -> bool:
+        if assigned.leader in (NO_LEADER, self._node_id):
+            return False
+        if target.request.current_leader_epoch < 0:
+            return target.request.fetch_offset != target.referred_offset
+        return target.request.current_leader_epoch == assigned.leader_epoch

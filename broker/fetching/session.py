@@ -64,6 +64,7 @@ class FetchTarget:
         "end",
         "has_changed",
         "rank",
+        "referred_offset",
         "request",
         "sent_offsets",
         "topic",
@@ -89,6 +90,8 @@ class FetchTarget:
         self.behind: Offsets | None = None
         # The offsets that the client knows.
         self.sent_offsets: Offsets | None = None
+        # The fetch offset at which `Referrals` has sent the client to the leader.
+        self.referred_offset: int | None = None
         # For `ConnectionSession`: the bytes of `request`, and those of the response while the partition is quiet.
         self.encoded_request = self.encoded = b""
 

@@ -60,7 +60,9 @@ class GroupOffsets:
         try:
             committed, unstable = await self._runtime.ask_about(group_id, rule)
         except KafkaError as error:
-            return OffsetFetchResponseGroup(group_id=group_id, error_code=error.code)
+            # As in Kafka: COORDINATOR_NOT_AVAILABLE in this response ends Java's consumers before 3.9.
+            code = ErrorCode.NOT_COORDINATOR if error.code is ErrorCode.COORDINATOR_NOT_AVAILABLE else error.code
+            return OffsetFetchResponseGroup(group_id=group_id, error_code=code)
         return await self._runtime.slices.run(_fetch(committed, request, unstable))
 
     async def delete(self, request: OffsetDeleteRequest) -> OffsetDeleteResponse:

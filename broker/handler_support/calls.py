@@ -11,17 +11,23 @@ from typing import Any, TypeVar
 
 from millstream.broker.cluster.controller_channel import TIMEOUT_MS_DEFAULT
 from millstream.broker.event_loop.background import in_worker, short_pauses
+from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.network import Api, error_response
 from millstream.broker.request import RequestContext
 from millstream.protocol import Message, Request
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.fields import ArrayOf
+from millstream.protocol.schema import Struct
 
 Handle = Callable[[Services, RequestContext, Any], Any]
 T = TypeVar("T")
 
 logger = logging.getLogger(__name__)
+
+# The pause before a request that met a change of the controller is repeated.
+CONTROLLER_RETRY_MS = 100
 
 
 async def call(handle: Handle, services: Services, context: RequestContext, request: Any) -> Any:
@@ -74,24 +80,55 @@ class LazyHandler:
 def forwarded(handle: Handle, response_type: type[Message]) -> Handle:
     """A handler that calls `handle` on the active controller, and forwards the request on all other nodes.
 
+    As in Kafka, the request is repeated if the controller changes meanwhile. Many clients fail on NOT_CONTROLLER.
     If no controller answers in time, `handle` is called here. It then answers with NOT_CONTROLLER."""
 
-    @wraps(handle)
-    async def handle_or_forward(services: Services, context: RequestContext, request: Request) -> object:
+    async def attempt(services: Services, context: RequestContext, request: Request, timeout_ms: float) -> object:
         if not services.controller.is_active:
-            timeout_ms = getattr(request, "timeout_ms", TIMEOUT_MS_DEFAULT)
             try:
-                return await services.forwarder.forward(
-                    context, request, response_type, timeout_ms=min(max(timeout_ms, 0), TIMEOUT_MS_DEFAULT)
-                )
+                return await services.forwarder.forward(context, request, response_type, timeout_ms=timeout_ms)
             except KafkaError as error:
                 refusal = _too_new(context, response_type) if error.code is ErrorCode.UNSUPPORTED_VERSION else None
                 if refusal is not None:
                     return refusal
                 # `handle` puts the error into the right fields of the response.
-        return await call(handle, services, context, request)
+        try:
+            return await call(handle, services, context, request)
+        except KafkaError as error:
+            if error.code is not ErrorCode.NOT_CONTROLLER:
+                raise
+            if (refusal := error_response(response_type, error.code, error.message)) is None:
+                raise
+            return refusal
+
+    @wraps(handle)
+    async def handle_or_forward(services: Services, context: RequestContext, request: Request) -> object:
+        left_ms = min(max(getattr(request, "timeout_ms", TIMEOUT_MS_DEFAULT), 0), TIMEOUT_MS_DEFAULT)
+        deadline_ms = services.clock.monotonic_ms() + left_ms
+        while True:
+            response = await attempt(services, context, request, left_ms)
+            left_ms = deadline_ms - services.clock.monotonic_ms() - CONTROLLER_RETRY_MS
+            if left_ms <= 0 or not await services.slices.run(_lacks_controller(response)):
+                return response
+            await asyncio.sleep(CONTROLLER_RETRY_MS / 1000)
 
     return handle_or_forward
+
+
+def _lacks_controller(part: object) -> Steps[bool]:
+    """Whether a response, or an element of its arrays, has the error NOT_CONTROLLER."""
+    if not isinstance(part, Struct):
+        return False
+    if getattr(part, "error_code", None) == ErrorCode.NOT_CONTROLLER:
+        return True
+    for field in part.__schema__.fields:
+        # The settings of new topics are most of their response, and have no errors.
+        if isinstance(field.wire, ArrayOf) and field.name != "configs":
+            for element in getattr(part, field.name) or ():
+                if (yield from _lacks_controller(element)):
+                    return True
+                yield
+    return False
 
 
 def for_logged_in(handle: Handle) -> Handle:

@@ -21,6 +21,7 @@ from millstream.broker.fetching import (
     FetchTarget,
     FetchWait,
     Newest,
+    Referrals,
     read_tail,
     replica_selector,
 )
@@ -43,8 +44,8 @@ from millstream.protocol.messages.fetch import (
 
 TOPIC_PERMISSION = permission_of(ApiKey.FETCH, Resource.TOPIC)
 
-CURRENT_LEADER_MIN_VERSION = 12
-NODE_ENDPOINTS_MIN_VERSION = 16
+# KIP-951. v12 has a field for the leader, but none for its address, and a client may fail on a broker that it lacks.
+LEADER_HINTS_MIN_VERSION = 16
 
 # The response, or the wait for it.
 FetchResult = FetchResponse | EncodedFetch | FetchWait | Deferred[FetchResponse]
@@ -163,6 +164,12 @@ class ConsumerFetch:
         self._is_behind = collector.size_bytes > NEWEST_BYTES_MAX
         if found is None:
             return None
+        if collector.has_errors and self._rack:
+            referrals = Referrals(found, services.metadata.image, services.node_id)
+            yield from referrals.find()
+            if may_wait and not referrals.is_response_due:
+                return None
+            referrals.replace_errors()
         self._collector = None
         if services.quotas.are_set:
             size_bytes = sum(len(data.records) for data in found.values() if data.records)
@@ -171,7 +178,7 @@ class ConsumerFetch:
                 return FetchResponse(throttle_time_ms=throttle_ms, session_id=session_id)
         context.session.passed_over = collector.passed_over
         response = yield from collector.session.respond(found, collector.limits.is_committed)
-        if collector.has_errors and context.api_version >= CURRENT_LEADER_MIN_VERSION:
+        if collector.has_errors and context.api_version >= LEADER_HINTS_MIN_VERSION:
             yield from _add_leader_hints(services, context, response)
         return response
 
@@ -215,5 +222,5 @@ def _add_leader_hints(services: Services, context: RequestContext, response: Fet
                     services.node_id,
                 )
                 hints.add(data, topic.topic or topic.topic_id, data.partition_index)
-    if hints is not None and context.api_version >= NODE_ENDPOINTS_MIN_VERSION:
+    if hints is not None:
         response.node_endpoints = hints.endpoints

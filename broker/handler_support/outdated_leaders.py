@@ -1,7 +1,7 @@
 """Sends clients to other nodes while this one cannot know the leaders: it is cut off, or its disk hangs.
 
-Clients ask for leaders on a connection that is open already. One that is only connected to this node would ask it for
-ever. So its connection is closed, and it chooses another broker.
+Clients ask for leaders and producer ids on a connection that is open already. One that is only connected to this node
+would ask it for ever. So its connection is closed, and it chooses another broker.
 """
 
 from __future__ import annotations
@@ -26,8 +26,14 @@ def require_current_leaders(services: Services, session: Session, *, is_search: 
     if now_ms - last_ms > PAUSE_MS_MAX:
         first_ms = now_ms
     session.search_ms = (first_ms, now_ms)
-    if now_ms - first_ms >= SEARCH_MS_MAX and _others_may_have_controller(services):
-        raise CloseConnection("this node is cut off, so the client must ask another one for leaders")
+    if now_ms - first_ms >= SEARCH_MS_MAX:
+        turn_away_if_cut_off(services, session, wanted="leaders")
+
+
+def turn_away_if_cut_off(services: Services, session: Session, *, wanted: str) -> None:
+    """Raises CloseConnection if this node is cut off, and other nodes may have what the client wants."""
+    if services.state.is_cut_off and not session.is_internal and _others_may_have_controller(services):
+        raise CloseConnection(f"this node is cut off, so the client must ask another one for {wanted}")
 
 
 def _others_may_have_controller(services: Services) -> bool:

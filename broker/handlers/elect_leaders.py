@@ -34,7 +34,10 @@ async def handle(services: Services, context: RequestContext, request: ElectLead
     if request.topic_partitions is not None:
         places = ((topic.topic, index) for topic in request.topic_partitions for index in topic.partitions)
     election = services.brokers.elect_leaders(places, unclean=request.election_type == UNCLEAN)
-    outcomes = await within(request.timeout_ms, election)
+    try:
+        outcomes = await within(request.timeout_ms, election)
+    except KafkaError as error:
+        return await services.slices.run(_refuse(request, error.code))
     return await services.slices.run(_answer(outcomes))
 
 

@@ -71,7 +71,7 @@ async def handle_or_forward(
 ) -> IncrementalAlterConfigsResponse:
     """Change the log levels of this broker here, and forward all other changes to the controller."""
     loggers, others = await services.slices.run(_sort(request.resources))
-    if not loggers or services.controller.is_active:
+    if not loggers:
         response: IncrementalAlterConfigsResponse = await _FORWARDED(services, context, request)
         return response
     here = await handle(
@@ -82,6 +82,8 @@ async def handle_or_forward(
             services, context, IncrementalAlterConfigsRequest(resources=others, validate_only=request.validate_only)
         )
         here.responses += there.responses
+        places = {(each.resource_type, each.resource_name): place for place, each in enumerate(request.resources)}
+        here.responses.sort(key=lambda each: places[each.resource_type, each.resource_name])
     return here
 
 

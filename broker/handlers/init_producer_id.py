@@ -9,12 +9,14 @@ stores epochs for transactional ids.
 Unlike Kafka:
 - a producer that was replaced cannot abort the open transaction of its successor.
 - a producer that repeats its request after a failover of the coordinator is not fenced.
+- a node that is cut off from the cluster closes the connection if it has no producer id left.
 """
 
 from __future__ import annotations
 
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require, require_for_any
+from millstream.broker.handler_support.outdated_leaders import turn_away_if_cut_off
 from millstream.broker.request import RequestContext
 from millstream.broker.security import WRITE_TRANSACTIONAL_ID, Operation, Permission, Resource
 from millstream.broker.transactions import NO_PRODUCER_EPOCH, NO_PRODUCER_ID
@@ -38,6 +40,7 @@ async def handle(services: Services, context: RequestContext, request: InitProdu
     except KafkaError as error:
         code = error.code
         if code in (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT):
+            turn_away_if_cut_off(services, context.session, wanted="a producer id")
             # The controller is not available. Report that as COORDINATOR_LOAD_IN_PROGRESS, which producers retry.
             code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         return InitProducerIdResponse(error_code=code, producer_epoch=NO_PRODUCER_EPOCH)

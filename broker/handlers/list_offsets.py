@@ -7,6 +7,7 @@ tiered yet (KIP-1023).
 
 Only the leader answers. A new leader does not know at first which records its predecessor committed. Until its high
 watermark reaches the start of its epoch, it returns OFFSET_NOT_AVAILABLE, or LEADER_NOT_AVAILABLE before v5 (KIP-207).
+It still answers for the start of the log, and for the timestamp of a record below its high watermark.
 Tools that compare replicas send the replica id -2. Then any replica answers, about all records that it has.
 
 With tiered storage, old records are only in object storage, and timestamps are searched there first. All of these
@@ -154,7 +155,8 @@ def _answer(
         raise KafkaError(error)
     if requested.timestamp < 0 and version < MIN_VERSION_OF.get(requested.timestamp, version + 1):
         raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, f"v{version} does not support timestamp {requested.timestamp}")
-    if isolation is not None and requested.timestamp != EARLIEST and not partition.has_committed_own_epoch:
+    is_end_unknown = isolation is not None and not partition.has_committed_own_epoch
+    if is_end_unknown and _needs_end(version, requested.timestamp):
         raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
     if isolation is IsolationLevel.READ_COMMITTED:  # the first use of the log reads its producers
         cold.attempt(partition.log.disk, partial(partition.end_offset, isolation))
@@ -174,6 +176,11 @@ def _answer(
     else:
         found = _find(services, partition, requested.timestamp, isolation)
     answer.offset, answer.timestamp, answer.leader_epoch = found
+
+
+def _needs_end(version: int, timestamp: int) -> bool:
+    """Whether the answer depends on the high watermark. That of a search does only if it finds no record."""
+    return timestamp in (LATEST, MAX_TIMESTAMP) or (version == 0 and timestamp != EARLIEST)
 
 
 def _find(services: Services, partition: Partition, timestamp: int, isolation: IsolationLevel | None) -> Found:
@@ -205,6 +212,8 @@ def _search(partition: Partition, timestamp: int, isolation: IsolationLevel | No
         found = cold.attempt(log.disk, partial(log.offset_of_max_timestamp, max_offset=end_offset))
     else:
         found = cold.attempt(log.disk, partial(log.offset_for_timestamp, timestamp, max_offset=end_offset))
+    if found is None and isolation is not None and not partition.has_committed_own_epoch:
+        raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
     return NOT_FOUND if found is None else (found.offset, found.timestamp, found.leader_epoch)
 
 

@@ -38,7 +38,7 @@ from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.handler_support.outdated_leaders import require_current_leaders
 from millstream.broker.metadata import MetadataImage, PartitionImage, TopicImage, is_internal, topic_name_problem
 from millstream.broker.metadata.listener_view import ListenerView, PartitionView
-from millstream.broker.request import LIBRDKAFKA, EncodedResponse, RequestContext
+from millstream.broker.request import EncodedResponse, RequestContext
 from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, Resource
 from millstream.protocol import sliced_response_encoder
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -232,7 +232,7 @@ def _answer(
     response = MetadataResponse(
         cluster_id=services.cluster_id, controller_id=view.controller_id(services.controller.leader_id)
     )
-    departed = yield from _still_listed(services, context, request)
+    departed = _still_listed(services, context, request)
     listed = {**view.endpoints, **departed}
     # A node always lists itself, also while it is fenced. librdkafka can hang if a broker comes and goes in its list.
     own = image.brokers.get(services.node_id)
@@ -327,18 +327,9 @@ def _partition(seen: PartitionView, version: int, partition: PartitionImage) -> 
     )
 
 
-def _still_listed(
-    services: Services, context: RequestContext, request: MetadataRequest
-) -> Steps[dict[int, tuple[str, int]]]:
+def _still_listed(services: Services, context: RequestContext, request: MetadataRequest) -> dict[int, tuple[str, int]]:
     """The endpoints of the recently fenced brokers that this response lists. cluster/departures.py has the reasons."""
     if request.topics == []:
         return {}  # the request comes from a tool that will connect to each broker
     image, departed = services.metadata.image, services.departures.endpoints(context.session.listener_name)
-    omitted = {node_id for node_id in departed if image.brokers[node_id].in_controlled_shutdown}
-    if omitted and context.session.client_software_name.startswith(LIBRDKAFKA):
-        for wanted in request.topics or ():
-            topic = image.topics_by_name.get(wanted.name) if wanted.name else image.topics_by_id.get(wanted.topic_id)
-            for partition in topic.partitions if topic is not None else ():
-                omitted.difference_update(partition.replicas)
-            yield
-    return {node_id: endpoint for node_id, endpoint in departed.items() if node_id not in omitted}
+    return {node_id: each for node_id, each in departed.items() if not image.brokers[node_id].in_controlled_shutdown}

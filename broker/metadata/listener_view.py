@@ -104,7 +104,9 @@ class LeaderHints(Generic[E]):
     def add(self, response: PartitionResponse, topic: str | bytes, index: int) -> None:
         """Add the current leader of a partition to its response.
 
-        `topic` is a name or an id. Adds nothing if the client cannot reach a leader on its listener."""
+        `topic` is a name or an id. The leader is -1 if the client cannot reach one on its listener."""
+        # In the responses of share groups, the default would name broker 0.
+        response.current_leader = self._make_leader(leader_id=NO_LEADER, leader_epoch=-1)
         topics = self._image.topics_by_name if isinstance(topic, str) else self._image.topics_by_id
         found = topics.get(topic)  # type: ignore[arg-type]  # the mapping fits the type of `topic`
         if found is None or not 0 <= index < len(found.partitions):

@@ -28,7 +28,12 @@ from millstream.broker.request import RequestContext, Session
 from millstream.protocol import decoder, response_encoder, sliced_decoder
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ProtocolError
-from millstream.protocol.headers import decode_request_header, request_header_is_flexible, response_header_is_flexible
+from millstream.protocol.headers import (
+    decode_request_header,
+    encoded_client_id,
+    request_header_is_flexible,
+    response_header_is_flexible,
+)
 
 T = TypeVar("T")
 Received = bytes | bytearray
@@ -116,15 +121,16 @@ class Dispatcher:
         self, connection: Connection, data: Received, start: int, end: int
     ) -> tuple[Route, int, int] | None:
         """Returns the route, the correlation id and the position of the message, or None after a refusal."""
+        frame = memoryview(data)[start:end]
         try:
-            header, size = decode_request_header(memoryview(data)[start:end])
+            header, size = decode_request_header(frame)
         except ProtocolError as error:
             connection.refuse_request(f"its request header is malformed ({error})")
             return None
         if not self.serves(header.api_key, header.api_version):
             self._answer_unserved(connection, header.api_key, header.api_version, header.correlation_id)
             return None
-        connection.set_client_id(header.client_id)
+        connection.set_client_id(header.client_id, encoded_client_id(frame))
         return self._route(header.api_key, header.api_version), header.correlation_id, start + size
 
     def _dispatch_general(

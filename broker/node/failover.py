@@ -48,6 +48,7 @@ class Failover:
         self._session_s = core.dynamic_config.static.broker_session_timeout_ms / 1000
         self._quorum = metadata.quorum
         self._lifecycle = metadata.lifecycle
+        self._remote_controller = metadata.remote_controller
         self._partitions = partitions.table
         self._replication = partitions.replication
         self._disk = disk
@@ -190,6 +191,7 @@ class Failover:
         """Make the partitions follow the state. While nothing changes, this does not depend on their number."""
         if self._status.state is Status.FAILED:
             return
+        self._remote_controller.set_isolated(self._status.is_isolated)
         self._partitions.set_provisional(self._status.is_provisional)
         self._leases.check(self._core.publisher.image.metadata_offset)
         if self._status.is_stopping and self._partitions.has_handed_over():

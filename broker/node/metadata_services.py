@@ -254,6 +254,9 @@ class MetadataServices:
         # Responses keep their order. On one connection, heartbeats would wait for changes, and so for slow disks.
         self.channel, self._heartbeat_channel = new_channel(), new_channel()
         self.forwarder = Forwarder(self.channel, quorum)
+        self.remote_controller = ForwardingController(
+            node_id=config.node_id, forwarder=self.forwarder, channel=self.channel, publisher=publisher
+        )
         filesystem = self._core.platform.filesystem
         self.controller = Controller(
             node_id=config.node_id,
@@ -262,9 +265,7 @@ class MetadataServices:
             slices=self._core.slices,
             publisher=publisher,
             make_uuid=self._core.new_uuid,
-            remote=ForwardingController(
-                node_id=config.node_id, forwarder=self.forwarder, channel=self.channel, publisher=publisher
-            ),
+            remote=self.remote_controller,
             cluster_id_if_new=lambda: (
                 self._identity.cluster_id or self._identity.first_cluster_id or uuid_text(self._core.new_uuid())
             ),

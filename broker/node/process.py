@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
-import faulthandler
 import gc
 import logging
 import os
@@ -21,6 +20,7 @@ from millstream.broker.metadata import UnknownMetadata
 from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.node.node import Node
 from millstream.broker.node.optional_parts import memory_shares_of_extensions
+from millstream.broker.node.signal_dumps import SignalDumps
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.platform.descriptors import ignore_failed_accepts
@@ -29,12 +29,11 @@ from millstream.broker.platform.page_cache import allows_mincore
 from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.service_manager import READY, STOPPING, Reports, ServiceManager
 from millstream.broker.platform.standard_streams import drain_standard_streams
-from millstream.diagnostics_signal import DIAGNOSTICS, ignore_diagnostics, unblock_diagnostics
+from millstream.diagnostics_signal import block_diagnostics, ignore_diagnostics
 
 logger = logging.getLogger(__name__)
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
-STDERR = 2
 # The exceptions with which a node refuses to use its data directory. Their messages are for the user.
 REFUSALS = (DirectoryInUse, UnknownMetadata, WrongDirectory)
 
@@ -75,6 +74,7 @@ def run_node(
 
     Raises the exceptions of `Node.start` and `Node.set_up`.
     """
+    block_diagnostics()
     memory = MemoryShares(MemoryShares.of_process(process_count).limit_bytes, memory_shares_of_extensions(config))
     _keep_freed_memory(memory.share(FREED_BYTES_KEPT))
     _tune_garbage_collector()
@@ -126,7 +126,7 @@ async def _serve(
     reports.notify(status="recovering the logs, or waiting for a controller")
     node = new_node()
     loop = asyncio.get_running_loop()
-    _write_diagnostics_on_signal(node, loop)
+    SignalDumps(loop, node.describe).start()
     # Until the node has joined its cluster, SIGTERM ends the process at once. That needs a handler, because process 1
     # of a container ignores SIGTERM without one.
     signal.signal(signal.SIGTERM, _end_by_signal)
@@ -195,19 +195,6 @@ def _stop_on_signals(
 
     for number in STOP_SIGNALS:
         loop.add_signal_handler(number, asked_to_stop, number)
-
-
-def _write_diagnostics_on_signal(node: Node, loop: asyncio.AbstractEventLoop) -> None:
-    def write_state() -> None:
-        # Log at level WARNING, because the user asked for this dump and may have turned off INFO.
-        for line in ("state of the node:", *node.describe().splitlines()):
-            logger.warning("%s", line)
-
-    loop.add_signal_handler(DIAGNOSTICS, write_state)
-    # faulthandler writes the stacks directly in the signal handler, so they also appear if the event loop hangs. With
-    # `chain`, it then calls the handler above.
-    faulthandler.register(DIAGNOSTICS, file=STDERR, all_threads=True, chain=True)
-    unblock_diagnostics()
 
 
 def _end_by_signal(number: int, frame: FrameType | None) -> NoReturn:

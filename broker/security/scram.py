@@ -114,6 +114,7 @@ class ScramServer:
         self._iterations = iterations
         self._credential: ScramCredential | None = None
         self._token_id = ""
+        self._client_nonce = ""
         self._client_first = ""
         self._server_first = ""
         self._header = ""
@@ -135,7 +136,8 @@ class ScramServer:
         if authorization not in ("", f"a={fields['n']}"):
             raise LoginFailed("the client wants to act as another user")
         self._header = f"{binding},{authorization},"
-        self._nonce = fields["r"] + self._nonce
+        self._client_nonce = fields["r"]
+        self._nonce = self._client_nonce + self._nonce
         self._credential = self._find_credential() or self._invented()
         salt = base64.b64encode(self._credential.salt).decode()
         self._server_first = f"r={self._nonce},s={salt},i={self._credential.iterations}"
@@ -172,7 +174,8 @@ class ScramServer:
             raise LoginFailed("the final SCRAM message is malformed")
         if _decode(fields["c"]) != self._header.encode():
             raise LoginFailed("the channel binding differs from the first message")
-        if not hmac.compare_digest(fields["r"].encode(), self._nonce.encode()):
+        # librdkafka before 2.6.1 repeats its own part in front. The proof still covers the server's whole nonce.
+        if fields["r"] not in (self._nonce, self._client_nonce + self._nonce):
             raise LoginFailed("the nonce differs from the first message")
         signed = f"{self._client_first},{self._server_first},{without_proof}".encode()
         signature = hmac.digest(credential.stored_key, signed, self._hash)

@@ -178,7 +178,7 @@ class TransactionVerifier:
         """Ask the coordinator whether the partitions belong to the open transaction.
 
         Returns the partitions that must not be written to, with the coordinator's error. Partitions of V2 clients are
-        also added to the transaction. If the coordinator does not answer, the error is COORDINATOR_NOT_AVAILABLE."""
+        also added to the transaction. If the coordinator does not answer, the error is retriable."""
         adds = client_version == V2
         pending = {
             each.partition: each.log.producer_states.begin_verification(
@@ -264,7 +264,8 @@ class TransactionVerifier:
                 AddPartitionsToTxnRequest(transactions=[transaction]),
             )
         except PeerUnreachable:
-            return codes
+            # As in Kafka: the producer retries this error without looking for the coordinator of its group.
+            return dict.fromkeys(partitions, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
         for result in response.results_by_transaction:
             for answered in result.topic_results:
                 for partition in answered.results_by_partition:

@@ -115,7 +115,7 @@ def test_request_header_decoder_fails_when_truncated() -> None:
             decode_request_header(memoryview(encoded)[:cut])
 
 
-@pytest.mark.parametrize("client_id", [b"\xff\xfe", b"\x80\x00", b"\x7f\xff", b"\0\2\xc3\x28"])
+@pytest.mark.parametrize("client_id", [b"\xff\xfe", b"\x80\x00", b"\x7f\xff"])
 def test_request_header_decoder_fails_when_the_client_id_is_malformed(client_id: bytes) -> None:
     with pytest.raises(ProtocolError):
         decode_request_header(memoryview(b"\0\3\0\1\0\0\0\x2a" + client_id))

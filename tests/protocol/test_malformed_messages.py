@@ -153,10 +153,9 @@ def check_refused_without_allocating(cls: type[Message], version: int, data: byt
         tracemalloc.stop()
 
 
-def test_decoder_fails_when_a_string_is_not_utf_8() -> None:
+def test_decoder_replaces_bytes_that_are_not_utf_8() -> None:
     for version, data in ((0, b"\0\2\xc3\x28\0\0\0\1\0\0"), (4, b"\3\xc3\x28\0\0\0\1\1\0\0")):
-        with pytest.raises(ProtocolError, match="malformed HeartbeatRequest"):
-            decode(HeartbeatRequest, version, data)
+        assert decode(HeartbeatRequest, version, data).group_id == "\ufffd("
 
 
 def test_decoder_fails_when_a_varint_has_six_bytes() -> None:

@@ -10,7 +10,6 @@ from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.cluster.departures import CONFIRMATION_S
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages.api_versions import ApiVersionsRequest
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
@@ -112,28 +111,6 @@ def test_clean_stop_of_the_only_replica_is_not_logged_as_a_loss(caplog: pytest.L
         assert "lost records" not in caplog.text
 
 
-def test_stopped_broker_stays_listed_only_when_librdkafka_asks_for_its_topics() -> None:
-    async def is_listed(software: str, topic: str | None) -> bool:
-        with closing(await Connection.open(cluster.bootstrap[0], "client", 0)) as connection:
-            greeting = ApiVersionsRequest(client_software_name=software, client_software_version="1")
-            await connection.call(greeting, version=3, within_s=10)
-            request = MetadataRequest(
-                topics=topic and [MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False
-            )
-            return len((await connection.call(request, version=9, within_s=10)).brokers) == 3
-
-    cluster = cluster_with_topic()
-    with closing(cluster.world) as world:
-        client = world.machine("client").start_process()
-        cluster.brokers[3].ask_to_stop()
-        world.run_until(lambda: not cluster.brokers[3].is_running, within_s=10)
-        world.run_for(0.2)
-        cases = [("librdkafka", TOPIC), ("librdkafka", "other"), ("librdkafka", None), ("apache-kafka-java", TOPIC)]
-        asked = [client.spawn(is_listed(*case)) for case in cases]
-        world.run_until(lambda: all(each.done() for each in asked), within_s=5)
-        assert [each.result() for each in asked] == [True, False, False, False]
-
-
 def test_metadata_waits_only_once_when_a_leader_hangs() -> None:
     cluster = cluster_with_topic()
     world, hanging = cluster.world, leader_of(cluster)
@@ -193,14 +170,13 @@ def test_waiting_fetch_returns_all_new_leaders_when_a_broker_stops() -> None:
     led = [index for index in range(6) if stopping.leads("wide", index)]
     assert len(led) > 1
     partitions = [FetchPartition(partition=index, partition_max_bytes=1000) for index in led]
-    request = FetchRequest(
-        max_wait_ms=9000, min_bytes=1000, max_bytes=1000, topics=[FetchTopic(topic="wide", partitions=partitions)]
-    )
-    asked = client.spawn(ask(cluster, stopping.node_id, request, 12))
+    wanted = FetchTopic(topic_id=stopping.image.topics_by_name["wide"].topic_id, partitions=partitions)
+    request = FetchRequest(max_wait_ms=9000, min_bytes=1000, max_bytes=1000, topics=[wanted])
+    asked = client.spawn(ask(cluster, stopping.node_id, request, 16))
     world.run_for(1)
     stopping.ask_to_stop()
     world.run_until(asked.done, within_s=5)
     [topic] = asked.result().responses
     assert {partition.error_code for partition in topic.partitions} == {ErrorCode.NOT_LEADER_OR_FOLLOWER}
-    assert all(partition.current_leader.leader_id != stopping.node_id for partition in topic.partitions)
+    assert all(partition.current_leader.leader_id in (2, 3) for partition in topic.partitions)
     world.close()

@@ -8,8 +8,10 @@ from itertools import permutations
 import pytest
 
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from millstream.protocol.messages.transactions import InitProducerIdRequest
 from millstream.protocol.records import Record, build_batch
 from simulation.clients import Connection
 from simulation.clients.connection import Disconnected
@@ -20,9 +22,9 @@ from simulation.test_transaction_scenarios import address_of, commit, create_top
 SESSION_S = 4
 
 
-async def call(cluster, broker, request):
+async def call(cluster, broker, request, version=9):
     connection = await Connection.open(address_of(cluster, broker), "client", 0)
-    response = await connection.call(request, version=9, within_s=20)
+    response = await connection.call(request, version=version, within_s=20)
     connection.close()
     return response
 
@@ -158,3 +160,31 @@ def test_client_that_keeps_asking_a_cut_off_node_is_disconnected_if_others_may_s
             cluster.world.run_for(1)
 
     assert answers == (1 if others_run else 6)
+
+
+def test_cut_off_node_does_not_keep_new_clients_waiting(cluster):
+    lonely = others(cluster, controller_of(cluster))[0]
+    new_topic = MetadataRequest(topics=[MetadataRequestTopic(name="new")])
+    for other in others(cluster, lonely):
+        cluster.world.network.cut(lonely.machine.name, other.machine.name)
+
+    for within_s in (SESSION_S + 1, 0.5):  # before and after the node notices the cut
+        with pytest.raises(Disconnected):
+            run(cluster, call(cluster, lonely, InitProducerIdRequest(transactional_id=None), 4), within_s=within_s)
+    assert run(cluster, call(cluster, lonely, new_topic), within_s=0.5).topics[0].error_code
+    found = run(cluster, call(cluster, lonely, FindCoordinatorRequest(key="group"), 3), within_s=0.5)
+    assert found.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
+
+    cluster.world.network.restore_all()
+    cluster.world.run_for(SESSION_S)
+    assert not run(cluster, call(cluster, lonely, new_topic)).topics[0].error_code
+
+
+def test_new_producer_keeps_its_connection_when_no_other_node_runs(cluster):
+    last = others(cluster, controller_of(cluster))[0]
+    for other in others(cluster, last):
+        other.kill()
+
+    response = run(cluster, call(cluster, last, InitProducerIdRequest(transactional_id=None), 4))
+
+    assert response.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS

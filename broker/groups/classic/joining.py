@@ -31,6 +31,7 @@ from millstream.broker.groups.classic.rebalance import (
 from millstream.broker.groups.records import GroupDecision
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.groups import JoinGroupRequest, JoinGroupResponse, SyncGroupResponse
+from millstream.protocol.primitives import STRING_SIZE_MAX, shorten_string
 
 # KIP-394: since this version, a new dynamic member first gets its member id, and then joins with a second request.
 MEMBER_ID_REQUIRED_MIN_VERSION = 4
@@ -64,7 +65,8 @@ class Joiner:
 
     @property
     def new_member_id(self) -> str:
-        return f"{self.request.group_instance_id or self.client_id}-{self.fresh_id}"
+        name, suffix = self.request.group_instance_id or self.client_id, f"-{self.fresh_id}"
+        return shorten_string(name, STRING_SIZE_MAX - len(suffix)) + suffix
 
     @property
     def reason(self) -> str:

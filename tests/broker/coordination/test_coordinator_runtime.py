@@ -476,7 +476,7 @@ def test_waiting_requests_get_an_error_when_the_runtime_is_closed(world: World) 
     waiting = world.ask(lambda shard, decision, reply: None)
     world.runtime.close()
     world.loop.settle()
-    assert waiting.response is ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert waiting.response is ErrorCode.NOT_COORDINATOR
     assert world.ask(names).response is ErrorCode.NOT_COORDINATOR
 
 

@@ -97,7 +97,7 @@ def test_coordinator_does_not_load_a_log_with_a_damaged_record(offsets, orders):
 
     offsets.change(leader=1)
 
-    assert orders.fetch_offset().error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert orders.fetch_offset().error is ErrorCode.NOT_COORDINATOR
     assert "cannot load the coordinator" in offsets.node.world.faults.pop()
 
 
@@ -165,3 +165,12 @@ def test_each_uncommitted_offset_times_out_with_an_error(offsets, orders):
     assert first.error is ErrorCode.COORDINATOR_NOT_AVAILABLE and second.is_waiting
     offsets.node.run(1)
     assert second.error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+
+
+def test_offset_fetch_times_out_with_an_error_that_old_consumers_retry(offsets, orders):
+    orders.commit_offset(10)
+    fetched = orders.fetch_offset()
+
+    offsets.node.run(6)
+
+    assert fetched.error is ErrorCode.NOT_COORDINATOR

@@ -40,7 +40,7 @@ def test_group_returns_to_its_last_generation_when_a_reload_interrupts_joining(w
     leader.join()
     world.reload()
     assert leader.joining is not None
-    assert leader.joining.error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert leader.joining.error is ErrorCode.NOT_COORDINATOR
     assert world.state() == "Stable"
     assert follower.heartbeat() is ErrorCode.NONE
 
@@ -53,7 +53,7 @@ def test_generation_without_assignment_is_lost_in_a_reload(world: GroupWorld) ->
     follower.take_join()
     waiting = world.sync(follower.member_id, follower.generation)
     world.reload()
-    assert waiting.error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert waiting.error is ErrorCode.NOT_COORDINATOR
     assert world.state() == "Stable"
     assert leader.heartbeat() is ErrorCode.ILLEGAL_GENERATION, "members rejoin"
     for consumer in (leader, follower):

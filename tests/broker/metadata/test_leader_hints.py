@@ -7,7 +7,7 @@ from support.processes.images import TOPIC, TOPIC_ID, cluster_of
 from millstream.broker.metadata import NO_LEADER
 from millstream.broker.metadata.listener_view import LeaderHints
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages import fetch, produce
+from millstream.protocol.messages import fetch, produce, share_fetch
 
 IMAGE = cluster_of(3, partitions=[((2, 3), (2, 3), 2), ((2, 3), (2, 3), 2), ((1,), (1,), NO_LEADER)])
 
@@ -40,3 +40,9 @@ def test_node_names_itself_only_to_a_client_with_an_old_epoch():
         partition = fetch.PartitionData(error_code=error)
         LeaderHints(IMAGE, "PLAINTEXT", fetch.LeaderIdAndEpoch, fetch.NodeEndpoint, node_id=2).add(partition, TOPIC, 0)
         assert partition.current_leader.leader_id == expected
+
+
+def test_share_consumer_is_not_sent_to_broker_0_when_there_is_no_leader():
+    partition = share_fetch.AcknowledgedPartition()
+    LeaderHints(IMAGE, "PLAINTEXT", share_fetch.LeaderIdAndEpoch, fetch.NodeEndpoint, 1).add(partition, TOPIC_ID, 2)
+    assert partition.current_leader.leader_id == NO_LEADER

@@ -159,7 +159,7 @@ def test_connection_is_closed_when_a_long_request_is_malformed() -> None:
     async def scenario(served: Groups) -> None:
         client = await served.connect()
         body = encode(DeleteGroupsRequest(groups_names=MANY), VERSION)
-        client.send(ApiKey.DELETE_GROUPS, VERSION, 1, body[:-1] + b"\xff")
+        client.send(ApiKey.DELETE_GROUPS, VERSION, 1, body[:-1])
         assert await client.is_closed()
 
     serve(Groups(), scenario)

@@ -81,9 +81,7 @@ def test_connection_is_closed_when_the_api_key_is_unknown(key: int) -> None:
     serve_manual_responses(scenario)
 
 
-def test_connection_is_closed_when_the_client_id_of_a_produce_request_is_not_utf8() -> None:
-    """The fast path must check it too."""
-
+def test_produce_requests_are_served_when_the_client_id_is_not_utf8() -> None:
     async def scenario(served: ManualResponses) -> None:
         client = await served.connect()
         client.send_produce(1)
@@ -91,8 +89,10 @@ def test_connection_is_closed_when_the_client_id_of_a_produce_request_is_not_utf
         served.produce[0].resolve(None)
         header = struct.pack(">hhih", 0, 3, 2, 2) + b"\xff\xfe"
         body = encode(ProduceRequest(acks=1), 3)
-        client.writer.write(struct.pack(">i", len(header) + len(body)) + header + body)
-        assert await client.is_closed()
+        client.writer.write(2 * (struct.pack(">i", len(header) + len(body)) + header + body))
+        await until(lambda: len(served.produce) == 3)
+        for waiting in served.produce[1:]:
+            waiting.resolve(None)
 
     serve_manual_responses(scenario)
 

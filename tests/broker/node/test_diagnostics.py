@@ -19,13 +19,19 @@ from millstream.broker.node.diagnostics import ENTRIES_MAX, _limited
 DEADLINE_S = 60.0
 
 HANGING_BROKER = """
-import sys, threading
+import ctypes, re, sys
 from millstream.broker.config import BrokerConfig
 from millstream.broker.node.process import run_node
 
 def hang_in_the_event_loop(node):
     print("ready", flush=True)
-    threading.Event().wait()
+    eval(sys.argv[2])
+
+def deadlock():
+    mutex, libc = ctypes.create_string_buffer(128), ctypes.CDLL(None)
+    libc.pthread_mutex_init(mutex, None)
+    while True:
+        libc.pthread_mutex_lock(mutex)
 
 config = BrokerConfig.from_properties({"listeners": "PLAINTEXT://127.0.0.1:0", "log.dirs": sys.argv[1]})
 run_node(config, on_ready=hang_in_the_event_loop)
@@ -69,8 +75,9 @@ def test_signal_writes_stacks_and_state_but_no_records(start_broker: StartBroker
 
 @pytest.mark.exhaustive
 @pytest.mark.slow
-def test_signal_writes_stacks_when_the_event_loop_hangs(tmp_path: Path) -> None:
-    command = [sys.executable, "-c", HANGING_BROKER, str(tmp_path)]
+@pytest.mark.parametrize("hang", ["deadlock()", "re.match('(a+)+b', 'a' * 99)"], ids=["waits", "computes"])
+def test_signal_writes_stacks_when_the_event_loop_hangs(tmp_path: Path, hang: str) -> None:
+    command = [sys.executable, "-c", HANGING_BROKER, str(tmp_path), hang]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as broker:
         assert broker.stdout is not None and broker.stderr is not None
         try:
@@ -84,6 +91,20 @@ def test_signal_writes_stacks_when_the_event_loop_hangs(tmp_path: Path) -> None:
                 log += os.read(broker.stderr.fileno(), 65536)
         finally:
             broker.kill()
+
+
+@pytest.mark.exhaustive
+def test_busy_node_survives_a_rapid_series_of_signals(start_broker: StartBroker) -> None:
+    broker = start_broker()
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 0, "batch.num.messages": 1})
+
+    for _ in range(50):
+        for _ in range(100):
+            producer.produce("orders", "value")
+            os.kill(broker.process.pid, signal.SIGUSR1)
+        assert producer.flush(DEADLINE_S) == 0
+
+    assert broker.stop() == 0
 
 
 def test_long_lists_are_shortened() -> None:

@@ -146,6 +146,17 @@ def test_new_leader_names_no_latest_offset_until_it_has_committed_all_earlier_re
     assert orders.latest_offset().response.offset == 1
 
 
+def test_new_leader_finds_a_timestamp_only_among_the_committed_records(orders):
+    orders.produce(batch(b"a"))
+    orders.follower(2, 1)
+    orders.produce(batch(b"b"))
+
+    orders.change(leader=1)
+
+    assert orders.offset_at(0).response.offset == 0
+    assert orders.offset_at(2**60).error is ErrorCode.OFFSET_NOT_AVAILABLE
+
+
 def test_new_leader_commits_fetched_records_only_after_their_fsync(orders):
     orders.change(leader=2)
     orders.node.hold_syncs()

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import base64
+import hashlib
+import hmac
 from collections.abc import Callable
+from contextlib import suppress
 
 import pytest
 
@@ -77,6 +80,25 @@ def test_scram_login_fails_at_the_same_step_for_a_wrong_password_and_an_unknown_
         with pytest.raises(LoginFailed, match="the password is wrong, or the user does not exist"):
             server.respond(client.respond(first))
     assert len(salts) == 1
+
+
+def logs_in_with(final_nonce: str, password: str = "right") -> bool:
+    """The client's nonce is C, and the server adds S. The proof fits `final_nonce`."""
+    server = scram_server("SCRAM-SHA-256", lambda _: stored("SCRAM-SHA-256", "right"), nonce="S")
+    first, final = b"n=alice,r=C", f"c=biws,r={final_nonce}".encode()
+    signed = b",".join([first, server.respond(b"n,," + first), final])
+    key = hmac.digest(salt_password("SCRAM-SHA-256", password, b"salt", 4096), b"Client Key", "sha256")
+    signature = hmac.digest(hashlib.sha256(key).digest(), signed, "sha256")
+    with suppress(LoginFailed):
+        server.respond(final + b",p=" + base64.b64encode(bytes(a ^ b for a, b in zip(key, signature, strict=True))))
+    return server.is_complete
+
+
+def test_scram_accepts_the_nonce_of_older_librdkafka_and_no_other_form() -> None:
+    nonces = ["CS", "CCS", "", "C", "S", "CC", "XCS", "CCCS", "CSCS", "CSC", "CCSX"]
+
+    assert list(filter(logs_in_with, nonces)) == ["CS", "CCS"]
+    assert not logs_in_with("CCS", "wrong")
 
 
 def test_salt_does_not_show_whether_the_user_exists() -> None:

@@ -95,8 +95,11 @@ class ScriptedPartition:
         return [each.value for each in records_in(bytes(fetched.response.records)) if not each.is_control]
 
     def latest_offset(self, *, read_committed=False):
+        return self.offset_at(-1, read_committed=read_committed)
+
+    def offset_at(self, timestamp, *, read_committed=False):
         wanted = list_offsets.ListOffsetsTopic(
-            name=self.topic, partitions=[list_offsets.ListOffsetsPartition(timestamp=-1)]
+            name=self.topic, partitions=[list_offsets.ListOffsetsPartition(timestamp=timestamp)]
         )
         request = list_offsets.ListOffsetsRequest(replica_id=-1, isolation_level=int(read_committed), topics=[wanted])
         return self.node.send(request, 7, _first_partition)
