@@ -28,6 +28,7 @@ _HEAD = struct.Struct(">iiihii")
 # index, error, high watermark, last stable offset, log start offset, aborted transactions
 _PARTITION = struct.Struct(">ihqqqi")
 _PREFERRED_AND_SIZE = struct.Struct(">ii")
+_BATCH_LENGTH = struct.Struct(">8xi")  # after the base offset
 _INT16 = struct.Struct(">h")
 _INT32 = struct.Struct(">i")
 _INT64 = struct.Struct(">q")
@@ -102,18 +103,19 @@ def walk_batches(buffer: bytearray | bytes, position: int, end: int) -> list[int
     Returns only [position] if there is no complete batch. Raises ProtocolError for an invalid batch length.
     """
     positions = [position]
-    unpack = _INT32.unpack_from
-    last_start = end - _LOG_OVERHEAD
+    unpack, starts_end = _BATCH_LENGTH.unpack_from, end - _LOG_OVERHEAD
+    if position >= starts_end:
+        return positions
     for _ in _ONE_WALK:
-        if position >= last_start:
-            break
-        (length,) = unpack(buffer, position + 8)
+        (length,) = unpack(buffer, position)
         if length <= 0:
             raise ProtocolError(f"a fetched batch has an invalid length of {length} bytes")
         position += _LOG_OVERHEAD + length
-        if position > end:
-            break
         positions.append(position)
+        if position >= starts_end:
+            break
+    if position > end:
+        positions.pop()
     return positions
 
 

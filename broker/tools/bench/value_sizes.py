@@ -19,6 +19,8 @@ from millstream.protocol.records import read_batch_header, read_records
 SAMPLE_BYTES_MAX = 64 << 20
 # The wait after a sample grows with its cost, so that sampling needs only a small share of a core.
 _WAIT_NS_MIN, _WAIT_NS_PER_RECORD, _WAIT_NS_PER_BYTE = 5_000_000, 50_000, 200
+# Each further sample improves the estimate less, so the wait is multiplied by their number, up to this factor.
+_WAIT_FACTOR_MAX = 16
 _COPY_BYTES_MAX = 1 << 17
 
 
@@ -27,6 +29,7 @@ class BatchSampler:
 
     def __init__(self, on_sample: Callable[[list[memoryview]], None]) -> None:
         self._on_sample = on_sample
+        self._wait_factor = 0
         self.due_ns = 0
 
     def sample(self, buffer: bytearray | bytes, positions: list[int], now: int) -> Iterator[None]:
@@ -35,7 +38,9 @@ class BatchSampler:
         place = bisect.bisect(positions, random.randrange(positions[0], positions[-1]))
         start, end = positions[place - 1], positions[place]
         records = count_records(buffer, [start, end])
-        self.due_ns = now + _WAIT_NS_MIN + records * _WAIT_NS_PER_RECORD + (end - start) * _WAIT_NS_PER_BYTE
+        wait_ns = _WAIT_NS_MIN + records * _WAIT_NS_PER_RECORD + (end - start) * _WAIT_NS_PER_BYTE
+        self._wait_factor = min(self._wait_factor + 1, _WAIT_FACTOR_MAX)
+        self.due_ns = now + wait_ns * self._wait_factor
         parts = []
         for position in range(start, end, _COPY_BYTES_MAX):
             parts.append(memoryview(buffer[position : min(position + _COPY_BYTES_MAX, end)]))
