@@ -32,6 +32,7 @@ from millstream.broker.cluster.tagged_fields import (
     write_directory_state,
     write_disk_report,
     write_handover,
+    write_power_failure,
     write_replica_reports,
     write_settings,
     write_unreachable_leaders,
@@ -148,6 +149,7 @@ class BrokerLifecycle:
         self._sent_s = 0.0
         self._endpoints: Mapping[str, tuple[str, int]] = {}
         self._metadata_offset = UNKNOWN_OFFSET
+        self._power_failed_at: int | None = None
         self._replica_files: ReplicaFiles | None = None
         self._broker_epoch = -1
         self._joined = asyncio.Event()
@@ -158,11 +160,14 @@ class BrokerLifecycle:
         self._task: asyncio.Task[None] | None = None
         publisher.subscribe(self._on_image_change)
 
-    def set_directory_state(self, metadata_offset: int, replica_files: ReplicaFiles) -> None:
+    def set_directory_state(
+        self, metadata_offset: int, replica_files: ReplicaFiles, *, power_failed_at: int | None = None
+    ) -> None:
         """Store the state of the data directory, which the registration and the heartbeats report to the controller.
 
         `metadata_offset` is where this node's metadata log ended at startup. If it is too low, the controller knows
-        that the directory was restored from an old backup."""
+        that the directory was restored from an old backup. For `power_failed_at`, see `Registration`."""
+        self._power_failed_at = power_failed_at
         self._metadata_offset = metadata_offset
         self._replica_files = replica_files
 
@@ -381,6 +386,7 @@ class BrokerLifecycle:
                 request, self._metadata_offset, () if not self._replica_files else self._replica_files.lost
             )
             request.unknown_tagged_fields = with_machine(request.unknown_tagged_fields, self._config().broker_machine)
+            write_power_failure(request, self._power_failed_at)
             write_settings(request, self._settings)
             try:
                 answer = await self._channel.send(

@@ -6,6 +6,7 @@ know. Integers are signed and big-endian.
     BrokerRegistration 10000: the last offset of the directory's own metadata log when the broker started, 64 bits
     BrokerRegistration 10001: partitions that lost committed records: topic id (16 bytes) and partition (32 bits)
     BrokerRegistration 10002: the machine of the broker, see `metadata/machines.py`
+    BrokerRegistration 10003: only after a power failure, when 10000 is 0: the real last offset of that log, 64 bits
     BrokerHeartbeat    10000: node ids of leaders that the broker cannot fetch from, 32 bits each
     BrokerHeartbeat    10001: the number of replicas to report (32 bits), and the first of them: topic id (16 bytes),
                               partition (32), state (8), leader epoch (32), epoch and end offset of the log (32, 64)
@@ -46,6 +47,7 @@ from millstream.protocol.messages.controller import (
 
 METADATA_OFFSET_TAG = 10_000
 INCOMPLETE_PARTITIONS_TAG = 10_001
+POWER_FAILURE_TAG = 10_003
 # A registration names no more partitions than this, and the controller reads no more.
 PARTITIONS_MAX = 10_000
 UNREACHABLE_LEADERS_TAG = 10_000
@@ -95,6 +97,17 @@ def read_directory_state(request: BrokerRegistrationRequest) -> tuple[int, froze
         _OFFSET.unpack(offset)[0] if len(offset) == _OFFSET.size else UNKNOWN_OFFSET,
         _unpack_partitions(fields.get(INCOMPLETE_PARTITIONS_TAG, b"")),
     )
+
+
+def write_power_failure(request: BrokerRegistrationRequest, metadata_offset: int | None) -> None:
+    if metadata_offset is not None:
+        _add(request, POWER_FAILURE_TAG, _OFFSET.pack(metadata_offset))
+
+
+def read_power_failure(request: BrokerRegistrationRequest) -> int | None:
+    """Where the broker's metadata log ended when its power failed. None if it reports no power failure."""
+    field = dict(request.unknown_tagged_fields or ()).get(POWER_FAILURE_TAG, b"")
+    return _OFFSET.unpack_from(field)[0] if len(field) >= _OFFSET.size else None
 
 
 def write_unreachable_leaders(request: BrokerHeartbeatRequest, node_ids: Collection[int]) -> None:

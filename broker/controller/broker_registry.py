@@ -23,6 +23,7 @@ from millstream.broker.controller.leadership import (
     decide_shutdown,
 )
 from millstream.broker.controller.lost_replicas import decide_lost_replicas
+from millstream.broker.controller.power_failures import mark_power_failure
 from millstream.broker.metadata import (
     MACHINES_MIN_LEVEL,
     METADATA_VERSION,
@@ -59,6 +60,8 @@ class Registration:
     metadata_offset: int = -1
     # Topic id and partition of logs that end before their last known committed offset.
     incomplete_partitions: frozenset[tuple[bytes, int]] = frozenset()
+    # Where the metadata log ended, if a power failure may have taken acknowledged records.
+    power_failed_at: int | None = None
     # The broker's `broker.machine` setting. Brokers on the same machine can fail together.
     machine: str | None = None
     # None if the broker's version does not send them.
@@ -138,7 +141,7 @@ def decide_registration(
         def is_incomplete(topic_id: bytes, partition: int) -> bool:
             return is_old_copy or (topic_id, partition) in registration.incomplete_partitions
 
-        records += decide_broker_gone(
+        gone = decide_broker_gone(
             image,
             node_id,
             comes_back=True,
@@ -146,6 +149,9 @@ def decide_registration(
             is_incomplete=is_incomplete,
             successors=successors,
         )
+        if is_old_copy and registration.power_failed_at is not None:
+            gone = mark_power_failure(image, node_id, registration.directory_id, registration.power_failed_at, gone)
+        records += gone
         records += decide_not_eligible(image, node_id, lambda *key: bool(former_directory) or is_incomplete(*key))
     epoch = max(offset, image.metadata_offset + 1)
     endpoints = [BrokerEndpoint(name, host, port) for name, (host, port) in registration.endpoints.items()]

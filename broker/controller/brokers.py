@@ -36,12 +36,18 @@ from millstream.broker.controller.leadership import (
     not_handed_over,
     unclean_elections_allowed,
 )
-from millstream.broker.controller.lost_replicas import decide_found_replicas, missing_reports, unreadable_partitions
+from millstream.broker.controller.lost_replicas import (
+    ReportsByNode,
+    decide_after_power_failure,
+    decide_found_replicas,
+    missing_reports,
+    unreadable_partitions,
+)
 from millstream.broker.controller.node_settings import decide_settings
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.controller.reassignment import Reassignment, decide_reassignments
 from millstream.broker.controller.remedies import Remedies
-from millstream.broker.controller.reported_replicas import ReportedReplicas
+from millstream.broker.controller.reported_replicas import ABSENT_REPLICAS_MAX_MS, ReportedReplicas
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.event_loop.ticker import Ticker
@@ -157,6 +163,7 @@ class BrokerManager:
         records[1:1] = decide_settings(image, node_id, registration.settings)
         committed = self._changes.propose(records)
         self.health.fenced(node_id)
+        self._replicas.forget(node_id)
         await shared(committed)
         if lost:
             _warn_of_lost_directory(node_id, lost, records)
@@ -321,10 +328,14 @@ class BrokerManager:
             may_be_unclean=self._may_be_unclean(image),
             overdue=self._replicas.overdue(node_id, now_ms),
         )
-        if not records:
-            return
-        logger.warning("elected the replicas that have the most records of %s", _named(image, records))
-        self._changes.submit(records, "could not elect the replicas that have the most records")
+        failure = "could not elect the replicas that have the most records"
+        if records:
+            logger.warning("elected the replicas that have the most records of %s", _named(image, records))
+            self._changes.submit(records, failure)
+        overdue = self._replicas.overdue(node_id, now_ms, ABSENT_REPLICAS_MAX_MS)
+        records = decide_after_power_failure(self._proposals.image, node_id, self._replicas.by_node, overdue=overdue)
+        if records and self._changes.submit(records, failure):
+            _warn_of_power_failure(image, records, self._replicas.by_node)
 
     async def _until_reported(self, partitions: Iterable[TopicPartition]) -> None:
         """Wait until the brokers have reported their replicas of these partitions, if they have no leader."""
@@ -369,6 +380,21 @@ def _once(partitions: Iterable[TopicPartition]) -> Iterator[TopicPartition]:
 
 def _named(image: MetadataImage, records: Sequence[PartitionChangeRecord]) -> str:
     return name_some([f"{image.topics_by_id[each.topic_id].name}-{each.partition}" for each in records])
+
+
+def _warn_of_power_failure(
+    image: MetadataImage, records: Sequence[PartitionChangeRecord], reports: ReportsByNode
+) -> None:
+    ends = [
+        f"{_named(image, [each])} at offset {reports[each.leader][each.topic_id, each.partition].end_offset}"
+        for each in records
+        if each.leader is not None
+    ]
+    logger.warning(
+        "after a power failure, %d partitions continue with their most complete replica. Later records are lost: %s",
+        len(ends),
+        name_some(ends),
+    )
 
 
 def _warn_of_awaited_files(image: MetadataImage, node_id: int, records: Sequence[MetadataRecord]) -> None:

@@ -8,6 +8,8 @@ A broker reports them before it is unfenced, so such a replica is never elected 
 | has no other member, but an eligible replica is active | the eligible replica leads |
 | has no other member | the partition waits until the files are restored (`FILES_LOST`), or for an eligible replica |
 | has no other member, and no replica ever had a record | any replica leads: the crash came soon after the creation |
+| has no other member, and an operator has given up its oldest segments | it leads, in an unclean election |
+| has no other member, and the power has failed | the replica with the most records leads (`power_failures.py`) |
 | has no active member, and the topic allows unclean elections | the active replica with the most records leads |
 
 An eligible replica (`eligible_replicas.py`) never leads before its broker has reported what it lost. If it has lost its
@@ -22,6 +24,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
+from msgspec.structs import replace
+
 from millstream.broker.controller.leadership import (
     ANY_BROKER,
     MayBeUnclean,
@@ -31,6 +35,7 @@ from millstream.broker.controller.leadership import (
     may_lead,
     replaces_last_member,
 )
+from millstream.broker.controller.power_failures import are_all_back, can_do_without_absent
 from millstream.broker.metadata import (
     FILES_LOST,
     NO_LEADER,
@@ -42,6 +47,7 @@ from millstream.broker.metadata import (
     ReplicaState,
     TopicImage,
     must_report_loss,
+    power_failure_offset,
 )
 from millstream.protocol import TopicIdPartition
 
@@ -132,7 +138,12 @@ def decide_found_replicas(
                     records += [elected] if elected is not None else []
             continue
         change = PartitionChangeRecord(
-            topic.topic_id, partition.partition, isr=isr, leader=node_id, eligible_replicas=[]
+            topic.topic_id,
+            partition.partition,
+            isr=isr,
+            leader=node_id,
+            eligible_replicas=[],
+            is_unclean=report.state is ReplicaState.LOST_START,
         )
         records.append(change)
     return records
@@ -144,11 +155,37 @@ def _may_lead_now(
     """Whether a replica may lead according to the reports of brokers, although the metadata alone does not allow it."""
     if partition.leader != NO_LEADER or partition.last_directory != FILES_LOST:
         return False
-    if report.state is ReplicaState.WHOLE:
+    if report.state in (ReplicaState.WHOLE, ReplicaState.LOST_START):
         return node_id in partition.isr and report.end_offset > 0
     key = (topic_id, partition.partition)
     of_all = [reports.get(replica, {}).get(key) for replica in partition.replicas]
     return all(each is not None and each.state is ReplicaState.NEVER_WRITTEN for each in of_all)
+
+
+def decide_after_power_failure(
+    image: MetadataImage, node_id: int, reports: ReportsByNode, *, overdue: Collection[TopicIdPartition] = ()
+) -> list[PartitionChangeRecord]:
+    """Returns the elections of `power_failures.py` that the latest reports of broker `node_id` make possible.
+
+    `overdue` partitions have waited long enough for absent replicas."""
+    records = []
+    for topic, partition, _ in _known(image, reports.get(node_id, {})):
+        if power_failure_offset(partition) is None:
+            continue
+        key = (topic.topic_id, partition.partition)
+        missing = missing_reports(image, topic.topic_id, partition, reports)
+        present = {
+            each: reports[each][key] for each in partition.replicas if is_active(image, each) and each not in missing
+        }
+        elected = elect_most_complete(image, topic.topic_id, partition, reports)
+        if elected is None or elected.leader is None:
+            continue
+        if are_all_back(partition, present):
+            records.append(elected)
+        elif key in overdue and can_do_without_absent(image, partition, present, elected.leader):
+            # No loss is accepted, so a replica that returns later keeps the records that it knows to be committed.
+            records.append(replace(elected, is_unclean=False, eligible_replicas=[]))
+    return records
 
 
 def decide_ahead_of_leader(image: MetadataImage, node_id: int, reports: ReplicaReports) -> list[PartitionChangeRecord]:

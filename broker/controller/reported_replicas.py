@@ -11,6 +11,8 @@ from millstream.protocol import TopicIdPartition
 
 # How long an unclean election waits for all active replicas to report, in heartbeats, where their logs end.
 REPORTS_MAX_MS = 1000
+# How long an election after a power failure waits for replicas that were already out of sync, or lack files.
+ABSENT_REPLICAS_MAX_MS = 15_000
 
 
 class ReportedReplicas:
@@ -39,12 +41,12 @@ class ReportedReplicas:
             self._since_ms[node_id] = {place: before.get(place, now_ms) for place in places}
             self._changed.set()
 
-    def overdue(self, node_id: int, now_ms: int) -> set[TopicIdPartition]:
-        """The partitions for which an unclean election has waited long enough for the reports of other brokers.
+    def overdue(self, node_id: int, now_ms: int, wait_ms: int = REPORTS_MAX_MS) -> set[TopicIdPartition]:
+        """The partitions for which an election has waited long enough for the reports of other brokers.
 
-        The wait lasts REPORTS_MAX_MS, from the first heartbeat in which `node_id` reported its own replica."""
+        The wait lasts `wait_ms`, from the first heartbeat in which `node_id` reported its own replica."""
         since_ms = self._since_ms.get(node_id, {})
-        return {key for (key, _), first_ms in since_ms.items() if now_ms - first_ms >= REPORTS_MAX_MS}
+        return {key for (key, _), first_ms in since_ms.items() if now_ms - first_ms >= wait_ms}
 
     async def wait_until(self, is_complete: Callable[[], bool]) -> None:
         """Wait for replica reports in heartbeats until `is_complete()` is true, but at most for REPORTS_MAX_MS."""

@@ -24,6 +24,7 @@ from millstream.broker.cluster import (
     read_directory_state,
     read_disk_report,
     read_handover,
+    read_power_failure,
     read_replica_reports,
     read_settings,
     read_unreachable_leaders,
@@ -197,6 +198,7 @@ async def broker_registration(
         directory_id=request.log_dirs[0] if request.log_dirs else b"",
         metadata_offset=metadata_offset,
         incomplete_partitions=incomplete_partitions,
+        power_failed_at=read_power_failure(request),
         machine=machine_in(request.unknown_tagged_fields),
         settings=read_settings(request),
     )

@@ -29,6 +29,7 @@ from millstream.broker.metadata import (
     awaited_replicas,
     min_isr_source,
     name_some,
+    power_failure_offset,
     some_partitions,
 )
 
@@ -69,7 +70,8 @@ class _Problem(NamedTuple):
     - `awaited`: the replicas that the partition waits for, because one of them can become its leader.
     - `has_others`: another replica is running, but may lack records. An unclean election could choose it.
     - `stopped_others`: the nodes of the replicas that may lack records, if none of them is running.
-    - `damaged`: the running nodes, if none of them can read the partition."""
+    - `damaged`: the running nodes, if none of them can read the partition.
+    - `has_lost_power`: the partition waits for all replicas. `stopped_others` are then those that do not run."""
 
     kind: Kind
     awaited: tuple[AwaitedReplica, ...] = ()
@@ -78,6 +80,7 @@ class _Problem(NamedTuple):
     damaged: tuple[int, ...] = ()
     min_isr: int = 0
     source: MinIsrSource | None = None
+    has_lost_power: bool = False
 
 
 def cluster_findings(image: MetadataImage, quorum: QuorumState | None, rules: PartitionRules) -> Steps[list[Finding]]:
@@ -174,9 +177,11 @@ def _problem_of(
         others = {*partition.replicas}.difference(each.node_id for each in awaited)
         incomplete = others.union(each.node_id for each in awaited if each.lost_files)
         running = {node_id for node_id in partition.replicas if _is_running(image, node_id)}
+        stopped = tuple(sorted({*partition.replicas} - running))
         if is_unreadable:
-            stopped = tuple(sorted({*partition.replicas} - running))
             return _Problem(Kind.PARTITIONS_OFFLINE, stopped_others=stopped, damaged=tuple(sorted(running)))
+        if power_failure_offset(partition) is not None:
+            return _Problem(Kind.PARTITIONS_OFFLINE, (), bool(running), stopped, has_lost_power=True)
         has_others = not incomplete.isdisjoint(running)
         return _Problem(Kind.PARTITIONS_OFFLINE, awaited, has_others, () if has_others else tuple(sorted(others)))
     replicas = set(partition.replicas).difference(partition.adding_replicas)
@@ -198,7 +203,11 @@ def _of_partitions(problem: _Problem, group: _Group, may_run: frozenset[int]) ->
     complete = [replica for replica in problem.awaited if not replica.lost_files]
     nodes = sorted(replica.node_id for replica in complete or problem.awaited)
     node = f"node {' or '.join(map(str, nodes))}" if nodes else "another node"
-    if complete or not nodes:
+    if problem.has_lost_power:
+        until = "all their replicas are back after a power failure"
+        stopped = " and ".join(map(str, problem.stopped_others))
+        advice = f"Start node {stopped}." if stopped else "If this lasts, restore their missing or damaged files."
+    elif complete or not nodes:
         until = f"{node} is back"
         advice = f"Start {node}." if may_run.isdisjoint(nodes) else f"Bring {node} back."
     else:
@@ -209,7 +218,7 @@ def _of_partitions(problem: _Problem, group: _Group, may_run: frozenset[int]) ->
         advice += " If that is impossible, this elects a replica that may lack records:"
         arguments = " ".join(map(_argument, some_partitions(names, NAMED_MAX)))
         command = f"millstream partitions elect-leaders {arguments} --unclean"
-    elif problem.stopped_others:
+    elif problem.stopped_others and not problem.has_lost_power:
         others = " or ".join(map(str, problem.stopped_others))
         advice += f" If that is impossible, start node {others}, which may lack their newest records."
     return Finding(

@@ -109,6 +109,7 @@ class LogManager:
         # Partitions whose directory was missing in an earlier run, and that an operator has put back since (see
         # replay.py). The high watermarks of the last run do not apply to them.
         self.put_back: Container[TopicIdPartition] = self._opening.put_back
+        self.lost_starts = self._opening.lost_starts
         # For each partition in `put_back`: the log end offset of the directory that this node used while the original
         # one was missing, if known.
         self.replaced_ends: Mapping[TopicIdPartition, int] = self._opening.replaced_ends
@@ -487,7 +488,8 @@ class LogManager:
         if log is not None:
             log.segments.release_files(log.segments)
             self._forget(log)
-        self._directories.set_aside_failed(topic, partition, topic_id)
+        creation_id = self.files.creation_ids.get((topic_id, partition)) if log is None else log.creation_id
+        self._directories.set_aside_failed(topic, partition, topic_id, creation_id)
         if name in self.offline:
             self.files.forget(name)
             self.files.forget_creation((topic_id, partition))

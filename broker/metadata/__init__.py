@@ -147,6 +147,8 @@ from millstream.broker.metadata.replica_state import (
     awaited_replicas,
     has_files,
     must_report_loss,
+    power_failure_mark,
+    power_failure_offset,
 )
 from millstream.broker.metadata.snapshot import (
     decode_snapshot,
@@ -301,6 +303,8 @@ __all__ = [
     "owner_of",
     "place_of",
     "place_record",
+    "power_failure_mark",
+    "power_failure_offset",
     "providing_node",
     "recovered_end_offset",
     "recovered_end_record",

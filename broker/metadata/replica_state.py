@@ -31,6 +31,11 @@ class ReplicaState(IntEnum):
     # Controllers of earlier versions ignore this state, so it is only reported when the metadata does not count on the
     # replica.
     OFFLINE = 4
+    # The replica had records, but its directory is missing. Only reported after a power failure, where LOST_RECORDS
+    # means that the log has lost its end.
+    NO_DIRECTORY = 5
+    # The last in-sync replica lacks only its oldest segments, and an operator has accepted that loss.
+    LOST_START = 6
 
 
 class ReplicaReport(NamedTuple):
@@ -56,6 +61,20 @@ FILES_LOST = b"\xff" * 16
 # A special value of `PartitionImage.last_directory`: the last in-sync replica may have an old version of its files.
 # That replica only becomes the leader if no eligible replica is left.
 MAY_BE_OLD = b"\xfe" * 16
+_POWER_FAILURE = b"\xfd" * 8
+
+
+def power_failure_mark(metadata_offset: int) -> bytes:
+    """A special value of `PartitionImage.last_directory`: the last in-sync replica has lost its page cache.
+
+    Its metadata log then ended at `metadata_offset`. Older releases read the value as a directory id, and wait."""
+    return _POWER_FAILURE + metadata_offset.to_bytes(8, signed=True)
+
+
+def power_failure_offset(partition: PartitionImage) -> int | None:
+    """The offset in the partition's `power_failure_mark`. None if it has no such mark."""
+    mark = partition.last_directory
+    return int.from_bytes(mark[8:], signed=True) if mark.startswith(_POWER_FAILURE) else None
 
 
 class AwaitedReplica(NamedTuple):

@@ -331,14 +331,22 @@ class MetadataServices:
             await self.controller.begin_cluster(self._identity.cluster_id or self.controller.image.cluster_id)
 
     async def join(
-        self, endpoints: Mapping[str, tuple[str, int]], replica_files: ReplicaFiles, *, may_lack_records: bool
+        self,
+        endpoints: Mapping[str, tuple[str, int]],
+        replica_files: ReplicaFiles,
+        *,
+        may_lack_records: bool,
+        has_lost_power: bool,
     ) -> None:
         """Register with the controller as a broker that clients reach at `endpoints`.
 
         `may_lack_records`: acknowledged records may be missing on the disk. The broker then reports metadata offset 0,
         as if its directory were an old backup. So the controller lets it lead only partitions that have no other
-        complete replica."""
-        self.lifecycle.set_directory_state(0 if may_lack_records else self.quorum.start_index, replica_files)
+        complete replica. `has_lost_power`: the only reason for that is a power failure."""
+        offset = self.quorum.start_index
+        self.lifecycle.set_directory_state(
+            0 if may_lack_records else offset, replica_files, power_failed_at=offset if has_lost_power else None
+        )
         await self.lifecycle.start(endpoints)
 
     async def stop(self) -> None:

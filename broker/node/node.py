@@ -270,7 +270,10 @@ class Node:
         """Register with the controller. Waits without a time limit until a controller answers or this node fails."""
         joining = asyncio.ensure_future(
             self._metadata_services.join(
-                self.endpoints, self._partitions.files, may_lack_records=self._storage.may_lack_records
+                self.endpoints,
+                self._partitions.files,
+                may_lack_records=self._storage.may_lack_records,
+                has_lost_power=self._storage.has_lost_power,
             )
         )
         failed = asyncio.ensure_future(self.stop_requested.wait())

@@ -7,7 +7,7 @@ may be missing. The same is true if the journal is gone, which has the latest re
 that it did not have yet.
 
     <data>/boot-id              id of the boot in which the last run acknowledged records that were not synced
-    <data>/may-lack-records     exists from such a start until the broker has registered
+    <data>/may-lack-records     exists from such a start until the broker has registered. Empty, or `POWER_FAILURE`
 
 The broker reports it when it registers, and leaves the in-sync sets that have other members. The second file remembers
 it if the node ends before that, because the next start would find a new journal and the same boot.
@@ -63,6 +63,8 @@ METADATA_OFFSET = "metadata-offset-checkpoint"
 UNCERTAIN = 10**20 - 1
 # How many of the newest offsets wait until the metadata log has them. A later offset replaces an earlier one anyway.
 UNWRITTEN_OFFSETS_MAX = 1024
+# The content of `may-lack-records` if only the page cache was lost, so that there are no files to wait for.
+POWER_FAILURE = b"power failure\n"
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +79,7 @@ class Storage:
     high_watermarks: HighWatermarkCheckpoint
     flush: str
     may_lack_records: bool
+    has_lost_power: bool
     is_unclean: bool
     is_restored: bool
 
@@ -166,9 +169,9 @@ def open_storage(
         # With `flush=commit` this removes the boot id file. That must wait while partitions are offline: they may have
         # records that are not in the journal, and the next start must still detect a power failure.
         store_boot_id(filesystem, data, boot_id, flush=flush)
-    return Storage(
-        logs, journal, HighWatermarkCheckpoint(filesystem, data), flush, lacks_records, is_unclean, is_restored
-    )
+    has_lost_power = lacks_records and logs.disk.read_if_exists(f"{data}/{MAY_LACK_RECORDS}") == POWER_FAILURE
+    high_watermarks = HighWatermarkCheckpoint(filesystem, data)
+    return Storage(logs, journal, high_watermarks, flush, lacks_records, has_lost_power, is_unclean, is_restored)
 
 
 def _name_foreign_files(disk: Disk, data_directory: str) -> None:
@@ -185,24 +188,25 @@ def may_lack_records(filesystem: Filesystem, data_directory: str, boot_id: str, 
     disk, path = Disk(filesystem, 1), f"{data_directory}/{MAY_LACK_RECORDS}"
     if disk.exists(path):
         return True
-    reason = _reason(disk, data_directory, boot_id) if has_crashed else ""
+    reason, content = _reason(disk, data_directory, boot_id) if has_crashed else ("", b"")
     if reason and disk.exists(f"{data_directory}/{RESTORED}"):
-        reason = "the restored backup was made without flush=commit"
+        reason, content = "the restored backup was made without flush=commit", b""
     if reason:
         logger.warning(
             "%s: acknowledged records may be missing, so other in-sync replicas lead if there are any", reason
         )
-        disk.write_atomically(path, b"")
+        disk.write_atomically(path, content)
     return bool(reason)
 
 
-def _reason(disk: Disk, data_directory: str, boot_id: str) -> str:
+def _reason(disk: Disk, data_directory: str, boot_id: str) -> tuple[str, bytes]:
+    """Why records may be missing: for the log, and for the file `may-lack-records`."""
     if not disk.exists(f"{data_directory}/journal"):
-        return f"the journal in {data_directory} is missing"
+        return f"the journal in {data_directory} is missing", b""
     former = disk.read_if_exists(f"{data_directory}/{BOOT_ID}")
     if former is None or not boot_id or former.decode(errors="replace") == boot_id:
-        return ""
-    return f"the system was restarted before all records were synced to {data_directory}"
+        return "", b""
+    return f"the system was restarted before all records were synced to {data_directory}", POWER_FAILURE
 
 
 def store_boot_id(filesystem: Filesystem, data_directory: str, boot_id: str, *, flush: str) -> None:

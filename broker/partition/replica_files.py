@@ -26,6 +26,7 @@ from millstream.broker.metadata import (
     ReplicaState,
     TopicImage,
     must_report_loss,
+    power_failure_offset,
 )
 from millstream.broker.partition.high_watermark_file import incomplete_partitions
 
@@ -47,8 +48,15 @@ class ReplicaFiles:
         expected = {**high_watermarks, **ends}
         # The replicas that have lost committed records, each with the offset that its log had reached before the loss.
         self.lost = {key: expected[key] for key in incomplete_partitions(logs.logs, expected)}
+        # Those that have lost only their oldest records. An offset beyond the end makes the next start notice it, too.
+        self._lost_starts = (logs.lost_starts & logs.logs.keys()) - self.lost.keys()
+        self.lost |= {key: logs.logs[key].log_end_offset + 1 for key in sorted(self._lost_starts)}
+        # Whether the checkpoint file still shows a loss that an election has accepted.
+        self.needs_checkpoint = False
         # Replicas that had no directory at the start.
         self.missing: set[TopicIdPartition] = set()
+        # The same until they are in sync. They get an empty log earlier, even if their leader has failed unnoticed.
+        self._not_copied: set[TopicIdPartition] = set()
         # Partitions without a leader that have a replica here, with the leader epoch that this node has applied.
         self._leaderless: dict[TopicIdPartition, int] = {}
         # Partitions of which this follower has committed records that the leader lacks, each with that leader's epoch.
@@ -61,18 +69,39 @@ class ReplicaFiles:
     def assigned(self, topic: TopicImage, assigned: PartitionImage) -> None:
         """Apply the changed metadata of a partition that has a replica on this node."""
         key = (topic.topic_id, assigned.partition)
+        if not self._has_joined and self._logs.find(*key) is None:
+            self._not_copied.add(key)
         if assigned.leader == NO_LEADER or (assigned.leader == self._node_id and self.must_wait(topic, assigned)):
             self._leaderless[key] = assigned.leader_epoch
             return
         self._leaderless.pop(key, None)
-        if self._node_id in assigned.isr:
-            self.lost.pop(key, None)
+        if self._node_id not in assigned.isr:
+            return
+        self._not_copied.discard(key)
+        if (reached_offset := self.lost.pop(key, None)) is not None:
+            if assigned.leader == self._node_id and self._has_joined:
+                self._accept_loss(key, reached_offset)
+            self._lost_starts.discard(key)
+
+    def _accept_loss(self, key: TopicIdPartition, reached_offset: int) -> None:
+        self.needs_checkpoint = True
+        log = self._logs.find(*key)
+        if log is not None and log.log_end_offset < reached_offset and key not in self._logs.put_back:
+            logger.error(
+                "%s continues without the committed records %d to %d, and any later ones. Groups that have read them "
+                "would skip new records: check their offsets",
+                log,
+                log.log_end_offset,
+                reached_offset - 1,
+            )
 
     def forget(self, key: TopicIdPartition) -> None:
         """Forget a replica that was deleted, or moved to another broker."""
         self.missing.discard(key)
+        self._not_copied.discard(key)
         self._leaderless.pop(key, None)
         self.lost.pop(key, None)
+        self._lost_starts.discard(key)
         self._ahead.pop(key, None)
 
     def forget_topics(self, topic_ids: Iterable[bytes]) -> None:
@@ -87,7 +116,7 @@ class ReplicaFiles:
         self._forget_where(lambda key: key not in assigned)
 
     def _forget_where(self, is_gone: Callable[[TopicIdPartition], bool]) -> None:
-        for key in {*self.missing, *self._leaderless, *self.lost, *self._ahead}:
+        for key in {*self.missing, *self._not_copied, *self._leaderless, *self.lost, *self._ahead}:
             if is_gone(key):
                 self.forget(key)
 
@@ -115,6 +144,7 @@ class ReplicaFiles:
         """Returns the high watermarks to checkpoint: `current`, except for replicas that have lost records.
 
         Those keep their value from before the loss, so that the next start detects the loss again."""
+        self.needs_checkpoint = False
         return current | self.lost
 
     def reports_at_start(self, image: MetadataImage) -> dict[TopicIdPartition, ReplicaReport]:
@@ -152,6 +182,8 @@ class ReplicaFiles:
                 continue  # this replica was just elected, and this node has not created its log yet
             elif self._is_offline(topic, assigned) and not must_report_loss(image, assigned, self._node_id):
                 state = ReplicaState.OFFLINE
+            elif state is not None:
+                state = self._for_election(key, assigned, state)
             if state is not None:
                 found[key] = self._report(key, state, assigned.leader_epoch)
         return found
@@ -159,7 +191,7 @@ class ReplicaFiles:
     def _state(self, topic: TopicImage, assigned: PartitionImage) -> ReplicaState | None:
         """Returns the state of a replica's files. None if it is not known yet, or if there is no other replica."""
         key, name = (topic.topic_id, assigned.partition), (topic.name, assigned.partition)
-        if len(assigned.replicas) == 1 or self._logs.will_reopen(*name):
+        if (len(assigned.replicas) == 1 and power_failure_offset(assigned) is None) or self._logs.will_reopen(*name):
             return None
         log = self._logs.find(*key)
         if key in self.lost or name in self._logs.offline or (log is None and key in self._logs.journalled_without_log):
@@ -168,6 +200,16 @@ class ReplicaFiles:
         if log is None or (may_be_new and not log.log_end_offset):
             return ReplicaState.NEVER_WRITTEN
         return ReplicaState.WHOLE
+
+    def _for_election(self, key: TopicIdPartition, assigned: PartitionImage, state: ReplicaState) -> ReplicaState:
+        """Tell the losses apart where an election depends on it."""
+        log = self._logs.find(*key)
+        lacks_directory = log is None or (key in self._not_copied and not log.log_end_offset)
+        if lacks_directory and power_failure_offset(assigned) is not None:
+            return ReplicaState.NO_DIRECTORY if state is ReplicaState.LOST_RECORDS else ReplicaState.NEVER_WRITTEN
+        if key in self._lost_starts and assigned.last_directory == FILES_LOST and self._node_id in assigned.isr:
+            return ReplicaState.LOST_START
+        return state
 
     def _is_offline(self, topic: TopicImage, assigned: PartitionImage) -> bool:
         """Whether only an operator can make this replica readable again."""

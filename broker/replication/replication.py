@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from itertools import chain
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.event_loop.background import BackgroundTasks
+from millstream.broker.event_loop.background import BackgroundTasks, Drainer
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher, name_some
 from millstream.broker.partition import (
@@ -84,6 +84,8 @@ class Replication:
         self._stopping: set[asyncio.Task[None]] = set()
         # Whether the last checkpoint of the high watermarks failed.
         self._checkpoint_failed = False
+        self._checkpoint_lock = asyncio.Lock()
+        self._accepted_losses = Drainer("accepted-losses", self._checkpoint_accepted_losses, loop=loop)
         self._earlier_records: FindEarlierRecords | None = None
         # Followers that make no progress, by their leader, with the reason.
         self.stalled: dict[int, dict[Partition, str]] = {}
@@ -120,6 +122,7 @@ class Replication:
         await asyncio.gather(*self._stopping, return_exceptions=True)
         await self._bulk_appends.finish()
         await self._isr_proposals.stop()
+        await self._accepted_losses.settled()
         await self._checkpoint()
 
     # --- fetchers ------------------------------------------------------------------------------------------------
@@ -133,6 +136,8 @@ class Replication:
         if fetcher is not None:
             self._fetcher_of[key] = fetcher
             fetcher.add(partition, followed)
+        if self._partitions.files.needs_checkpoint and not self._is_stopped:
+            self._accepted_losses.begin()
 
     def _check_fetcher(self, partition: Partition) -> None:
         """Move a followed partition to another fetcher if it has caught up or fallen behind."""
@@ -240,7 +245,16 @@ class Replication:
         for leader_id in sorted({*former, *self.stalled}):
             _log_stalls(leader_id, former.get(leader_id, {}), self.stalled.get(leader_id, {}))
 
+    async def _checkpoint_accepted_losses(self) -> None:
+        """Do not wait for the interval: after a crash, the partition would wait for the lost records again."""
+        while self._partitions.files.needs_checkpoint:
+            await self._checkpoint()
+
     async def _checkpoint(self) -> None:
+        async with self._checkpoint_lock:
+            await self._write_high_watermarks()
+
+    async def _write_high_watermarks(self) -> None:
         partitions = list(self._partitions)
         offsets = {}
         for start in range(0, len(partitions), PARTITIONS_PER_STEP):

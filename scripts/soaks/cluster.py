@@ -19,6 +19,7 @@
     scripts/soak cluster --maintenance                           stop nodes, move leaders and restart proxies
     scripts/soak cluster --failovers                             kill and move leaders under careless clients
     scripts/soak cluster --repairs                               damage replicas, and leave the repair to the nodes
+    scripts/soak cluster --blackouts                             cut the power of all nodes, with unsynced records
     scripts/soak cluster --plain                                 draw no flush mode, free space or delays, as most tests
 
 Without a switch, the seeds take turns between general faults, --failovers and --repairs.
@@ -35,6 +36,7 @@ import logging
 from functools import partial
 
 from simulation.availability_scenario import run_availability_seed
+from simulation.blackout_scenario import BlackoutScenario
 from simulation.consumer_groups import GROUP_SETTINGS, start_group_members
 from simulation.expiring_topics import EXPIRING_SETTINGS, start_expiring_clients
 from simulation.layout_scenario import run_layout_seed
@@ -77,6 +79,7 @@ def run_seed(
     maintenance: bool,
     failovers: bool,
     repairs: bool,
+    blackouts: bool,
     plain: bool,
     large: bool,
     verbose: bool,
@@ -100,6 +103,8 @@ def run_seed(
         new = partial(FailoverScenario)
     elif repairs:
         new = partial(RepairScenario)
+    elif blackouts:
+        new = partial(BlackoutScenario)
     elif users:
         new = partial(kind, start_clients=start_users, settings=SECURE_SETTINGS)
     elif groups:
@@ -126,6 +131,6 @@ def run_seed(
 
 if __name__ == "__main__":
     kinds = ("transactions", "users", "groups", "sharing", "queues", "tiered", "mirrors", "operator", "availability")
-    more_kinds = ("expiring", "clocks", "layouts", "scarcity", "maintenance", "failovers", "repairs")
+    more_kinds = ("expiring", "clocks", "layouts", "scarcity", "maintenance", "failovers", "repairs", "blackouts")
     switches = dict.fromkeys((*kinds, *more_kinds, "plain", "large", "verbose"), False)
     soak(run_seed, about=__doc__, amounts={"faults_max": 8, **switches})

@@ -31,7 +31,7 @@ WEAKEST = {"flush": "os", "min.insync.replicas": "1"}
 # The WAL is as small as the rest, or it would never be trimmed, and would restore every damaged segment.
 JOURNAL_SEGMENT_BYTES = (64 * KIB, 256 * KIB)
 BROKER_DELAYS_S = (0.0, 0.005, 0.02)
-# Only `flush=commit` promises to survive them. `operator_scenario` has them in the other modes.
+# Only `flush=commit` promises to survive them. `operator_scenario` and `blackout_scenario` have them in other modes.
 POWER_FAILURES = ("power_loss", "blackout")
 KILLS = ("kill_with_uncommitted_records", "kill_all")
 FAILOVERS = (

@@ -4,7 +4,7 @@
 |---|---|
 | an intact batch | the copy has it intact, with the same offset, leader epoch and checksum |
 | a batch before the copy's start | both have one history |
-| a batch of a compacted topic | both have one history, and the copy has that leader epoch at that offset |
+| a batch of a compacted topic | both have one history, and the copy has that leader epoch there, or has dropped it |
 | bytes after a corrupt or torn batch | both have one history, and only compaction has left gaps in the copy |
 
 They have one history if the topic id or an equal batch shows that the topic is the same, and no unclean election came
@@ -54,7 +54,7 @@ class CopyComparison:
                 own = next(copied, None)
             if own == former:
                 has_equal = True
-            elif former.next_offset <= self._start_offset or self._may_be_compacted(former):
+            elif former.next_offset <= self._start_offset or self._may_be_compacted(former, own):
                 has_dropped = True
             else:
                 return former.last_offset
@@ -87,9 +87,15 @@ class CopyComparison:
                     yield header
             self._has_unread_bytes |= position < size_bytes
 
-    def _may_be_compacted(self, batch: BatchHeader) -> bool:
-        has_epoch = self._epochs.epoch_of(batch.last_offset) == batch.partition_leader_epoch
-        return self._is_compacted and has_epoch and batch.next_offset <= self._end_offset
+    def _may_be_compacted(self, batch: BatchHeader, following: BatchHeader | None) -> bool:
+        """`following` is the copy's next batch. The copy knows an epoch only from its first batch that is left."""
+        epoch, own_epoch = batch.partition_leader_epoch, self._epochs.epoch_of(batch.last_offset)
+        fits_gap = (
+            following is not None
+            and batch.next_offset <= following.base_offset
+            and own_epoch < epoch <= following.partition_leader_epoch
+        )
+        return self._is_compacted and (own_epoch == epoch or fits_gap) and batch.next_offset <= self._end_offset
 
     def _has_id(self, disk: Disk, directory: str) -> bool:
         with suppress(StorageError):

@@ -20,13 +20,14 @@ import logging
 import threading
 from base64 import b64decode, urlsafe_b64encode
 from collections.abc import Container, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count
 
 from millstream.broker.event_loop.background import end_if_interrupted
 from millstream.broker.log.files.disk import Disk, LogDisk, parent_of
 from millstream.broker.log.files.leftovers import FORMER_SUFFIX
-from millstream.broker.log.files.own_files import remove_partition
+from millstream.broker.log.files.own_files import METADATA_FILE, remove_partition
 from millstream.checksum import crc32c
 from millstream.wal import CorruptionError, Filesystem, StorageError
 
@@ -305,12 +306,22 @@ class PartitionDirectories:
             target,
         )
 
-    def set_aside_failed(self, topic: str, partition: int, topic_id: bytes) -> None:
-        """Make way for a new copy."""
+    def set_aside_failed(self, topic: str, partition: int, topic_id: bytes, creation_id: int | None) -> None:
+        """Make way for a new copy. `creation_id` is None unless the directory is known to belong to this topic."""
         if self._disk.exists(self.path(topic, partition)):
             target = self._rename(topic, partition, topic_id, FORMER_SUFFIX)
             self._disk.leftovers.add(target)
             logger.warning("the former files of %s are in %s", directory_name(topic, partition), target)
+            if creation_id is not None:
+                with suppress(StorageError):  # the directory may then stay until an operator deletes it
+                    self._restore_metadata(f"{target}/{METADATA_FILE}", topic_id, creation_id)
+
+    def _restore_metadata(self, path: str, topic_id: bytes, creation_id: int) -> None:
+        """Write a lost topic id again. After compaction or retention, no batch shows that the topic is the same."""
+        try:
+            decode_metadata(self._disk.read_if_exists(path) or b"", path)
+        except CorruptionError:
+            self._disk.write_new(path, [encode_metadata(topic_id, creation_id)])
 
     def delete_former(self, path: str) -> None:
         """Delete a directory that `set_aside_failed` has renamed. Raises StorageError."""

@@ -67,6 +67,8 @@ class LogOpening:
         # Partitions whose directory was missing in an earlier run, and that an operator has put back since. The
         # checkpoint files still describe the substitute directory that the node used meanwhile.
         self.put_back: set[TopicIdPartition] = set()
+        # Those among them whose oldest records an operator has given up, by removing the creation id.
+        self.lost_starts: set[TopicIdPartition] = set()
         # What recovery does with valid records that follow a gap in a log.
         self.later_segments = LaterSegments.REMOVE
         # The SYNCED entries of the journal. Set before the logs are loaded, if the journal has any.
@@ -125,6 +127,7 @@ class LogOpening:
             self._files.replace_outdated(self._disk, identity)
             described_creation = self._files.creation_ids.get(id_partition, UNKNOWN_CREATION)
             is_returned = described_creation not in (UNKNOWN_CREATION, identity.creation_id)
+            described_start_offset = self._files.log_starts.get(key, 0)
             if is_returned:
                 self.put_back.add(id_partition)
                 self._files.forget(key)
@@ -162,6 +165,8 @@ class LogOpening:
         except StorageError as error:
             self.refuse(key, error)
             return
+        if is_returned and identity.creation_id == UNKNOWN_CREATION and log.log_start_offset > described_start_offset:
+            self.lost_starts.add(id_partition)
         log.store_offsets_in(self._files)
         self._replays[id_partition] = LogReplay(
             log,

@@ -80,6 +80,13 @@ def test_last_in_sync_replica_leads_when_its_files_are_restored() -> None:
     assert (now.leader, now.isr, now.last_directory) == (1, (1,), b"")
 
 
+def test_election_is_unclean_when_an_operator_has_given_up_the_oldest_segments() -> None:
+    image = start(stopped_cluster((1,)), 1, LOST)
+    shortened = {1: {KEY: ReplicaReport(ReplicaState.LOST_START, 0, last_epoch=0, end_offset=5)}}
+    now = change_of(image, decide_found_replicas(image, 1, shortened))
+    assert (now.leader, now.unclean_leader_epoch) == (1, now.leader_epoch)
+
+
 def test_broker_stays_fenced_until_it_has_reported_all_lost_replicas() -> None:
     image = stopped_cluster((1,))
     heartbeat = Heartbeat(1, epoch_of(1), image.metadata_offset, replica_reports=LOST, has_more_reports=True)

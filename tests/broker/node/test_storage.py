@@ -92,6 +92,17 @@ def test_node_may_lack_records_when_the_system_was_restarted(flush: str, boot_id
     assert opened(disk.kill(), flush, boot_id).may_lack_records is may_lack_records
 
 
+@pytest.mark.parametrize("has_journal", [True, False])
+def test_power_failure_outlasts_a_restart_and_does_not_explain_a_missing_journal(has_journal: bool) -> None:
+    disk = killed_after_appends(1)
+    opened(disk, "interval")
+    if not has_journal:
+        disk.remove_directory("data/journal")
+    for _ in range(2):
+        disk = disk.kill()
+        assert opened(disk, "interval", "second").has_lost_power is has_journal
+
+
 def test_node_lacks_no_records_when_it_was_stopped_before_the_system() -> None:
     storage = opened(killed_after_appends(1), "os")
     storage.logs.close()
