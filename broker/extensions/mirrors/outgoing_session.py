@@ -17,7 +17,7 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.mirrors import TABLE_TOPIC, Skipped
 from millstream.broker.client.offsets import list_offsets
 from millstream.broker.extensions.mirrors.outgoing_offsets import Entry, PartitionOffsets, read_table
-from millstream.broker.extensions.mirrors.outgoing_records import BATCH_BYTES_MAX, Run
+from millstream.broker.extensions.mirrors.outgoing_records import Run
 from millstream.broker.extensions.mirrors.outgoing_rounds import Lasting, Rounds, SentPartition
 from millstream.broker.extensions.mirrors.outgoing_topics import (
     copy_topic_settings,
@@ -161,7 +161,8 @@ class OutgoingSession:
         self.left_out = wanted.difference(self.partitions)
         limits = copy_topic_settings(settings, prepared, skip, self._target)
         for (name, _), sent in self.partitions.items():
-            sent.batch_bytes_max = limits.get(name, BATCH_BYTES_MAX)
+            # If the target hides its limit, keep the size that the rounds have found by halving.
+            sent.batch_bytes_max = limits.get(name, sent.batch_bytes_max)
 
     def _forget(self, name: str, topic_id: str) -> None:
         """Clear the offset table's entries for a topic that the mirror has just created at the target.

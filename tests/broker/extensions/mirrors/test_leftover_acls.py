@@ -42,7 +42,7 @@ def without_earlier_acls(source, target):
         with connected(node.bootstrap) as client:  # the ACL for `*` would concern a promoted topic
             names = [topic.name for topic in client.metadata(None).topics if not topic.is_internal]
         for name in names:
-            assert not run(["topics", "delete", name, "--yes", "-b", node.bootstrap])
+            assert not run(["topics", "delete", name, "-b", node.bootstrap])
 
 
 def acl(user, resource, name, pattern=PatternType.LITERAL, effect=AclEffect.ALLOW):
