@@ -33,10 +33,11 @@ def name_missing_acls(settings: MirrorSettings, skip: Skip, source: Client, targ
         skip("acl", name_first(names, "entries"), "the cluster of the copy lacks it. To add it: millstream acls create")
 
 
-def unselected_acls(settings: MirrorSettings, source: Client) -> list[str]:
-    """The names of the source's entries that `acls.include` leaves out. Raises ClientError or KafkaError."""
+def unselected_acls(settings: MirrorSettings, topics: Set[str], source: Client) -> list[str]:
+    """The source's entries for `topics` that `acls.include` leaves out. Raises ClientError or KafkaError."""
     is_wanted = rules(settings.acls_include)
-    return sorted(_name_of(row) for row in _entries(source) if not is_wanted(row))
+    rows = map(row_of, acls_of_topics(_known(_entries(source)), topics))
+    return sorted(_name_of(row) for row in rows if not is_wanted(row))
 
 
 def _name_of(row: Row) -> str:

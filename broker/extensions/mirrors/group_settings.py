@@ -63,7 +63,7 @@ def copy_group_settings(
         each.group_id
         for each in listed
         if promoted and each.group_id in differing
-        if not _topics_of(target, each.group_id, each.group_type.lower()).isdisjoint(promoted)
+        if not topics_of_group(target, each.group_id, each.group_type.lower()).isdisjoint(promoted)
     }
     for group, theirs, ours in found:
 
@@ -185,13 +185,13 @@ def _for_target(configs: Configs, settings: MirrorSettings, topics: Collection[s
 
 def _may_read(source: Client, group: str, group_type: str, topics: Collection[str]) -> bool:
     try:
-        read = _topics_of(source, group, group_type)
+        read = topics_of_group(source, group, group_type)
     except KafkaError:
         # Skip the group without a report: copying its offsets fails too, and reports it.
         return False
     return not read or any(topic in topics for topic in read)
 
 
-def _topics_of(client: Client, group: str, group_type: str) -> set[str]:
+def topics_of_group(client: Client, group: str, group_type: str) -> set[str]:
     read = share_offsets(client, group) if group_type == SHARE_PROTOCOL else committed_offsets(client, group)
     return {topic for topic, _ in read}

@@ -13,6 +13,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.groups import list_groups
 from millstream.broker.extensions.mirrors.acl_rules import unselected_acls
 from millstream.broker.extensions.mirrors.cluster_differences import broker_settings
+from millstream.broker.extensions.mirrors.group_settings import topics_of_group
 from millstream.broker.extensions.mirrors.remarks import Skip, name_first
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.metadata import SCHEMAS, StateKind
@@ -36,9 +37,9 @@ def name_left_out(
         skip(StateKind.SCHEMAS, "of the source", WITHOUT_REGISTRY)
     # If the source refuses a list, the step that copies or compares its entries reports that.
     with suppress(KafkaError):
-        _name_groups(settings, skip, source)
+        _name_groups(settings, topics, skip, source)
     with suppress(KafkaError):
-        if names := unselected_acls(settings, source):
+        if names := unselected_acls(settings, set(topics), source):
             skip(StateKind.ACLS, f"of {name_first(names, 'entries')}", "acls.include does not select them")
     with suppress(KafkaError):
         # A user sees only its own tokens, so the key is the only sign that there may be any.
@@ -73,10 +74,12 @@ def _selects_groups(settings: MirrorSettings) -> bool:
     return settings.groups_include != ".*" or bool(settings.groups_exclude)
 
 
-def _name_groups(settings: MirrorSettings, skip: Skip, source: Client) -> None:
+def _name_groups(settings: MirrorSettings, topics: Collection[str], skip: Skip, source: Client) -> None:
     names: dict[StateKind, list[str]] = {}
     for group in list_groups(source) if _selects_groups(settings) else ():
-        if not settings.includes_group(group.group_id):
+        if settings.includes_group(group.group_id):
+            continue
+        if any(topic in topics for topic in topics_of_group(source, group.group_id, group.group_type.lower())):
             kind = StateKind.JOBS if group.group_type.lower() == SHARE_PROTOCOL else StateKind.OFFSETS
             names.setdefault(kind, []).append(group.group_id)
     for kind, groups in names.items():
