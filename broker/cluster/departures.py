@@ -19,6 +19,7 @@ from dataclasses import dataclass
 
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher
 from millstream.broker.network import PeerUnreachable
+from millstream.broker.request import Session
 
 # How long a Metadata or FindCoordinator response waits for a leader that does not answer its probe, counted from the
 # start of the probe. Electing another leader takes about 50 ms.
@@ -26,6 +27,10 @@ CONFIRMATION_S = 0.3
 # The pause after a failed probe before the same broker is probed again. A broker that only this node cannot reach is
 # never fenced, so its probes keep failing. The pause keeps them from delaying every response.
 NEXT_PROBE_S = 5.0
+# After a slow confirmation, the requests of that connection get none for a while. They are served one at a time, so
+# their waits would add up faster than the connection's queue drains.
+SLOW_CONFIRMATION_S = 0.02
+NEXT_CONFIRMATION_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,15 +66,19 @@ class Departures:
         self._departed: dict[int, float] = {}
         publisher.subscribe(self._on_image_change)
 
-    async def confirm(self, leaders: Iterable[int]) -> None:
+    async def confirm(self, leaders: Iterable[int], client: Session) -> None:
         """Return when each of these brokers has answered or is fenced, after CONFIRMATION_S at the latest."""
         brokers, now_s = self._publisher.image.brokers, self._loop.time()
+        if now_s < client.next_confirmation_s:
+            return
         active = [node_id for node_id in leaders if node_id in brokers and not brokers[node_id].fenced]
         probes = [self._probe_of(node_id) for node_id in active if node_id != self._node_id]
         waiting = [probe for probe in probes if probe.deadline_s > now_s]
         if waiting:
             latest_s = max(probe.deadline_s for probe in waiting)
             await asyncio.wait([probe.task for probe in waiting], timeout=latest_s - now_s)
+            if self._loop.time() - now_s >= SLOW_CONFIRMATION_S:
+                client.next_confirmation_s = self._loop.time() + NEXT_CONFIRMATION_S
 
     def endpoints(self, listener_name: str) -> dict[int, tuple[str, int]]:
         """The (host, port) of each recently fenced broker that Metadata responses may still list, by node id."""

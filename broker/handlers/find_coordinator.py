@@ -58,7 +58,8 @@ async def handle(
         keys, denied = await services.slices.run(split(services, context, permission, keys, name_of))
     refusal = await _refusal(services, context, request.key_type) if keys else None
     if keys and refusal is None:
-        await services.departures.confirm(await services.slices.run(_coordinator_ids(services, request.key_type, keys)))
+        node_ids = await services.slices.run(_coordinator_ids(services, request.key_type, keys))
+        await services.departures.confirm(node_ids, context.session)
     found = await services.slices.run(_find_all(services, context, request.key_type, keys, refusal))
     found += [_refused(key, error) for key, error in denied]
     if is_batched:

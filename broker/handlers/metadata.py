@@ -101,7 +101,7 @@ async def _confirm(
     if len(image.brokers) == 1 or not answer.topics:
         return answer
     leaders = {partition.leader_id for topic in answer.topics for partition in topic.partitions}
-    await services.departures.confirm(leaders)
+    await services.departures.confirm(leaders, context.session)
     if services.metadata.image is image:
         return answer
     return await services.slices.run(_answer(services, context, request, {}))
@@ -140,7 +140,7 @@ async def _answer_all(services: Services, context: RequestContext, request: Meta
     image = services.metadata.image
     answer = await services.all_topics.answer(services.slices, key, make)
     if len(image.brokers) > 1:
-        await services.departures.confirm(answer.leaders)
+        await services.departures.confirm(answer.leaders, session)
         # Ask the cache again: if a leader was fenced during the wait above, it builds a new answer.
         answer = await services.all_topics.answer(services.slices, key, make)
     return EncodedResponse(answer.body, has_throttle_time=version >= THROTTLE_TIME_MIN_VERSION, errors=answer.errors)

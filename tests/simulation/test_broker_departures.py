@@ -142,6 +142,24 @@ def test_metadata_waits_once_per_pause_when_only_the_link_to_a_leader_is_cut() -
     world.close()
 
 
+def test_waits_of_a_connection_do_not_add_up_when_probes_are_slow() -> None:
+    async def ask_often() -> None:
+        with closing(await Connection.open(cluster.bootstrap[asked - 1], "client", 0)) as connection:
+            for _ in range(30):
+                await connection.call(METADATA, version=9, within_s=10)
+
+    cluster = cluster_with_topic()
+    with closing(cluster.world) as world:
+        leader = leader_of(cluster).node_id
+        asked = leader % 3 + 1
+        for port in (CLIENT_PORT, CONTROLLER_PORT):
+            world.network.delays_s[f"node-{asked}", f"node-{leader}", port] = 0.1
+        began_s, asking = world.now_s, world.machine("client").start_process().spawn(ask_often())
+        world.run_until(asking.done, within_s=10)
+        asking.result()
+        assert 0.1 < world.now_s - began_s < 1
+
+
 def test_find_coordinator_names_the_new_coordinator_when_requested_right_after_a_crash() -> None:
     cluster = cluster_with_topic()
     world = cluster.world

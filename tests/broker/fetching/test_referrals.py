@@ -73,6 +73,16 @@ def test_waiting_consumer_is_referred_only_when_its_follower_leaves_the_isr(orde
     assert outcome(waiting) == REFERRED
 
 
+def test_consumer_is_referred_when_its_follower_is_cut_off_from_the_leader(scripted_node):
+    orders = scripted_node({"replica.lag.time.max.ms": "1000"}).create("orders", leader=2)
+    orders.node.world.network.cut("node-1", "node-2")
+    assert outcome(fetch(orders)) == SERVED
+
+    orders.node.run(4)
+
+    assert outcome(fetch(orders)) == REFERRED
+
+
 def test_referral_waits_while_the_leader_may_send_the_consumer_back(orders):
     ahead = fetch(orders, 2, wait_ms=500)
     assert ahead.is_waiting

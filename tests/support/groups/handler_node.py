@@ -75,7 +75,7 @@ class InternalTopics:
 class SingleBroker:
     """A cluster of one broker, which never departs."""
 
-    async def confirm(self, leaders: Iterable[int]) -> None:
+    async def confirm(self, leaders: Iterable[int], client: object) -> None:
         pass
 
 
