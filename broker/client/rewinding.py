@@ -10,22 +10,25 @@ coordinator, which needs CLUSTER_ACTION.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, NamedTuple
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
 from millstream.broker.client.groups import list_groups
-from millstream.broker.client.offsets import HAS_MEMBERS, CommittedOffset, commit_each, committed_in_full
+from millstream.broker.client.offsets import HAS_MEMBERS, CommittedOffset, commit_each, committed_in_full, end_offsets
 from millstream.broker.client.share_groups import started_partitions
 from millstream.broker.client.transactional_producer import TransactionalProducer
 from millstream.protocol import ErrorCode, KafkaError, Request, Response, TopicPartition
 from millstream.protocol.messages import share_group_state as messages
-from millstream.protocol.messages.groups import SHARE_PROTOCOL
+from millstream.protocol.messages.groups import SHARE_PROTOCOL, ListedGroup
+from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
 _OFFSETS_TOPIC = "__consumer_offsets"
 # The delivery states ACKNOWLEDGED and ARCHIVED.
 _FINISHED = (2, 4)
+
+_IsBeyond = Callable[[TopicPartition, int], bool]
 
 
 class Rewound(NamedTuple):
@@ -38,33 +41,58 @@ class Rewound(NamedTuple):
 
 
 def rewind_positions(
-    client: Client, ends: Mapping[TopicPartition, int], *, groups: Collection[str] | None = None, dry_run: bool = False
+    client: Client,
+    ends: Mapping[TopicPartition, int],
+    *,
+    groups: Collection[str] | None = None,
+    may_grow: bool = False,
+    dry_run: bool = False,
 ) -> list[Rewound]:
     """Move each position beyond `ends` back to that offset, in `groups` or in all groups. Returns these positions.
 
+    If the logs `may_grow` meanwhile, a position stays once its log has reached it: its group may have read that far.
     Raises ClientError or KafkaError, also if some groups have no coordinator. The call can then be repeated."""
-    client.retry(lambda: _require_coordinators(client))
+
+    def is_beyond(one: TopicPartition, position: int) -> bool:
+        if one not in ends or position <= ends[one]:
+            return False
+        return not may_grow or position > end_offsets(client, [one])[one]
+
     found = []
-    for group in list_groups(client):
+    for group in client.retry(lambda: _all_groups(client)):
         if groups is None or group.group_id in groups:
             rewind = _rewind_jobs if group.group_type.lower() == SHARE_PROTOCOL else _rewind_offsets
-            found += rewind(client, group.group_id, ends, dry_run=dry_run)
+            found += rewind(client, group.group_id, ends, is_beyond, dry_run=dry_run)
     return found
 
 
-def _require_coordinators(client: Client) -> None:
-    """ListGroups silently leaves out the groups of a partition without a leader."""
-    [topic] = client.metadata([_OFFSETS_TOPIC]).topics
+def _all_groups(client: Client) -> list[ListedGroup]:
+    """ListGroups silently leaves out the groups of a partition that has no leader, or is getting a new one."""
+    views = [_leader_epochs(client, node_id) for node_id in client.brokers()]
+    groups = list_groups(client)
+    views += [_leader_epochs(client, node_id) for node_id in client.brokers()]
+    if any(view != views[0] for view in views):
+        raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"the leaders of {_OFFSETS_TOPIC} are changing")
+    return groups
+
+
+def _leader_epochs(client: Client, node_id: int) -> dict[int, int]:
+    """Of the offsets topic, by partition, as one broker knows them. Raises KafkaError if a leader is missing."""
+    request = MetadataRequest(topics=[MetadataRequestTopic(name=_OFFSETS_TOPIC)], allow_auto_topic_creation=False)
+    [topic] = client.broker(node_id).send(request, MetadataResponse).topics
     if offline := [each.partition_index for each in topic.partitions if each.leader_id < 0]:
         raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"{_OFFSETS_TOPIC}-{min(offline)} has no leader")
+    return {each.partition_index: each.leader_epoch for each in topic.partitions}
 
 
-def _rewind_offsets(client: Client, group: str, ends: Mapping[TopicPartition, int], *, dry_run: bool) -> list[Rewound]:
+def _rewind_offsets(
+    client: Client, group: str, ends: Mapping[TopicPartition, int], is_beyond: _IsBeyond, *, dry_run: bool
+) -> list[Rewound]:
     committed = committed_in_full(client, group)
     changes = {
         one: CommittedOffset(ends[one], metadata=each.metadata)
         for one, each in committed.items()
-        if one in ends and each.offset > ends[one]
+        if is_beyond(one, each.offset)
     }
     if changes and not dry_run:
         try:
@@ -78,10 +106,12 @@ def _rewind_offsets(client: Client, group: str, ends: Mapping[TopicPartition, in
     return [Rewound(group, one, committed[one].offset, ends[one]) for one in sorted(changes)]
 
 
-def _rewind_jobs(client: Client, group: str, ends: Mapping[TopicPartition, int], *, dry_run: bool) -> list[Rewound]:
+def _rewind_jobs(
+    client: Client, group: str, ends: Mapping[TopicPartition, int], is_beyond: _IsBeyond, *, dry_run: bool
+) -> list[Rewound]:
     found = []
     for one, topic_id in sorted(started_partitions(client, group).items()):
-        if one in ends and (state := _ShareState(client, group, topic_id, one[1])).end > ends[one]:
+        if one in ends and is_beyond(one, (state := _ShareState(client, group, topic_id, one[1])).end):
             found.append(Rewound(group, one, state.end, ends[one]))
             if not dry_run:
                 state.cut(ends[one])

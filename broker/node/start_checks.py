@@ -34,6 +34,7 @@ from millstream.broker.cluster import (
     write_first_controllers,
 )
 from millstream.broker.config import BrokerConfig
+from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
 from millstream.broker.log import (
     find_partitions,
     is_deleted_partition,
@@ -241,6 +242,8 @@ def _lost_metadata(found: DataDirectory, *, has_others: bool) -> str:
     if has_others:
         first = "remove meta.properties" if found.cluster_id else "start the other controllers"
         ways.append(f"{first}, so that this node joins its running cluster with its partitions")
+    elif found.cluster_id and os.path.isdir(copy := f"{path}/{PROCESSES_DIRECTORY}/1/{METADATA}"):
+        ways.append(f"copy {copy} to {path}/{METADATA}, which keeps all settings, users and ACLs")
     ways.append(f"restore {missing} from a backup, which lacks newer topics")
     if count:
         ways.append(f"run `millstream recover --data {path}` to begin a new cluster with the partitions")

@@ -11,7 +11,7 @@ from millstream.broker.extensions.backup.completeness import Completeness
 from millstream.broker.extensions.backup.copying import create_backup
 from millstream.broker.extensions.backup.manifest import Manifest
 from millstream.broker.extensions.backup.reconciling import Reconciled
-from millstream.broker.extensions.backup.recovering import Recovered, recover_partitions
+from millstream.broker.extensions.backup.recovering import Recovered, main_directory_of, recover_partitions
 from millstream.broker.extensions.backup.restoring import Checked, check_backup, restore_backup
 
 __all__ = [
@@ -23,6 +23,7 @@ __all__ = [
     "check_backup",
     "clone_backup",
     "create_backup",
+    "main_directory_of",
     "recover_partitions",
     "restore_backup",
 ]

@@ -141,7 +141,6 @@ def recover_partitions(
     `node_id` is needed if `meta.properties` is lost.
     Raises DirectoryInUse, WrongDirectory, StorageError, and CorruptionError if files that name partitions are damaged.
     """
-    _require_main_directory(data)
     with ExitStack() as releases:
         locks = [_lock(data, releases)]
         main = _identity(data, node_id)
@@ -173,13 +172,10 @@ def recover_partitions(
         return Recovered(main.node_id, cluster_id, partitions, missing, former_logs)
 
 
-def _require_main_directory(data: str) -> None:
+def main_directory_of(data: str) -> Path | None:
+    """The node's data directory, if `data` is that of one of its additional processes."""
     parent = Path(os.path.abspath(data)).parent
-    if parent.name == PROCESSES_DIRECTORY and (parent.parent / LOCK_FILE).exists():
-        raise WrongDirectory(
-            f"{data} belongs to one of several processes, which need the same metadata: use --data {parent.parent}. "
-            "To make a cluster of this process alone, move its directory to another place first"
-        )
+    return parent.parent if parent.name == PROCESSES_DIRECTORY and (parent.parent / LOCK_FILE).exists() else None
 
 
 def _lock(directory: str, releases: ExitStack) -> DirectoryLock:

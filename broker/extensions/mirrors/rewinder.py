@@ -55,8 +55,11 @@ class Rewinder:
             self._waiting.remove(mirrored)
 
     def _rewind(self, ends: Mapping[TopicPartition, int]) -> None:
-        """A node that cannot use its own cluster only warns, because waiting would prevent a failover for ever."""
-        has_connected = False
+        """A node that cannot use its own cluster only warns, because waiting would prevent a failover for ever.
+
+        But a node that starts or stops leads partitions while it does not listen. It must try again."""
+        state = self._services.state
+        was_serving, has_connected = state.serves_clients, False
         try:
             with closing(own_client(self._services, CLIENT_ID)) as own:
                 own.any()
@@ -66,7 +69,9 @@ class Rewinder:
                         "%s-%d was truncated: group %s goes back from offset %d to %d", *one, group, former, end
                     )
         except (ClientError, KafkaError) as error:
-            if has_connected and not (isinstance(error, KafkaError) and error.code in _DENIED):
+            is_denied = isinstance(error, KafkaError) and error.code in _DENIED
+            cannot_connect = not has_connected and was_serving and state.serves_clients
+            if not (is_denied or cannot_connect):
                 raise
             logger.warning(
                 "groups may skip new records in %s, because this node cannot rewind them after a truncation: %s. Use "

@@ -275,10 +275,15 @@ def recover(
       millstream recover --data /var/lib/millstream --check
       millstream recover --data /var/lib/millstream
     """
-    from millstream.broker.extensions.backup import recover_partitions
+    from millstream.broker.extensions.backup import main_directory_of, recover_partitions
 
     with errors_of_directories(), progress_bar("Reading", total=size_of(data)) as advance:
         recovered = recover_partitions(data, advance, node_id=node_id, only_check=check)
+    if main := main_directory_of(data):
+        warn(
+            f"{data} belongs to one of several processes. Once recovered alone, it is a separate cluster, and cannot "
+            f"run with the others. To recover all of them, use --data {main}"
+        )
     if as_json:
         show_json(_recovered_as_object(recovered))
         return

@@ -165,7 +165,7 @@ def _rewind(
     partitions = named_partitions(client, names)
     ends = end_offsets(client, client.with_leader(partitions))
     rows: dict[str, list[dict[str, object]]] = {}
-    for each in rewind_positions(client, ends, groups=groups, dry_run=not execute):
+    for each in rewind_positions(client, ends, groups=groups, may_grow=True, dry_run=not execute):
         topic, index = each.partition
         row = {"topic": topic, "partition": index, "before": each.former, "after": each.end}
         rows.setdefault(each.group, []).append(row)

@@ -6,10 +6,11 @@ import uuid
 
 import pytest
 from support.mirrors import connected
+from support.processes.confluent import deliver, producer
 from support.share_groups.wire import Leader
 
 import millstream
-from millstream.broker.client.offsets import CommittedOffset, commit_offsets, committed_in_full
+from millstream.broker.client.offsets import CommittedOffset, commit_offsets, committed_in_full, end_offsets
 from millstream.broker.client.rewinding import Rewound, rewind_positions
 from millstream.broker.client.share_groups import set_start_offsets
 
@@ -49,6 +50,16 @@ def test_offset_goes_back_only_when_it_is_beyond_the_end(client, name, offset):
 
     expected = {cut: CommittedOffset(min(offset, END), metadata="kept"), other: CommittedOffset(99, metadata="kept")}
     assert committed_in_full(client, name) == expected
+
+
+@pytest.mark.parametrize("set_position", [commit_offsets, set_start_offsets])
+def test_position_stays_when_the_log_has_grown_to_it_since_its_end_was_read(cluster, client, name, set_position):
+    grown, short = (name, 0), (name, 1)
+    ends = end_offsets(client, [grown, short])
+    deliver(producer(cluster.bootstrap), name, [{"value": b"new", "partition": index} for index in (0, 0, 1)])
+    set_position(client, name, {grown: 2, short: 2})
+
+    assert rewind_positions(client, ends, may_grow=True) == [Rewound(name, short, 2, 0)]
 
 
 @pytest.mark.parametrize(

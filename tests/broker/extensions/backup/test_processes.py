@@ -128,7 +128,7 @@ def test_recovery_changes_nothing_when_it_checks_or_is_refused(data, message):
     before = tree(data)
 
     assert "Other processes still have the metadata" in message("recover", "--data", data, "--check")
-    assert "one of several processes" in message("recover", "--data", data / "processes/1", code=1)
+    assert "nothing to recover" in message("recover", "--data", data / "processes/1", code=1)
     running = DirectoryLock(str(data / "processes/1"))
     assert "uses the data directory" in message("recover", "--data", data, code=1)
     running.release()
@@ -136,7 +136,19 @@ def test_recovery_changes_nothing_when_it_checks_or_is_refused(data, message):
     assert tree(data) == before
 
 
+def test_process_is_recovered_alone_with_a_warning_and_then_with_the_others(node, data, message):
+    shutil.rmtree(data / "processes/1/metadata")
+
+    assert "one of several processes" in message("recover", "--data", data / "processes/1")
+    assert "one of several processes" not in message("recover", "--data", data)
+
+    assert_continues_after(node, b"early", b"late")
+
+
 def test_metadata_of_another_process_keeps_the_settings(node, data, message):
+    with pytest.raises(AssertionError, match=r"copy \S+/processes/1/metadata to"):
+        node.start()
+
     shutil.copytree(data / "processes/1/metadata", data / "metadata")
 
     assert_continues_after(node, b"early", b"late")

@@ -9,7 +9,9 @@ import confluent_kafka
 import pytest
 from support.mirrors import connected
 from support.mirrors.commands import Commands, alter, delete_mirrors, setting, values
+from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import deliver, producer
+from support.processes.ports import free_run_of_ports
 from support.waiting import wait_until
 
 import millstream
@@ -107,8 +109,16 @@ def test_failback_delivers_each_new_job_once_when_a_worker_keeps_running(old, ne
         assert work(worker, 8) == [b"new"] * 8
 
 
-def test_truncated_copy_waits_until_its_groups_are_rewound_also_after_a_crash(start_broker, new, name, capfd):
-    node = start_broker({"transaction.max.timeout.ms": "1000"})  # too short for the commit of the mirror
+@pytest.fixture
+def node(tmp_path):
+    """After a start, process 0 leads its partitions, but does not listen until process 1 has joined."""
+    settings = {"processes": "2", "transaction.max.timeout.ms": "1000"}  # too short for the commit of the mirror
+    with BrokerProcess(tmp_path, settings, port=free_run_of_ports(2)) as running:
+        yield running
+
+
+def test_truncated_copy_waits_until_its_groups_are_rewound_also_after_a_crash(node, new, name, capfd):
+    assert not run(["topics", "create", name, "--replica-assignment", "1", "-b", node.bootstrap])
     deliver(producer(node.bootstrap), name, [{"value": b"common"}] * 3)
     back = diverge(node, new, name, capfd)
     with member_at_the_end(node, name):
