@@ -19,18 +19,13 @@ from millstream.broker.tools.cli.output import counted
 
 Stored = Mapping[str, Any]
 
-# The loads of the README's table, with their titles there.
+# The loads of the README's table, with their titles there. They include the worst rate and the worst p99.
 _README_LOADS = {
     "headline": "three nodes, 128 connections, 256 B, acks=1",
     "headline-all": "the same with acks=all",
-    "spread": "the same with idempotence and 96 partitions",
-    "passing": "16 applications: a record to its consumer, then the next",
     "commits": "16 applications: offset commits",
-    "transactions": "16 applications: transactions",
-    "java": "Java's producer with its default settings",
     "batches": "batches of 40 events for 8 partitions",
-    "volume-50": "50 MB/s on a cloud volume of 125 MB/s",
-    "volume-90": "90 MB/s on the same volume",
+    "volume-90": "a fixed 90 MB/s on a simulated cloud volume of 125 MB/s",
 }
 _ONE_NODE = ("event", "batches", "java", "read", "latency")
 _RATES = {"operations_per_s": "rate", "records_per_s": "rate"}
