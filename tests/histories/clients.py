@@ -17,7 +17,7 @@ from support.toolchains.kafka_tools import java_command
 COMMANDS = {
     "librdkafka": lambda: [sys.executable, str(SOURCES / "python" / "sessions.py")],
     "java": lambda: java_command("JavaClient"),
-    "franz-go": clients.franz_go,
+    "franz-go": lambda: clients.go_program("franzgo"),
     "kafkajs": lambda: clients.node("kafkajs_sessions.js"),
 }
 # These only produce, without transactions. KafkaJS has no consumer outside a group.

@@ -68,7 +68,7 @@ class ClusterProcess:
     def start_stopped_nodes(self) -> None:
         """Start the nodes that a test has killed or stopped, so that the next test can use the cluster."""
         with ThreadPoolExecutor(len(self.nodes)) as pool:
-            list(pool.map(BrokerProcess.start, [node for node in self.nodes.values() if node.process is None]))
+            list(pool.map(lambda node: node.start(), [node for node in self.nodes.values() if node.process is None]))
         self.wait_until_joined()
 
     def wait_until_joined(self) -> None:

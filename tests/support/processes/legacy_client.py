@@ -26,12 +26,12 @@ def run_legacy(scenario: str, bootstrap: str, **arguments: Any) -> Any:
     """The result of a function in legacy_scenarios.py. Skips the test if the client cannot be installed."""
     global _running
     if _running is None or not _running.is_running:
-        environment = {**os.environ, "PYTHONPATH": str(_directory())}
+        environment = {**os.environ, "PYTHONPATH": str(legacy_directory())}
         _running = ClientProcess([sys.executable, str(SCENARIOS)], environment)
     return _running.ask(scenario, bootstrap=bootstrap, **arguments)
 
 
-def _directory() -> Path:
+def legacy_directory() -> Path:
     def fetch(directory: Path) -> None:
         pip = (sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps")
         run(*pip, "--upgrade", "--target", str(directory), *REQUIREMENTS, directory=directory)

@@ -14,7 +14,8 @@ import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-_CLIENT_ID_OF_NODE = re.compile(rb"(?:broker|raft|joiner|finder)-(\d+)")
+# Apache Kafka uses `broker-1`, `raft-client-1` and the bare number.
+_CLIENT_ID_OF_NODE = re.compile(rb"(?:(?:broker|raft|raft-client|joiner|finder)-)?(\d+)")
 # Size, API key, version, correlation id, length of the client id.
 _HEAD = struct.Struct(">ihhih")
 

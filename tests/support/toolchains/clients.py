@@ -17,7 +17,7 @@ def start(client: str, environment: dict[str, str] | None = None) -> ClientProce
         "java": lambda: java_command("JavaClient"),
         "kafkajs": lambda: node("kafkajs.js"),
         "platformatic": lambda: node("platformatic.js"),
-        "franz-go": franz_go,
+        "franz-go": lambda: go_program("franzgo"),
         "rskafka": rskafka,
     }[client]()
     return ClientProcess(command, environment)
@@ -44,9 +44,9 @@ def node_packages() -> Path:
     return installed("node-clients", sources, fetch=install_packages)
 
 
-def franz_go() -> list[str]:
+def go_program(folder: str) -> list[str]:
     need("go")
-    project = SOURCES / "franzgo"
+    project = SOURCES / folder
     environment = go_environment()
 
     def download(directory: Path) -> None:
@@ -55,11 +55,11 @@ def franz_go() -> list[str]:
     def build(directory: Path) -> None:
         run("go", "build", "-o", str(directory / "client"), ".", directory=project, environment=environment)
 
-    directory = installed("franz-go", sorted(project.iterdir()), fetch=download, build=build)
+    directory = installed(folder, sorted(project.iterdir()), fetch=download, build=build)
     return [str(directory / "client")]
 
 
-def rskafka() -> list[str]:
+def rskafka(program: str = "rskafka-client") -> list[str]:
     need("cargo")
     project = SOURCES / "rskafka"
 
@@ -74,5 +74,5 @@ def rskafka() -> list[str]:
         environment = {**os.environ, "CFLAGS": flags, "CARGO_TARGET_DIR": str(directory / "target")}
         run("cargo", "build", "--quiet", "--offline", directory=directory / "project", environment=environment)
 
-    directory = installed("rskafka", [project / "Cargo.toml", project / "src" / "main.rs"], fetch=fetch, build=build)
-    return [str(directory / "target" / "debug" / "rskafka-client")]
+    directory = installed("rskafka", [project / "Cargo.toml", *sorted(project.rglob("*.rs"))], fetch=fetch, build=build)
+    return [str(directory / "target" / "debug" / program)]

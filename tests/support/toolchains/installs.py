@@ -75,8 +75,11 @@ def installed(name: str, sources: list[Path], *, fetch: Step | None = None, buil
 
 def debian_program(name: str, *packages: str) -> str:
     """The path of a program. If the system lacks it, those of these packages that Debian has are unpacked."""
-    if found := shutil.which(name):
-        return found
+    return shutil.which(name) or str(debian_files(name, *packages) / "usr" / "bin" / name)
+
+
+def debian_files(name: str, *packages: str) -> Path:
+    """A directory into which those of these packages that Debian has are unpacked."""
     need("apt-get", "dpkg-deb")
 
     def fetch(directory: Path) -> None:
@@ -87,7 +90,7 @@ def debian_program(name: str, *packages: str) -> str:
         for package in directory.glob("*.deb"):
             run("dpkg-deb", "--extract", str(package), ".", directory=directory)
 
-    return str(installed(name, [], fetch=fetch) / "usr" / "bin" / name)
+    return installed(name, [], fetch=fetch)
 
 
 @contextlib.contextmanager

@@ -90,8 +90,8 @@ def command_of(tool: str, *arguments: str) -> list[str]:
     return ["java", *JAVA_OPTIONS, "-cp", f"{kafka_libraries()}/*", MAIN_CLASSES[tool], *arguments]
 
 
-def java_command(main_class: str) -> list[str]:
-    """The command that runs a class of tests/toolchains/java."""
+def java_command(main_class: str, release: kafka_java.Release = kafka_java.KAFKA_4_3) -> list[str]:
+    """The command that runs a class of tests/toolchains/java with the jars of `release`."""
     need("java", "javac", "mvn")
     libraries = kafka_libraries()
     sources = sorted((SOURCES / "java").glob("*.java"))
@@ -101,7 +101,7 @@ def java_command(main_class: str) -> list[str]:
         javac("-Xlint:-deprecation", "-cp", f"{libraries}/*", "-d", str(directory), *names, directory=directory)
 
     classes = installed("java-clients", sources, build=compile_classes)
-    return ["java", *JAVA_OPTIONS, "-cp", f"{classes}:{libraries}/*", main_class]
+    return ["java", *JAVA_OPTIONS, "-cp", f"{classes}:{kafka_libraries(release)}/*", main_class]
 
 
 def start_kafka_tools() -> KafkaTools:

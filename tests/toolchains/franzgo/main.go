@@ -33,7 +33,6 @@ type command struct {
 	Replicas    *int16
 	Configs     map[string]*string
 	Transaction string `json:"id"`
-	Pace        int    `json:"pace_ms"`
 	Settings    map[string]string
 	Tag         *int
 	Session     sessionCommand
@@ -79,8 +78,6 @@ func operations() map[string]operation {
 		"set group offset":    setGroupOffset,
 		"delete records":      deleteRecords,
 		"cluster":             cluster,
-		"start load":          startLoad,
-		"load report":         reportLoad,
 		"open":                openSession,
 		"send":                inSession((*session).send),
 		"begin":               inSession((*session).begin),

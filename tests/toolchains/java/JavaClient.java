@@ -33,7 +33,6 @@ public class JavaClient {
         Groups.addTo(operations);
         ShareGroups.addTo(operations);
         Administration.addTo(operations);
-        SteadyLoad.addTo(operations);
         Sessions.addTo(operations);
         ExecutorService concurrently = Executors.newCachedThreadPool();
         BufferedReader commands = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));

@@ -6,7 +6,6 @@ import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { lz4Compress, lz4Decompress } from '@platformatic/wasm-utils'
 import { isSettled, serve, text, within } from './commands.js'
-import { reportLoad, startLoad } from './load.js'
 
 const require = createRequire(import.meta.url)
 const { CompressionCodecs, CompressionTypes, ConfigResourceTypes, Kafka, Partitioners, logLevel } = require('kafkajs')
@@ -58,11 +57,6 @@ function security (settings = {}) {
     given.sasl = { mechanism, username: settings['sasl.username'], password: settings['sasl.password'] }
   }
   return given
-}
-
-/** As `kafka`, with the default retries. */
-function defaultKafka ({ bootstrap }) {
-  return new Kafka({ brokers: bootstrap.split(','), logLevel: logLevel.WARN, logCreator: toStandardError })
 }
 
 function toStandardError () {
@@ -308,7 +302,5 @@ await serve({
   'describe group': describeGroup,
   'delete group': command => administer(command, admin => admin.deleteGroups([command.group])),
   'set group offset': setGroupOffset,
-  'delete records': deleteRecords,
-  'start load': command => startLoad(defaultKafka(command), command),
-  'load report': reportLoad
+  'delete records': deleteRecords
 }, nameOf)

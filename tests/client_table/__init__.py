@@ -1,0 +1,1 @@
+"""Standard clients under restarts and failures. README.md describes the table."""

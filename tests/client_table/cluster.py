@@ -1,0 +1,127 @@
+"""The three nodes of the table, with Millstream or Apache Kafka, and what an operator does with them."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import IO, Self
+
+from support.codecs.kafka_java import KAFKA_4_4
+from support.mirrors import connected
+from support.processes.broker_process import BrokerProcess
+from support.processes.ports import free_ports
+from support.processes.proxied_cluster import ProxiedCluster
+from support.toolchains.kafka_tools import JAVA_OPTIONS, kafka_libraries
+from support.toolchains.secure_kafka import CLUSTER_ID, SMALL_CLEANER, wait_until_kafka_listens
+from support.waiting import wait_until
+
+from client_table.request_counter import RequestCounter
+from millstream.broker.client.reassignments import elect_leaders, reassign
+from millstream.protocol import TopicPartition
+from millstream.protocol.messages.metadata import MetadataResponsePartition
+
+# The only partition of this topic. Its leader coordinates all groups.
+OFFSETS = ("__consumer_offsets", 0)
+# The node that the operator asks. Only restarts affect it.
+WITNESS = 2
+SETTINGS = {
+    "offsets.topic.num.partitions": "1",
+    "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+}
+
+
+class TableCluster(ProxiedCluster):
+    """Node N is in `rack-N`. Clients connect through `requests`."""
+
+    def __init__(self, directory: Path, new_node: Callable[..., BrokerProcess] = BrokerProcess) -> None:
+        self._new_node = new_node
+        self._advertised = dict(enumerate(free_ports(3), 1))
+        super().__init__(directory, settings=SETTINGS)
+        self.requests = RequestCounter({port: self.client_ports[node] for node, port in self._advertised.items()})
+
+    @property
+    def bootstrap(self) -> str:
+        return ",".join(f"127.0.0.1:{port}" for port in self._advertised.values())
+
+    def _node(self, node_id: int) -> BrokerProcess:
+        node = super()._node(node_id)
+        advertised = node.settings["advertised.listeners"].replace(f":{node.port},", f":{self._advertised[node_id]},")
+        settings = node.settings | {"advertised.listeners": advertised, "broker.rack": f"rack-{node_id}"}
+        return self._new_node(node.directory, settings, port=node.port)
+
+    def __exit__(self, *exception: object) -> None:
+        super().__exit__(*exception)
+        self.requests.close()
+
+    def operator(self):
+        return connected(self.nodes[WITNESS].bootstrap)
+
+    def partitions(self, node_id: int = WITNESS) -> dict[TopicPartition, MetadataResponsePartition]:
+        """All partitions, according to one node."""
+        with connected(self.nodes[node_id].bootstrap) as client:
+            topics = client.retry(lambda: client.metadata(None)).topics
+        return {(topic.name, each.partition_index): each for topic in topics for each in topic.partitions}
+
+    def wait_until_known(self, partitions: Sequence[TopicPartition]) -> None:
+        wait_until(
+            lambda: all(self.partitions(node).keys() >= set(partitions) for node in self.nodes), "the partitions"
+        )
+
+    def wait_until_replaced(self, node_id: int) -> None:
+        wait_until(
+            lambda: all(each.leader_id not in (node_id, -1) for each in self.partitions().values()),
+            f"other leaders than node {node_id}",
+        )
+
+    def move(self, replicas: Mapping[TopicPartition, Sequence[int]]) -> None:
+        def have_moved() -> bool:
+            found = self.partitions()
+            return all(list(found[key].replica_nodes) == list(wanted) for key, wanted in replicas.items())
+
+        with self.operator() as operator:
+            operator.retry(lambda: reassign(operator, replicas))
+        wait_until(have_moved, "the end of the reassignment")
+
+    def restore_leaders(self) -> None:
+        """Wait until all replicas are in sync, and elect the preferred leaders, as the controller would in minutes."""
+
+        def are_restored() -> bool:
+            found = self.partitions()
+            if any(set(each.isr_nodes) != set(each.replica_nodes) for each in found.values()):
+                return False
+            if displaced := [key for key, each in found.items() if each.leader_id != each.replica_nodes[0]]:
+                with self.operator() as operator:
+                    operator.retry(lambda: elect_leaders(operator, displaced, unclean=False))
+            return not displaced
+
+        wait_until(are_restored, "the preferred leaders, and all replicas in sync")
+
+
+class CommandNode(BrokerProcess):
+    """A node of another installation. `command` is its `millstream`."""
+
+    def __init__(self, command: Sequence[str], directory: Path, settings: dict[str, str], *, port: int) -> None:
+        super().__init__(directory, settings, port=port)
+        self._command = command
+
+    def _run(self, log: IO[bytes]) -> subprocess.Popen[bytes]:
+        command = ["env", "-u", "PYTHONPATH", *self._command, *self._arguments()]  # the path names this checkout
+        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log)
+
+
+class KafkaNode(BrokerProcess):
+    def start(self) -> Self:
+        self.begin()
+        wait_until_kafka_listens(self.bootstrap)
+        return self
+
+    def _run(self, log: IO[bytes]) -> subprocess.Popen[bytes]:
+        java = ["java", *JAVA_OPTIONS, "-cp", f"{kafka_libraries(KAFKA_4_4)}/*"]
+        file = self.directory / "server.properties"
+        if not file.exists():
+            settings = self.settings | {"log.dirs": self.data_directory}
+            file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()) + SMALL_CLEANER)
+            formatter = [*java, "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", file]
+            subprocess.run(formatter, stdout=log, stderr=log, check=True)
+        return subprocess.Popen([*java, "kafka.Kafka", file], stdout=subprocess.PIPE, stderr=log)

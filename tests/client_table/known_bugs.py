@@ -1,0 +1,60 @@
+"""The problems that clients cause themselves. docs/guides/clients.md describes them for users."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class KnownBug:
+    """Regular expressions for the whole name of a client and of an event, and for a part of a problem's text."""
+
+    clients: str
+    events: str
+    problem: str
+
+
+ANY = ".*"
+# The events in which a node refuses connections or does not respond.
+OUTAGES = "rolling-restart|killed-.*|paused-node|cut-off-node|lagging-follower|removed-node|restart-of-all"
+# The events in which a running node loses its partitions while the late programs start.
+MOVES_AT_START = "rolling-restart|paused-node|cut-off-node|failed-replica|reassignment"
+LIBRDKAFKA = "confluent-kafka|debian-librdkafka|kcat"
+WITH_STICKY_FOLLOWERS = f"{LIBRDKAFKA}|kafka-python|franz-go"
+
+KNOWN_BUGS = (
+    # A consumer stays with a follower that is gone, until its choice expires after five minutes or more.
+    KnownBug(WITH_STICKY_FOLLOWERS, "killed-leader|cut-off-node", "rack-consumer stalled: during"),
+    KnownBug(WITH_STICKY_FOLLOWERS, "removed-node", "rack-consumer stalled: after"),
+    KnownBug("kafkajs", OUTAGES, "rack-consumer stalled: (during|after)"),
+    # Its choice of a follower expires after 5 s, which is as long as its previous fetch waits at that node.
+    KnownBug("platformatic", ANY, "rack-consumer stalled"),
+    # If the leader in their first metadata has been replaced, these keep asking it without a refresh.
+    KnownBug("aiokafka", MOVES_AT_START, "late-.*consumer stalled"),
+    KnownBug("rskafka", MOVES_AT_START, "late-.* stalled"),
+    # These ask the same bootstrap node for as long as that accepts connections.
+    KnownBug("kafkajs|platformatic", "cut-off-node", "stalled: during"),
+    # These give up after few retries, or none.
+    KnownBug("kafka-python-2.0", ANY, "producer ended: (NotLeaderForPartition|KafkaConnection|RequestTimedOut)Error"),
+    KnownBug("kafka-python-2.0", ANY, "ended: (NoBrokersAvailable|UnrecognizedBrokerVersion|NodeNotReady)"),
+    KnownBug("sarama", OUTAGES, "ended: .*(connection re(fused|set)|broken pipe|EOF|available brokers|not connected)"),
+    KnownBug("sarama", ANY, "producer ended: .*(not the leader|leadership election|circuit breaker)"),
+    KnownBug("kafkajs", OUTAGES, "ended: .*KafkaJS(NumberOfRetriesExceeded|Connection)"),
+    KnownBug("platformatic", f"{OUTAGES}|failed-replica", "ended: .*(failed 4 times|PLT_KFK_NETWORK)"),
+    # These pass a temporary error on to the application.
+    KnownBug("kafka-python", OUTAGES, "consumer ended: KafkaConnectionError"),
+    KnownBug("aiokafka", "restart-of-all", "producer ended: NodeNotReadyError"),
+    KnownBug("rskafka", "failed-replica", "ended: .*KafkaStorageError"),
+    KnownBug("kafka-python-2.0", "failed-replica", "ended: UnknownError"),  # its name for KAFKA_STORAGE_ERROR
+    KnownBug("franz-go", OUTAGES, "consumer ended: unable to join group session: .*(dial|connection|EOF)"),
+    KnownBug("kcat", "restart-of-all", "ended: .*All broker connections are down"),
+    KnownBug(LIBRDKAFKA, ANY, "consumer ended: .*Failed to fetch committed offsets.*Not coordinator"),
+)
+
+
+def is_known(client: str, event: str, problem: str) -> bool:
+    return any(
+        re.fullmatch(bug.clients, client) and re.fullmatch(bug.events, event) and re.search(bug.problem, problem)
+        for bug in KNOWN_BUGS
+    )

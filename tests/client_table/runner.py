@@ -1,0 +1,55 @@
+"""Runs one event under some clients."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import closing
+
+from support.waiting import wait_until
+
+from client_table.cell import ROLES, Cell, Role
+from client_table.clients import Client
+from client_table.cluster import OFFSETS, TableCluster
+from client_table.events import Event
+from client_table.load import PATIENCE_S, Load
+
+
+def run_event(
+    cluster: TableCluster,
+    event: Event,
+    clients: Sequence[Client],
+    roles: Sequence[Role] = ROLES,
+    patience_s: float = PATIENCE_S,
+) -> list[Cell]:
+    """Returns a cell for each client, and prints its problems. Afterwards, the cluster is ready for the next event."""
+    began_s = time.monotonic()
+    _place_coordinator(cluster, event.coordinator)
+    with closing(Load(cluster, event.name, roles, patience_s)) as load:
+        load.start(clients)
+        event.run(cluster, load)
+        load.catch_up("after the event")
+    cluster.start_stopped_nodes()
+    stored = load.produced_values()
+    for cell in load.cells:
+        if event.is_planned or cell.client.default_acks == "all":
+            cell.note_losses(stored)
+    load.delete_topics()
+    print(f"{event.name}: {time.monotonic() - began_s:.0f} s", flush=True)
+    for cell in load.cells:
+        _print_problems(cell)
+    return load.cells
+
+
+def _print_problems(cell: Cell) -> None:
+    for label, problems in (("FAILED", cell.problems), ("known", cell.known_problems)):
+        for problem in problems:
+            print(f"  {label} {cell.client.name} {problem}", flush=True)
+
+
+def _place_coordinator(cluster: TableCluster, node_id: int) -> None:
+    wait_until(lambda: len(cluster.requests.open_ports) == len(cluster.nodes), "the ports for clients")
+    with cluster.operator() as operator:
+        operator.retry(lambda: operator.coordinator("any"))  # creates the topic
+    cluster.move({OFFSETS: sorted(cluster.nodes, key=lambda each: each != node_id)})
+    cluster.restore_leaders()

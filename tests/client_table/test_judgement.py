@@ -1,0 +1,66 @@
+"""The table finds each kind of problem, and accepts what clients may do."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import pytest
+from support.processes.ports import free_ports
+from support.processes.raw_client import RawClient
+from support.waiting import wait_until
+
+from client_table.cell import Cell, Role
+from client_table.clients import Client
+from client_table.process import ProgramProcess
+from client_table.request_counter import LOOP_REQUESTS, RequestCounter
+from millstream.protocol.messages.metadata import MetadataRequest
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize(
+    ("kind", "reports", "expected"),
+    [
+        ("consumer", ["read 0 1", "read 0 2"], []),
+        ("consumer", ["read 0 1", "read 0 1", "read 0 2"], []),
+        ("consumer", ["read 0 1"], ["stalled"]),
+        ("consumer", ["read 0 2"], ["skipped"]),
+        ("consumer", ["read 0 1", "read 0 0"], ["skipped"]),
+        ("consumer", ["ended with an error"], ["ended"]),
+        ("consumer", ["done"], ["ended"]),
+        ("producer", ["done"], []),
+        ("producer", [], ["stalled"]),
+        ("producer", ["done", "done"], ["lost"]),
+    ],
+)
+def test_cell_judges_the_reports_of_a_program(tmp_path, kind, reports, expected):
+    echo = Client("echo", lambda: ["cat"])
+    with closing(ProgramProcess(echo, tmp_path, {})) as process:
+        cell = Cell(echo, "any", process)
+        name = cell.add(Role("early", "quiet", kind), "orders", partitions=1, first_offset=1).name
+        for report in reports:
+            process.send(name, report)
+        wait_until(lambda: (tmp_path / "echo.out").read_text().count("\n") == len(reports))
+
+        cell.advance(loops={})
+        cell.note_stalls({("orders", 0): 3}, "after the event")
+        cell.note_losses({f"{name}:0"})
+
+    assert [problem.kind for problem in cell.problems] == expected
+
+
+def test_only_many_requests_without_a_pause_count_as_a_loop(broker):
+    [port] = free_ports(1)
+    with closing(RequestCounter({port: broker.port})) as counter:
+        wait_until(lambda: counter.open_ports)
+        with RawClient(f"127.0.0.1:{port}") as client:
+
+            def loops_after(count):
+                for _ in range(count):
+                    client.send(MetadataRequest(topics=[]), version=9)
+                for _ in range(count):
+                    client.receive()
+                return counter.loops
+
+            assert loops_after(LOOP_REQUESTS - 1) == {}
+            assert wait_until(lambda: loops_after(LOOP_REQUESTS)) == {"raw": "METADATA"}
