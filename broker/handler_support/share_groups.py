@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from millstream.broker.groups.share.heartbeat import ShareGroups
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import permissions_of, require
+from millstream.broker.handler_support.access import is_allowed, permissions_of, require
 from millstream.broker.handler_support.locating import find_by_id
 from millstream.broker.metadata import SHARE_VERSION, finalized
 from millstream.broker.partition import Partition
 from millstream.broker.request import RequestContext
-from millstream.broker.security import READ_TOPIC
+from millstream.broker.security import DESCRIBE_TOPIC, READ_TOPIC
 from millstream.broker.share_partitions import SharePartitionManager
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -61,8 +61,17 @@ class ShareSender:
         if services.authorizer is not None:
             known = services.metadata.image.topics_by_id.get(topic_id)
             if known is not None:
-                require(services, self._context, READ_TOPIC, known.name)
+                self._require_read(known.name)
         partition = find_by_id(services, topic_id, index)
         if error := partition.check_leader():
             raise KafkaError(error, f"this broker does not lead {partition}")
         return partition
+
+    def _require_read(self, topic: str) -> None:
+        try:
+            require(self._services, self._context, READ_TOPIC, topic)
+        except KafkaError as error:
+            if is_allowed(self._services, self._context, DESCRIBE_TOPIC, topic):
+                raise
+            # The message names the topic, but the client has sent only its id.
+            raise KafkaError(error.code) from None

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from typing import TypeAlias
 
 from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, PAUSE
-from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.slices import Steps, collect
 from millstream.broker.groups.share.share_states import GroupShareStates
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check, is_allowed, require
@@ -53,8 +53,12 @@ async def handle(
     tags = {tag for tag, _ in request.unknown_tagged_fields or ()}
     if messages.DEAD_LETTERS_TAG in tags or messages.WATCH_TAG in tags:
         # Clients need DESCRIBE on the cluster. CLUSTER_ACTION is enough, too, because other nodes may have only that.
-        if not is_allowed(services, context, CLUSTER_ACTION):
-            require(services, context, DESCRIBE_CLUSTER)
+        if not is_allowed(services, context, CLUSTER_ACTION) and (code := check(services, context, DESCRIBE_CLUSTER)):
+            refused = (
+                messages.DescribeShareGroupOffsetsResponseGroup(group_id=group.group_id, error_code=code)
+                for group in request.groups
+            )
+            return messages.DescribeShareGroupOffsetsResponse(groups=await services.slices.run(collect(refused)))
         if messages.WATCH_TAG in tags:
             return await services.slices.run(_watch(services, request))
         return await _answer_as_leader(services, request)

@@ -144,7 +144,7 @@ class Reminders:
         return by_leader
 
     async def _tell(self, leader: int, by_group: ByGroup, tag: int) -> bool:
-        """Send a reminder to another node. Returns whether the leader has answered."""
+        """Send a reminder to another node. Returns whether the leader has accepted it."""
         names = self._publisher.image.topics_by_id
         request = messages.DescribeShareGroupOffsetsRequest(unknown_tagged_fields=[(tag, b"")])
         for group_id, partitions in by_group.items():
@@ -156,12 +156,14 @@ class Reminders:
             request.groups.append(messages.DescribeShareGroupOffsetsRequestGroup(group_id=group_id, topics=topics))
         peer = self._connect(leader, "dead-letters")
         try:
-            await peer.send(request, messages.DescribeShareGroupOffsetsResponse, version=VERSION, timeout_ms=TIMEOUT_MS)
+            response = await peer.send(
+                request, messages.DescribeShareGroupOffsetsResponse, version=VERSION, timeout_ms=TIMEOUT_MS
+            )
         except PeerUnreachable:
             return False  # The reminder is repeated later, when the partition may have a leader that can be reached.
         finally:
             peer.close()
-        return True
+        return not any(group.error_code for group in response.groups)
 
 
 def _by_group(share_partitions: Iterable[SharePartitionId]) -> ByGroup:
