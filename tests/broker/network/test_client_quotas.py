@@ -15,7 +15,7 @@ from millstream.broker.network import Api, ClientQuotas
 from millstream.broker.network.backlog import FIXED_SOCKET_BYTES, WAIT_MS_MAX, Backlog
 from millstream.broker.network.request_budget import READ_BYTES_MAX
 from millstream.broker.request import Deferred, Session, internal_session
-from millstream.broker.security import DEFAULT, QuotaEntity, QuotaKey, Quotas
+from millstream.broker.security import DEFAULT, AuditLog, Authorizer, QuotaEntity, QuotaKey, Quotas
 from millstream.protocol import ApiKey, decode, encode
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, OffsetCommitResponse
 from millstream.protocol.messages.groups import HeartbeatResponse
@@ -91,6 +91,18 @@ def test_client_that_claims_to_be_a_node_is_throttled_on_a_listener_for_clients(
     forger = Session("EXTERNAL", "127.0.0.1", "app", "User:alice")
     forger.client_software_name, forger.client_software_version = "millstream", "node"
     assert produce(quotas, forger, 1000) > 0
+
+
+@pytest.mark.parametrize(("user", "is_throttled"), [("node", False), ("alice", True)])
+def test_only_a_user_with_cluster_action_is_exempt_as_a_node(user, is_throttled):
+    authorizer = Authorizer(AuditLog(ManualClock()), super_users=["User:node"])
+    authorizer.update(frozenset())
+    quotas = ClientQuotas(ManualClock(), node_listener="PLAINTEXT", authorizer=authorizer)
+    quotas.update({QuotaEntity(DEFAULT): {QuotaKey.PRODUCER_BYTE_RATE: 1.0}})
+    session = client(user)
+    session.client_software_name, session.client_software_version = "millstream", "node"
+
+    assert (produce(quotas, session, 1000) > 0) == is_throttled
 
 
 def test_throttled_fetch_is_not_counted() -> None:

@@ -15,7 +15,7 @@ from typing import Any, Self, TypeVar
 from millstream.broker.security import ClientExchange, next_login_request
 from millstream.protocol import ApiKey, decode, encode
 from millstream.protocol.headers import RequestHeader, decode_response_header, encode_request_header
-from millstream.protocol.messages import REQUESTS, RESPONSES
+from millstream.protocol.messages import RESPONSES
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from millstream.protocol.messages.list_offsets import (
     ListOffsetsPartition,
@@ -31,7 +31,6 @@ from millstream.protocol.messages.produce import (
 )
 
 TIMEOUT_S = 60.0
-_KEY_OF: dict[type, ApiKey] = {message: key for key, message in REQUESTS.items()}
 
 T = TypeVar("T")
 
@@ -46,7 +45,7 @@ class RawClient:
 
     def send(self, request: Any, *, version: int) -> int:
         """Returns the correlation id. Several requests may be sent before a response is received."""
-        key = _KEY_OF[type(request)]
+        key = request.__schema__.api
         return self.send_bytes(key, version, encode(request, version))
 
     def send_bytes(self, key: ApiKey, version: int, body: bytes) -> int:

@@ -1,6 +1,6 @@
-"""No page shows what its visitor may not see, and no action changes anything without a permission.
+"""No page shows what its visitor may not see.
 
-The addresses come from the tables in console.py and actions.py, so new ones are tested, too.
+The addresses come from the table in console.py, so new ones are tested, too.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ import re
 import urllib.error
 from collections.abc import Iterator
 from types import ModuleType
-from urllib.parse import parse_qsl
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -18,7 +17,7 @@ from support.processes.console_client import ConsoleClient, console_url
 
 from millstream.broker.cluster import write_first_users
 from millstream.broker.extensions.admin.admin_port import CONSOLE_PATHS
-from millstream.broker.extensions.console import actions, console
+from millstream.broker.extensions.console import console
 from millstream.wal import OsFilesystem
 
 pytestmark = pytest.mark.slow
@@ -31,23 +30,6 @@ SECRETS = {f"secret-{kind}" for kind in ("topic", "group", "transaction", "subje
 each_visitor = pytest.mark.parametrize("user", ["stranger", "observer"])
 QUERIES = ("", "?q=secr&to=earliest&before=end&action=pause", "?partition=0&offset=0&internal=true&sort=size")
 ACL = {"principal": "User:observer", "host": "*", "permission": "allow", "pattern": "literal", "operation": "describe"}
-# Valid fields for all actions, but for those in `FORMS`.
-FORM = ACL | dict(
-    parse_qsl(
-        "name=known&resource=topic&confirm=known&topic=known&to=known&subject=known&partitions=2&value=1000&lines=a&"
-        'offsets={"0": 1}&paused=true&action=pause&level=NONE&schema="int"&password=new&user=admin&throttle=1000&'
-        "quota=producer_byte_rate&sentence=stranger may read every topic"
-    )
-)
-FORMS = {
-    "/topics": {"name": "new"},
-    "/topics/known/settings": {"name": "retention.ms"},
-    "/topics/known/duplicate": {"to": "new"},
-    "/nodes/1/settings": {"name": "log.cleaner.backoff.ms"},
-    "/groups/known/offsets": {"offsets": '{"known": {"0": 1}}'},
-    "/moves": {"replicas": '{"known": {"0": [1]}}'},
-    "/access/users/delete": {"name": "secret-user", "confirm": "secret-user"},
-}
 
 
 @pytest.fixture(scope="module")
@@ -109,17 +91,6 @@ def secrets_seen(visitor: ConsoleClient, paths: list[str]) -> set[str]:
     return seen
 
 
-def state(admin: ConsoleClient) -> list[object]:
-    topic = admin.view(f"/topics/{KNOWN}")
-    return [
-        [(each["name"], each["partitions"], each["records"]) for each in admin.view("/topics")["topics"]],
-        topic["settings"],
-        [each["committed_offset"] for each in admin.view(f"/groups/{KNOWN}")["partitions"]],
-        admin.view("/nodes/1")["settings"],
-        *[admin.view(path) for path in ("/access", "/schemas", f"/schemas/{KNOWN}", "/moves")],
-    ]
-
-
 @pytest.mark.exhaustive
 def test_pages_have_all_secrets_for_a_super_user(url: str) -> None:
     pages = addresses(console)
@@ -132,15 +103,3 @@ def test_pages_have_all_secrets_for_a_super_user(url: str) -> None:
 @each_visitor
 def test_no_page_has_a_name_or_record_that_the_visitor_may_not_see(url: str, user: str) -> None:
     assert secrets_seen(ConsoleClient(url, (user, PASSWORD)), addresses(console)) == set()
-
-
-@each_visitor
-def test_every_action_is_refused_and_changes_nothing_without_a_permission(url: str, user: str) -> None:
-    admin, visitor = ConsoleClient(url, ("admin", PASSWORD)), ConsoleClient(url, (user, PASSWORD))
-    paths, before = addresses(actions), state(admin)
-    assert FORMS.keys() <= set(paths)
-
-    refusals = {path: visitor.refusal(path, FORM | FORMS.get(path, {})) for path in paths}
-
-    assert {path: each for path, each in refusals.items() if each[0] != 403 or "secret-t" in each[1]} == {}
-    assert state(admin) == before

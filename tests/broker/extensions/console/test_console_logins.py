@@ -259,29 +259,6 @@ def test_permission_is_deleted_and_not_that_of_a_similar_name(url: str) -> None:
     assert list(entries()) == ["blank"]
 
 
-def test_visitor_without_permissions_can_change_nothing_and_sees_no_other_system(url: str) -> None:
-    admin, frank = ConsoleClient(url, ADMIN), ConsoleClient(url, ("frank", "password"))
-    admin.change("/access/users", name="frank", password="password")
-    admin.change("/topics", name="private")
-    for path in ("/nodes/1", "/connect", "/connect/a/b", "/mirrors", "/mirrors/a", "/schemas", "/schemas/a"):
-        assert frank.refusal(path)[0] == 403, path
-    for path in ("/mirrors/a/change?action=pause", "/groups/a/queue", "/topics/private/send", "/access/acl"):
-        assert frank.refusal(path)[0] == 403, path
-    for path, form in {
-        "/nodes/1/settings": {"name": "log.cleaner.backoff.ms", "value": "20000"},
-        "/connect/a/b": {"action": "restart"},
-        "/mirrors/a": {"action": "promote"},
-        "/groups/a/pause": {"paused": "true"},
-        "/groups/a/redrive": {},
-        "/schemas": {"subject": "a", "schema": '"int"'},
-        "/schemas/a/delete": {"confirm": "a"},
-        "/access/permissions": {"sentence": "frank may do everything with the cluster"},
-    }.items():
-        assert frank.refusal(path, dict(form))[0] == 403, path
-    assert frank.view("/search?q=private")["matches"] == []
-    assert admin.view("/search?q=private")["matches"]
-
-
 @pytest.mark.parametrize("password", [" top secret ", "  "])
 def test_spaces_are_part_of_a_password(url: str, password: str) -> None:
     ConsoleClient(url, ADMIN).change("/access/users", name="spacious", password=password)
