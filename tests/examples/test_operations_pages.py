@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import TopicPartition
-from support.manual import PAGES, Page, addresses, matches, settings_of
+from support.manual import PAGES, Page, addresses, matches, sections_of, settings_of
 from support.processes import confluent
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
@@ -64,12 +64,14 @@ def wait_until_healthy(page):
 
 
 def test_every_page_with_commands_is_followed_here_or_rehearsed():
-    tests = "".join(
-        path.read_text(encoding="utf-8") for path in (Path(__file__), Path(__file__).with_name("test_rehearsals.py"))
-    )
-    followed = set(re.findall(r'(?:Page\(|page_of\(site, )"(.+?\.md)"', tests))
-    pages = {page.name for page in PAGES.glob("*.md") if "```console" in page.read_text(encoding="utf-8")}
-    assert pages - {"console.md"} == followed
+    here, rehearsals = (Path(__file__), Path(__file__).with_name("test_rehearsals.py"))
+    followed = set(re.findall(r'Page\("(.+?\.md)"', here.read_text(encoding="utf-8")))
+    rehearsed = set(re.findall(r'\.section\("(.+?\.md)", "(.+?)"', rehearsals.read_text(encoding="utf-8")))
+    pages = {page.name for page in PAGES.glob("*.md")} - followed - {"console.md"}
+    sections = {
+        (page, heading) for page in pages for heading, text in sections_of(page).items() if "```console" in text
+    }
+    assert sections <= rehearsed
 
 
 def test_output_may_differ_only_in_numbers_spacing_and_omissions():

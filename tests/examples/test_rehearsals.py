@@ -1,6 +1,9 @@
-"""Rehearses the procedures of the operations pages on a cluster that has everything.
+"""Rehearses the procedures of the operations pages on a cluster with every kind of state.
 
-Only what a page gives up may be missing afterwards, and a second cluster with the same store is unchanged.
+After each procedure, `Site.check` compares the records and the inventory with those from before. Only what the page
+gives up may differ. It then writes new records and jobs, and sees each arrive in a group of every kind.
+
+CI runs each test on one shape of cluster, and `scripts/soak rehearsals` on all.
 """
 
 from __future__ import annotations
@@ -10,45 +13,68 @@ import json
 import shutil
 
 import pytest
-from support.manual import Page, addresses, settings_of
-from support.mirrors import connected
-from support.processes.ports import free_ports
+from support.exhaustive import mostly_soak
+from support.manual import settings_of
+from support.processes.former_version import former_refs, former_version
+from support.rehearsal.applications import DEAD_LETTERS, QUEUES
+from support.rehearsal.cluster import SHAPES
+from support.rehearsal.inventory import take_inventory
 from support.rehearsal.model import BATCH_RECORDS, SOON_MS, local_start, read
-from support.rehearsal.site import LASTING, SHARED, TOPICS, Site, group_offsets, millstream
+from support.rehearsal.site import (
+    DEAD_LETTER_SETTINGS,
+    JOBS,
+    LASTING,
+    NEWER,
+    ORDERS,
+    SHARED,
+    TOPICS,
+    Site,
+    store_settings,
+)
 from support.waiting import wait_until
 
 from millstream.broker.client.mirrors import describe_mirror
 from millstream.broker.client.offsets import end_offsets, first_offsets
+from millstream.broker.client.share_groups import share_offsets
 
 pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(900)]
 
-DATA = "/var/lib/millstream"
-ORDERS = ("orders", 0)
+CORRECT_POSITIONS = "millstream groups reset-offsets"
+HANDED_OVER = "setting broker remote.log.delete.inherited"
+BACKUP = "backups/monday"
+
+
+def on_shapes(*, in_ci, nodes_min=1):
+    others = [name for name, shape in SHAPES.items() if name != in_ci and shape.nodes >= nodes_min]
+    return pytest.mark.parametrize("empty_site", mostly_soak([in_ci, *others]), indirect=True)
 
 
 @pytest.fixture
-def site(tmp_path):
-    with Site(tmp_path) as site:
-        site.fill()
+def empty_site(request, tmp_path):
+    with Site(tmp_path / "main", SHAPES[request.param], store_settings(tmp_path)) as site:
         yield site
 
 
-def page_of(site, name, places):
-    paths = {DATA: site.nodes[1].data_directory, "/backups": site.directory}
-    remarks = {
-        f"3 nodes, {count} partitions.": "3 nodes, …" for count in (2, 3)
-    }  # health names the neighbour's objects
-    return Page(name, site.directory, site.bootstrap, places | paths | remarks)
+@pytest.fixture
+def site(empty_site):
+    empty_site.fill()
+    empty_site.add_neighbour()
+    return empty_site
 
 
-def segments(node, partition=ORDERS):
-    return sorted((node.data_directory / "{}-{}".format(*partition)).glob("*.log"))
+def positions_in(*partitions):
+    """The patterns for the positions of all groups in these partitions."""
+    return [f"{kind} * {topic}-{index}" for kind in ("offset", "jobs") for topic, index in partitions]
+
+
+def holders(site, partition):
+    return [node for node in site.nodes.values() if node.replica(partition)]
 
 
 def corrupt(site, node, offset):
     """Change a byte of a record of orders-0. Returns its file and value."""
     value = site.model.records[ORDERS][offset][1]
-    [path] = wait_until(lambda: [each for each in segments(node) if value in each.read_bytes()])
+    [path] = wait_until(lambda: [each for each in node.segments(ORDERS) if value in each.read_bytes()])
     with path.open("r+b") as segment:
         segment.seek(segment.read().index(value))
         segment.write(b"?")
@@ -61,328 +87,592 @@ def elect_unclean(site, *partitions):
         wait_until(lambda command=command: "New leaders" in site.run(command, codes=(0, 1)), command)
 
 
-# --- backups ----------------------------------------------------------------------------------------------------------
+def correct_positions(site):
+    with site.section("disaster-recovery.md", "Correct the positions of groups") as page:
+        page.run_from_text(CORRECT_POSITIONS)
 
 
+def back_up(site, *nodes):
+    for node in nodes:
+        with site.section("backup.md", "Back up", node=node) as page:
+            page.run_through("--check")
+
+
+# --- backup.md --------------------------------------------------------------------------------------------------------
+
+
+@on_shapes(in_ci="four")
 def test_backups_restore_the_cluster_and_deleted_topics(site):
-    monday, others = site.other_cluster("copy"), f"{site.directory}/node-2.backup {site.directory}/node-3.backup"
-    places = {"--data /tmp/monday": f"{others} --data {monday.data_directory}", "/tmp/monday": monday.data_directory}
-    with page_of(site, "backup.md", places | {"9192": monday.port}) as page:
-        page.run_through("--check")
-        for node_id in (2, 3):
-            millstream(f"backup {site.directory}/node-{node_id}.backup --data {site.nodes[node_id].data_directory}")
-        saved = copy.deepcopy(site.model)
-        site.go_on()
-        restore_cluster(site, page, saved)
-        assert "did not make" not in page.run_through("--as-new-cluster")
-        restore_topics(site, page, saved, monday.start())
-    site.check_with_neighbour()
+    restore_cluster(site)
+    restore_topics(site)
+    site.compare_with_neighbour()
 
 
-def restore_cluster(site, page, saved):
+def restore_cluster(site):
+    """The applications go on between the backups, so that of node 1 has positions in records that the others lack."""
+    back_up(site, *site.others)
+    early = copy.deepcopy(site.model)
+    if site.others:
+        site.serve("orders", "jobs")
+    back_up(site, site.first)
+    late = copy.deepcopy(site.model)
+    site.go_on()
+
+    site.stop_clients()
     site.kill()
-    site.lose_disks(2, 3)
-    page.run_through("restore")
-    for node_id in (2, 3):
-        millstream(f"restore {site.directory}/node-{node_id}.backup --data {site.nodes[node_id].data_directory}")
+    for node in site.nodes.values():
+        with site.section("backup.md", "Restore a node", node=node) as page:
+            page.run_through("restore")
     site.start()
-    site.model = copy.deepcopy(saved)
-    site.abort_transaction()
-    site.check()
+    site.wait_until_healthy()
+    correct_positions(site)
+    with site.section("backup.md", "After a restore") as page:
+        page.run_from_text("millstream transactions find-hanging")
+
+    site.model = late
+    with site.client() as client:
+        for one, end in end_offsets(client, late.partitions("orders", "jobs")).items():
+            assert end > max(early.records[one])
+            late.lose(one, end)
+    late.repeatable |= {group: values - early.processed[group] for group, values in late.processed.items()}
+    site.check(*(["letters", *positions_in(*late.partitions("orders", "jobs"))] if site.others else []))
 
 
-def restore_topics(site, page, saved, monday):
-    """The copy has the settings of the original, and is used carelessly beside it."""
-    deleted = ("orders", "users", "partly")
-    site.run(f"topics delete {' '.join(deleted)}")
-    site.cluster.wait_until_applied()
-    with connected(monday.bootstrap) as client:
-        used = copy.deepcopy(saved)
-        used.write(client, "remote")
-        used.wait_until_remote(client, "remote")
-        first_local = local_start(client, ("partly", 0))
-    millstream("topics delete single", monday.bootstrap)
-    millstream("topics empty remote --yes", monday.bootstrap)
-    millstream(f"records delete partly:0 --to-offset {first_local} --yes", monday.bootstrap)
-    page.places["--topics orders"] = f"--topics '{'|'.join(deleted)}'"
-    page.run_through("--once")
-    site.model.records |= {one: saved.records[one] for one in saved.partitions(*deleted)}
-    site.model.lose(("partly", 0), end=first_local)
-
-
-# --- disks ------------------------------------------------------------------------------------------------------------
-
-
-def test_runbook_frees_space_replaces_a_disk_and_repairs_replicas(site):
-    node, [admin_port] = site.nodes[3], free_ports(1)
-    node.settings["admin.port"] = str(admin_port)
-    node.restart()
-    places = {"--safe-to-stop": f"--safe-to-stop --port {admin_port}", "logs": "single", "topic orders": "topic remote"}
-    with page_of(site, "disk-failure.md", places | {"clicks": "expired"}) as page:
-        site.wait_until_healthy()
-        free_space(site, page)
-        site.go_on()
-        page.run_through("--safe-to-stop")
-        node.stop()
-        site.lose_disks(3)
-        site.start()
-        elect_unclean(site, "single:0")
-        page.repeat("cluster health")
-
-        path, value = corrupt(site, node, 1)
-        page.run_through("partitions check")
-        assert value in path.read_bytes()
+def restore_topics(site):
+    """The temporary cluster has the settings of the original, and is used carelessly beside it."""
     site.commit_transaction()
-    site.nodes[2].stop()
-    for name in ("payments-0", "remote-0", "partly-0"):  # "A replica is offline"
-        shutil.rmtree(site.nodes[2].data_directory / name)
-    site.start()
-    site.check_with_neighbour()
+    site.model = model_of_a_copy(site)
+    for node in site.nodes.values():
+        shutil.rmtree(node.directory / BACKUP)
+    back_up(site, *site.nodes.values())
+    deleted, monday = ("orders", "jobs", "users", "partly"), site.other_site("monday")
+    site.run(f"topics delete {' '.join(deleted)}")
+    site.wait_until_applied()
+    data, others = monday.first.data_directory, " ".join(str(node.directory / BACKUP) for node in site.others)
+    places = {"--data /tmp/monday": f"{others} --data {data}", "/tmp/monday": data, "9192": monday.first.port}
+    places["--topics orders"] = f"--topics '{'|'.join(deleted)}'"
+    with site.section("backup.md", "Restore one topic", places) as page:
+        assert "did not make" not in page.run_through("--as-new-cluster")
+        monday.start()
+        monday.model = copy.deepcopy(site.model)
+        monday.write("remote")
+        with monday.client() as client:
+            monday.model.wait_until_remote(client, "remote")
+            first_local = local_start(client, ("partly", 0))
+        monday.run("topics delete single")
+        monday.run("topics empty remote --yes")
+        monday.run(f"records delete partly:0 --to-offset {first_local} --yes")
+        page.run_through("--once")
+    monday.kill()
+    site.model.lose(("partly", 0), end=first_local)
+    site.check("transaction *", "jobs *")
 
 
-def free_space(site, page):
-    page.run_through("configs alter")
+def model_of_a_copy(source):
+    """A mirror copies only the start offsets of a queue, so the finished jobs from there on may run again."""
+    model = copy.deepcopy(source.model)
+    with source.client() as client:
+        for group in QUEUES:
+            for one, position in share_offsets(client, group).items():
+                model.repeatable[group] |= model.due_values(one, start=position.start)
+    return model
+
+
+# --- disk-failure.md --------------------------------------------------------------------------------------------------
+
+
+@on_shapes(in_ci="three")
+def test_runbook_frees_space_replaces_a_disk_and_repairs_replicas(site):
+    free_space(site)
+    if site.others:
+        replace_disk(site, site.nodes[3])
+        repair_from_other_replicas(site)
+    else:
+        repair_from_backup(site, site.first)
+    site.compare_with_neighbour()
+
+
+def free_space(site):
+    places = {"clicks": "expired", "logs": "single", "topic orders": "topic remote"}
+    with site.section("disk-failure.md", "The disk is full", places) as page:
+        page.run_through("configs alter")
     site.model.forget("expired")
     site.model.lose(("single", 0))
     site.model.settings["remote"]["retention.ms"] = "86400000"
     with site.client() as client:
         for one in site.model.partitions("remote"):
             start = wait_until(lambda one=one: first_offsets(client, [one])[one], "the old records expire")
-            assert start <= sorted(site.model.records[one])[-BATCH_RECORDS]
+            assert start <= sorted(site.model.records[one])[-2 * BATCH_RECORDS]
             site.model.lose(one, end=start)
+    site.check("*topic expired*", "setting topic remote retention.ms")
 
 
-# --- disaster recovery ------------------------------------------------------------------------------------------------
+def replace_disk(site, node):
+    places = {"--safe-to-stop": f"--safe-to-stop --port {node.settings['admin.port']}"}
+    with site.section("disk-failure.md", "Replace a disk or a node", places) as page:
+        page.run_through("--safe-to-stop")
+        node.stop()
+        site.lose_disks(node)
+        site.start()
+        elect_unclean(site, "single:0")
+        page.repeat("cluster health")
+    site.check()
 
 
-def test_each_step_of_disaster_recovery_keeps_what_is_left(site):
-    with page_of(site, "disaster-recovery.md", {}) as page:
-        accept_the_loss(site, page)
-        site.commit_transaction()
-        site.check()
-        keep_what_is_left(site, page)
-        fetch_lost_metadata(site)
-        site.check()
-        continue_from_the_survivor(site, page)
-        site.check()
-        recover_without_metadata(site, page)
-        site.check()
-        restore_old_metadata(site)
-    site.check_with_neighbour()
+def repair_from_other_replicas(site):
+    path, value = corrupt(site, site.nodes[3], 1)
+    with site.section("disk-failure.md", "Corrupt records") as page:
+        page.run_through("partitions check")
+    assert value in path.read_bytes()
 
-
-def accept_the_loss(site, page):
-    """Nodes 3 and 4 lose their disks while node 2 is behind."""
-    [port] = free_ports(1)
-    controllers = ",".join(f"127.0.0.1:{each}" for each in site.cluster.controller_ports.values())
-    broker = {"process.roles": "broker", "listeners": f"PLAINTEXT://127.0.0.1:{port}"}
-    site.add_node(4, broker | {"controller.quorum.bootstrap.servers": controllers}, port)
-    site.start()
-    site.run("partitions move remote:0 --to 3,4 --execute")
-    site.run("partitions move orders:0 --to 3,2 --replicas 2 --execute")
     site.nodes[2].stop()
-    with site.client() as client:
-        kept_end = end_offsets(client, [ORDERS])[ORDERS]
-        site.model.write(client, "orders")
-        for _ in range(3):
-            site.model.expire(client, "expired")
-    site.lose_disks(3, 4)
+    for topic in ("payments", "remote", "partly", "jobs"):  # "A replica is offline"
+        shutil.rmtree(site.nodes[2].replica((topic, 0)))
     site.start()
-    page.repeat("--unclean")
-    elect_unclean(site, "remote:0", "single:0", "expired:0")
-    site.model.lose(ORDERS, kept_end)
+    site.check()
 
 
-def keep_what_is_left(site, page):
-    node = site.nodes[1]
-    site.run("partitions move orders:0 --to 1 --replicas 1 --execute")
-    site.run("configs alter topic orders --set segment.ms=1")
-    site.write("orders")
-    node.restart()
-    site.wait_until_healthy()
-    last = max(site.model.records[ORDERS])
-    site.write("orders")
-    corrupt(site, node, last)
-    assert f"gives up the offsets {last - BATCH_RECORDS + 1} to {last} " in page.run_through("--give-up")
-    site.model.lose(ORDERS, last - BATCH_RECORDS + 1, last + 1)
+def repair_from_backup(site, node):
+    """One segment is corrupt ("Corrupt records"), and another one is missing ("A replica is offline")."""
+    node.stop()
+    back_up(site, node)
+    missing = node.segments(JOBS)[0]
+    missing.unlink()
+    damaged, _ = corrupt(site, node, 1)
+    site.start()
+    site.run("partitions check orders", codes=(1,))
+    wait_until(lambda: "replicas_offline" in site.run("cluster health --json", codes=(0, 1)), "an offline replica")
 
     node.stop()
-    first, second, *_ = segments(node)
-    first.unlink()
-    page.run_through("sed")
+    for path in (missing, damaged):
+        shutil.copyfile(node.directory / BACKUP / path.relative_to(node.data_directory), path)
     site.start()
-    site.model.lose(ORDERS, end=int(second.stem))
+    site.run("partitions check orders")
+    site.check()
 
 
-def fetch_lost_metadata(site):
-    site.wait_until_healthy()
-    site.kill(3)
-    shutil.rmtree(site.nodes[3].data_directory / "metadata")
-    (site.nodes[3].data_directory / "meta.properties").unlink()
+# --- disaster-recovery.md: records and controllers --------------------------------------------------------------------
+
+
+@on_shapes(in_ci="three")
+def test_disaster_recovery_keeps_what_is_left(site):
+    if site.others:
+        accept_the_loss(site)
+        fetch_lost_metadata(site, site.nodes[3])
+    discard_corrupt_batches(site)
+    keep_what_is_left(site)
+    if site.others:
+        continue_from_the_survivor(site)
+    site.compare_with_neighbour()
+
+
+def accept_the_loss(site):
+    """Nodes 3 and 4 lose their disks while node 2 is behind. The groups have processed the records that it lacks."""
+    behind, *failing = site.others
+    failing_ids = [node.broker_ids[-1] for node in failing]
+    site.move({("remote", 0): failing_ids} | dict.fromkeys([ORDERS, JOBS], (*failing_ids, behind.broker_ids[-1])))
+    behind.stop()
+    site.wait_until_applied()
+    with site.client() as client:
+        kept_ends = end_offsets(client, [ORDERS, JOBS])
+        site.serve("orders", "jobs")
+        for _ in range(3):
+            site.model.expire(client, "expired")
+    site.model.inventory = take_inventory(site)
+    site.lose_disks(*failing)
     site.start()
-    elect_unclean(site, "single:0")
+
+    with site.section("disaster-recovery.md", "Accept the loss of records") as page:
+        page.repeat("--unclean")
+    elect_unclean(site, "jobs:0", "remote:0", "single:0", "expired:0")
+    correct_positions(site)
+    for one, end in kept_ends.items():
+        site.model.lose(one, end)
+    site.check(*positions_in(ORDERS, JOBS))
 
 
-def continue_from_the_survivor(site, page):
-    """The partitions without a replica on node 1 are wholly in the store, so no record may be lost."""
-    site.kill()
-    for node_id in (2, 3, 4):
-        del site.nodes[node_id]
-    page.places |= {"--as-new-cluster": "--as-new-cluster --accept-loss", "node.id=1.\n": "node.id=1.…"}
-    assert "did not make" not in page.run_through("--as-new-cluster")
-    site.nodes[1].settings["controller.quorum.voters"] = f"1@127.0.0.1:{site.cluster.controller_ports[1]}"
+def fetch_lost_metadata(site, node):
+    with site.client() as client:
+        replicas = {
+            (topic.name, one.partition_index): one.replica_nodes
+            for topic in client.topics(None)
+            for one in topic.partitions
+        }
+    only_here = [one for one, broker_ids in replicas.items() if broker_ids == [node.node_id]]
+    node.kill()
+    shutil.rmtree(node.data_directory / "metadata")
+    (node.data_directory / "meta.properties").unlink()
     site.start()
-    page.run_through("inherited")
+    elect_unclean(site, *(f"{topic}:{index}" for topic, index in only_here))
+    site.check()
 
 
-def restore_old_metadata(site):
-    """The metadata is then older than the store."""
-    data, backup = site.nodes[1].data_directory, site.directory / "older"
-    millstream(f"backup {backup} --data {data}")
-    site.go_on()
-    site.kill()
-    shutil.rmtree(data / "metadata")
-    shutil.copytree(backup / "metadata", data / "metadata")
-    site.start()
+def discard_corrupt_batches(site):
+    """The same batch is corrupt on every replica. No group has read it yet."""
+    last = max(site.model.records[ORDERS])
+    site.configure("topic orders", {"segment.ms": "1"})
+    site.wait_until_applied()
+    site.write("orders")
+    for node in holders(site, ORDERS):
+        node.restart()  # otherwise it could repair the batch from its WAL
+        site.wait_until_healthy()
+    for node in holders(site, ORDERS):
+        corrupt(site, node, last)
+    replicas = {"on node 1.": "on node…", "repaired or given up": "…", "1 replica": "…"} if site.others else {}
+    with site.section("disaster-recovery.md", "Discard corrupt batches", replicas) as page:
+        assert f"gives up the offsets {last - BATCH_RECORDS + 1} to {last} " in page.run_through("--give-up")
+    site.model.lose(ORDERS, last - BATCH_RECORDS + 1, last + 1)
+    site.check("setting topic orders segment.ms")
 
 
-def recover_without_metadata(site, page):
-    site.nodes[1].stop()
-    shutil.rmtree(site.nodes[1].data_directory / "metadata")
-    page.run_through("--check")
-    assert "remote-1" in page.run_through("recover")
+def keep_what_is_left(site):
+    """Every replica lacks the oldest segment, and one in the middle that the groups have read."""
+    nodes = holders(site, ORDERS)
+    for node in reversed(nodes):
+        node.stop()
+    oldest, second, *_, middle, _ = nodes[0].segments(ORDERS)
+    for node in nodes:
+        for path in (oldest, middle):
+            (node.replica(ORDERS) / path.name).unlink(missing_ok=True)
+
+    places = {"/var/lib/millstream/orders-0": nodes[0].replica(ORDERS)}
+    with site.section("disaster-recovery.md", "Keep what is left of a partition", places, node=nodes[0]) as page:
+        page.run_through("sed")
     site.start()
     with site.client() as client:
-        for one in site.model.partitions(*SHARED):
-            site.model.lose(one, end=local_start(client, one))
-    for topic, settings in site.model.settings.items():
-        site.run(f"configs alter topic {topic} " + " ".join(f"--set {name}={text}" for name, text in settings.items()))
-    site.create_user_and_acls()
+        command = "partitions elect-leaders orders:0 --unclean --yes"
+        wait_until(lambda: site.run(command, codes=(0, 1)) and client.with_leader([ORDERS]), "orders-0 has a leader")
+    correct_positions(site)
+    site.model.lose(ORDERS, end=int(second.stem))
+    site.model.lose(ORDERS, int(middle.stem))
+    site.check(*positions_in(ORDERS))
 
 
-# --- mirrors ----------------------------------------------------------------------------------------------------------
+def continue_from_the_survivor(site):
+    """The survivor has no replica of some partitions. Those with tiered storage keep their records nevertheless."""
+    site.stop_clients()
+    site.kill()
+    site.nodes = {1: site.first}
+    places = {"--as-new-cluster": "--as-new-cluster --accept-loss", "node.id=1.\n": "node.id=1.…"}
+    with site.section("disaster-recovery.md", "Most controllers are lost", places) as page:
+        assert "did not make" not in page.run_through("--as-new-cluster")
+        site.configure_voters(site.first)
+        site.start()
+        site.wait_until_healthy()
+        correct_positions(site)
+        page.run_through("inherited")
+    for one in (ORDERS, JOBS):
+        site.model.lose(one)
+    site.check(HANDED_OVER, "transaction *", *positions_in(ORDERS, JOBS))
 
 
+# --- disaster-recovery.md: metadata -----------------------------------------------------------------------------------
+
+
+@on_shapes(in_ci="one")
+def test_lost_metadata_comes_from_a_backup_or_is_rebuilt(site):
+    if site.shape == SHAPES["one_x2"]:
+        take_metadata_from_another_process(site)
+    take_metadata_from_backup(site)
+    rebuild_metadata(site)
+    site.compare_with_neighbour()
+
+
+def take_metadata_from_another_process(site):
+    site.kill()
+    shutil.rmtree(site.first.data_directory / "metadata")
+    with site.section("disaster-recovery.md", "Take the metadata from another process") as page:
+        page.run_from_text("cp -a")
+    site.start()
+    site.check()
+
+
+def take_metadata_from_backup(site):
+    """The metadata is then older than the store, the leader epochs and one topic."""
+    for _ in range(2):  # segments do not come back if the neighbour has uploaded the same offsets
+        site.upload()
+    back_up(site, *site.nodes.values())
+    site.kill()
+    site.start()
+    site.wait_until_healthy()
+    with site.client() as client:
+        site.create_topic(client, NEWER, [[1, 2, 3]], {"retention.ms": "86400000", "max.message.bytes": "3000000"})
+    site.go_on()
+
+    site.kill()
+    for node in site.nodes.values():
+        for path in list(node.data_directory.glob("**/metadata")):
+            shutil.rmtree(path)
+            shutil.copytree(node.directory / BACKUP / path.relative_to(node.data_directory), path)
+    site.start()
+    wait_until(lambda: "replicas_unknown" in site.run("cluster health --json", codes=(0, 1)), "the warning")
+    bring_back_missing_topic(site, NEWER)
+    site.configure(f"topic {NEWER}", site.model.settings[NEWER])
+    site.check()
+
+
+def bring_back_missing_topic(site, topic):
+    rescue = site.other_site("rescue", site.shape.processes)
+    rescue.first.directory.mkdir()
+    places = {"/backups/rescue": rescue.first.data_directory, "payments": topic, "9192": rescue.first.port}
+    for node in holders(site, (topic, 0)):
+        node.stop()
+        with site.section("disaster-recovery.md", "Topics are missing", places, node=node) as page:
+            for beginning in ("cp -a", "rm -r", "millstream recover") if node is site.first else ():
+                page.run_from_text(beginning)
+            page.run_from_text("mkdir")
+            page.run_from_text("mv")
+        site.start()
+    rescue.start()
+    page.run_from_text("millstream mirrors create")
+    rescue.kill()
+
+
+def rebuild_metadata(site):
+    """Node 1 makes the new cluster. The topics of which it has no replica come from the disk of node 3."""
+    model, third = site.model, site.nodes.get(3)
+    absent = [one for one in model.partitions() if not site.first.replica(one)]
+    missing = [topic for topic in model.settings if set(model.partitions(topic)) <= set(absent)]
+    site.stop_clients()
+    site.kill()
+    recover(site, site.first, [topic for topic in model.settings if topic not in missing])
+    with site.client() as client:
+        for one in model.partitions(*SHARED):  # the neighbour has uploaded the same offsets
+            model.lose(one, end=local_start(client, one))
+    if missing:
+        temporary = site.other_site("temporary")
+        temporary.model = model
+        recover(temporary, third, missing)
+        temporary.create_users_and_limits()
+        site.run(f"mirrors create rescue --from {third.bootstrap} --topics {'|'.join(missing)} --once")
+        third.kill()
+
+    for topic, settings in (model.settings | {DEAD_LETTERS[0]: DEAD_LETTER_SETTINGS}).items():
+        site.configure(f"topic {topic}", settings)
+    site.configure_groups()
+    site.create_users_and_limits()
+    site.create_acls()
+    correct_positions(site)
+    lost = [one for one in absent if one[0] not in missing]
+    for one in lost:
+        model.lose(one)
+    site.check("token *", *positions_in(*lost))
+
+
+def recover(site, node, topics):
+    """Make `node` the only one of `site`, and wait until these topics have found their records in the store."""
+    site.nodes = {node.node_id: node}
+    shutil.rmtree(node.data_directory / "metadata")
+    with site.section("disaster-recovery.md", "Rebuild the metadata") as page:
+        page.run_through("--check")
+        page.run_through("recover")
+    if "controller.quorum.voters" in node.settings:
+        site.configure_voters(node)
+    site.start()
+    for topic in topics:
+        if "remote.storage.enable" in site.model.settings[topic]:
+            site.configure(f"topic {topic}", {"remote.storage.enable": "true"})
+    with site.client() as client:
+        for one in [(topic, 0) for topic in ("single", "expired") if topic in topics]:
+            start = min(site.model.records[one])
+            wait_until(lambda one=one, start=start: first_offsets(client, [one])[one] == start, f"{one} is back")
+
+
+# --- mirrors.md -------------------------------------------------------------------------------------------------------
+
+# A mirror copies neither tokens nor the marks of finished jobs, and a promotion aborts open transactions. A copied
+# group gets its type from its first member.
+NOT_MIRRORED = ("token *", "jobs *", "transaction *", "group consumer", "group streams")
+
+
+@on_shapes(in_ci="three")
 def test_mirrors_fail_over_fail_back_and_copy(site):
-    standby = site.other_cluster("standby").start()
-    places = {"kafka:9092": site.bootstrap, "standby:9092": standby.bootstrap, "orders.*": "|".join(TOPICS)}
-    with Page("mirrors.md", site.directory, standby.bootstrap, places) as page, connected(standby.bootstrap) as there:
-        page.run_through("create main")
-        wait_until_copied(there, "main")
-        page.run_through("status")
-        millstream("mirrors sync main", standby.bootstrap)
-        assert group_offsets(there) == site.model.facts["offsets"]
-        at_standby = fail_over(site, page, there)
-        fail_back(site, page, at_standby)
-        site.check_with_neighbour()
-        at_standby.compare(there)
-        copy_in_other_ways(site, page, standby, there)
+    standby = site.other_site("standby", site.shape.processes)
+    standby.start()
+    standby.create_users_and_limits()
+    places = {"orders.*": "|".join([*TOPICS, DEAD_LETTERS[0]])}
+    for host, cluster in (("kafka", site), ("standby", standby)):
+        places |= {f"{host}:9092": cluster.bootstrap, f"http://{host}:8081": cluster.registry}
+    fail_over(site, standby, places)
+    copy_late_records(site, standby)
+    fail_back(site, standby, places)
+    site.compare_with_neighbour()
+    standby.compare("transaction *")
+    copy_in_other_ways(site, standby, places)
 
 
-def wait_until_copied(client, name):
+def wait_until_copied(cluster, name):
     def states():
         return {(each.state, each.lag) for topic in describe_mirror(client, name).topics for each in topic.partitions}
 
-    wait_until(lambda: states() == {("MIRRORING", 0)}, f"{name} has copied everything")
+    with cluster.client() as client:
+        wait_until(lambda: states() == {("MIRRORING", 0)}, f"{name} has copied everything")
 
 
-def fail_over(site, page, there):
-    """Both sides then get records of their own, and the old cluster uploads its. Returns the standby's model."""
+def fail_over(site, standby, places):
+    standby.model = model_of_a_copy(site)
+    with standby.section("mirrors.md", "Mirrors", places) as page:
+        page.run_through("create main")
+        wait_until_copied(standby, "main")
+        page.run_through("status")
+        page.run_from_text("millstream mirrors sync", codes=(0, 3))
     site.kill()
-    page.run_through("failover")
-    at_standby = copy.deepcopy(site.model)
-    for _ in range(3):
-        at_standby.write(there)
-    at_standby.wait_for_housekeeping(there)
+    with standby.section("mirrors.md", "Promote or fail over", places) as page:
+        page.run_through("failover")
+    standby.check(*NOT_MIRRORED)
+
+
+def copy_late_records(site, standby):
+    """The old cluster gets records of its own, and uploads them. Its queue gets further than that of the standby."""
     site.start()
+    site.wait_until_healthy()
     site.commit_transaction()
-    site.run(f"configs alter topic partly --set local.retention.ms={SOON_MS}")
+    site.configure("topic partly", {"local.retention.ms": SOON_MS})
+    for _ in range(4):
+        site.write("jobs")
+    site.serve(*LASTING)
     with site.client() as client:
-        site.model.write(client, *LASTING)
         site.model.expire(client, "expired")
         site.model.wait_until_remote(client, "remote", "single", "partly")
 
-    page.shell("millstream mirrors copy-late main --topics orders").check_returncode()
-    for one in at_standby.partitions("orders"):
+    standby.run("mirrors copy-late main --topics orders")
+    for one in standby.model.partitions("orders"):
         late = list(site.model.records[one].values())[-BATCH_RECORDS:]
-        at_standby.records[one] |= dict(enumerate(late, max(at_standby.records[one]) + 1))
-    page.shell("millstream records delete single --to-offset 4 --yes").check_returncode()
-    at_standby.lose(("single", 0), end=4)
-    return at_standby
+        standby.model.records[one] |= dict(enumerate(late, max(standby.model.records[one]) + 1))
+    standby.run("records delete single --to-offset 4 --yes")
+    standby.model.lose(("single", 0), end=4)
 
 
-def fail_back(site, page, at_standby):
+def fail_back(site, standby, places):
     """Node 2 is down meanwhile, and must afterwards be able to lead."""
-    site.wait_until_healthy()
-    site.nodes[2].stop()
     last = max(site.model.records["single", 0])
-    said = page.run_through("--existing")
-    assert f"single-0 loses the offsets 0 to 3 and {last - BATCH_RECORDS + 1} to {last}," in said
-    with site.client() as client:
-        wait_until_copied(client, "failback")
-    site.start()
-    site.wait_until_healthy()
-    site.model = copy.deepcopy(at_standby)
-    site.run("partitions move remote:0 partly expired --to 2 --replicas 1 --execute")
-    page.run_through("delete failback")
+    standby.commit_transaction()
+    site.model = model_of_a_copy(standby)
+    if site.others:
+        site.nodes[2].stop()
+    with standby.section("mirrors.md", "Fail back", places) as page:
+        said = page.run_through("--existing")
+        assert f"single-0 loses the offsets 0 to 3 and {last - BATCH_RECORDS + 1} to {last}," in said
+        wait_until_copied(site, "failback")
+        if site.others:
+            site.start()
+            site.wait_until_healthy()
+            site.run("partitions move remote:0 partly expired --to 2 --replicas 1 --execute")
+        page.run_through("delete failback")
+    site.check(*NOT_MIRRORED)
 
 
-def copy_in_other_ways(site, page, standby, there):
-    millstream("topics delete payments", standby.bootstrap)
-    page.run_through("--once")
-    assert read(there, ("payments", 0)) == site.model.records["payments", 0]
-
+def copy_in_other_ways(site, standby, places):
+    standby.run("topics delete payments")
+    with standby.section("mirrors.md", "Fill a node once", places) as page:
+        page.run_through("--once")
     site.run(f"mirrors create out --to {standby.bootstrap} --topics partly --prefix sent.")
-    millstream(f"mirrors create in --from {site.bootstrap} --topics partly --prefix east.", standby.bootstrap)
-    wait_until_copied(there, "in")
-    with site.client() as client:
-        wait_until_copied(client, "out")
+    standby.run(f"mirrors create in --from {site.bootstrap} --topics partly --prefix east.")
+    wait_until_copied(standby, "in")
+    wait_until_copied(site, "out")
+
     expected = site.model.records["partly", 0]
-    # A running mirror follows the source's log start offset with its next fetch.
-    wait_until(lambda: read(there, ("east.partly", 0)) == expected)
-    assert list(read(there, ("sent.partly", 0)).values()) == [expected[offset] for offset in sorted(expected)]
-    report = json.loads(millstream("mirrors verify in --json", standby.bootstrap, codes=(3,)).splitlines()[0])
+    with standby.client() as there:
+        assert read(there, ("payments", 0)) == site.model.records["payments", 0]
+        # A running mirror follows the source's log start offset with its next fetch.
+        wait_until(lambda: read(there, ("east.partly", 0)) == expected)
+        assert list(read(there, ("sent.partly", 0)).values()) == [expected[offset] for offset in sorted(expected)]
+    report = json.loads(standby.run("mirrors verify in --json", codes=(0, 3)).splitlines()[0])
     assert "records" not in {each["kind"] for each in report["differences"] + report["unchecked"]}
 
 
-# --- scaling ----------------------------------------------------------------------------------------------------------
+# --- scaling.md and reassignment.md -----------------------------------------------------------------------------------
 
 
-def test_everything_survives_reassignments_and_the_exchange_of_a_node(site):
-    site.run("partitions move orders --replicas 1 --execute")
-    with page_of(site, "reassignment.md", {}) as page:
-        for words in ("--replicas 3", "--to 2,3", "partitions apply"):
-            site.cluster.wait_until_applied()
+@on_shapes(in_ci="three")
+def test_scaling_and_reassignments_keep_everything(site):
+    if not site.others:
+        grow_to_three_nodes(site)
+    reassign_partitions(site)
+    move_to_another_address(site, site.nodes[2])
+    exchange_node_3(site)
+    site.compare_with_neighbour()
+
+
+def grow_to_three_nodes(site):
+    site.first.stop()
+    site.configure_voters(site.first)
+    site.start()
+    for node_id in (2, 3):
+        site.add_node(node_id, "broker,controller")
+        site.start()
+        wait_until(lambda at=node_id: "is a voter" in site.run(f"quorum add {at}", codes=(0, 1)), "a new voter")
+    site.run(f"partitions move {' '.join(TOPICS)} {DEAD_LETTERS[0]} --replicas 3 --execute")
+    site.check()
+
+
+def reassign_partitions(site):
+    site.move({ORDERS: [3], ("orders", 1): [1]})
+    with site.section("reassignment.md", "Reassign partitions") as page:
+        for words in ("--replicas 3", "--to 2,3"):
             page.run_through(words)
+            site.wait_until_applied()
+    with site.section("reassignment.md", "With a file") as page:
+        page.run_through("partitions apply")
         page.repeat("partitions status")
 
-    port, controller_port = free_ports(2)
-    fourth = {"kafka-4:9092": f"127.0.0.1:{port}", "kafka-4:9093": f"127.0.0.1:{controller_port}"}
-    with page_of(site, "scaling.md", addresses(site.cluster) | fourth) as page:
-        own = settings_of(page.localized(*page.blocks("properties")))
-        site.add_node(4, own | {"listeners": own["advertised.listeners"]}, port)
+
+def move_to_another_address(site, node):
+    node.stop()
+    former = node.controller
+    node.take_new_ports()
+    node.settings = {name: text.replace(former, node.controller) for name, text in node.settings.items()}
+    site.start()
+    site.check()
+
+
+def exchange_node_3(site):
+    new = site.add_node(len(site.nodes) + 1, "broker,controller")
+    places = {f"kafka-{node_id}:9093": site.nodes[node_id].controller for node_id in (1, 2, 3)}
+    places |= {"kafka-4:9092": f"{new.bootstrap},SASL_PLAINTEXT://127.0.0.1:{new.login_port}"}
+    places |= {"kafka-4:9093": new.controller, "node.id=4": f"node.id={new.node_id}", "add 4": f"add {new.node_id}"}
+    with site.section("scaling.md", "Add a node", places) as page:
+        new.settings |= settings_of(page.localized(*page.blocks("properties")))
         site.start()
         page.run_through("balance")
-        move_to_another_address(site, 2)
+    with site.section("scaling.md", "Change the controllers", places) as page:
         page.repeat("quorum add")
         page.repeat("quorum remove")
-        site.wait_until_healthy()
-        page.run_through("drain")
-        site.nodes.pop(3).stop()
-        site.cluster.wait_until_applied()
-        page.repeat("unregister")
-        page.repeat("cluster health")
-    site.commit_transaction()
-    site.check_with_neighbour()
-
-
-def move_to_another_address(site, node_id):
-    node, (port, controller_port) = site.nodes[node_id], free_ports(2)
-    node.stop()
-    former = f"127.0.0.1:{site.cluster.controller_ports[node_id]}"
-    voters = node.settings["controller.quorum.voters"].replace(former, f"127.0.0.1:{controller_port}")
-    listeners = f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}"
-    node.settings |= {"listeners": listeners, "controller.quorum.voters": voters}
-    site.cluster.client_ports[node_id] = port
-    site.start()
     site.wait_until_healthy()
+    with site.section("scaling.md", "Remove a node") as page:
+        page.run_through("drain")
+        (old := site.nodes.pop(3)).stop()
+        site.wait_until_applied()
+        page.repeat("unregister")
+        for broker_id in old.broker_ids[1:]:
+            site.run(f"cluster unregister {broker_id}")
+        page.repeat("cluster health")
+    site.check()
+
+
+# --- upgrading.md and processes.md ------------------------------------------------------------------------------------
+
+
+@on_shapes(in_ci="one")
+def test_upgrade_and_downgrade_keep_everything(empty_site, tmp_path):
+    site, former = empty_site, former_version(former_refs()[0], tmp_path / "former")
+    for node in site.nodes.values():
+        node.source = former
+    site.fill()
+    for source in (None, former):
+        for node in site.nodes.values():
+            node.source = source
+            node.restart()
+            site.wait_until_healthy()
+        site.check()
+
+
+@on_shapes(in_ci="one")
+def test_another_number_of_processes_keeps_everything(empty_site):
+    site = empty_site
+    site.fill()
+    for node in site.nodes.values():
+        node.settings["processes"] = "2" if site.shape.processes == 1 else "1"
+        node.restart()
+        site.wait_until_healthy()
+    site.check()

@@ -23,8 +23,10 @@ TIMEOUT_S = 120
 class Page:
     """`places` maps the addresses and paths of the page to those of the test. Leaving it asserts that all was run."""
 
-    def __init__(self, name: str, directory: Path, bootstrap: str, places: dict[str, object] | None = None) -> None:
-        self.text = (PAGES / name).read_text(encoding="utf-8")
+    def __init__(
+        self, name: str, directory: Path, bootstrap: str, places: dict[str, object] | None = None, *, heading: str = ""
+    ) -> None:
+        self.text = sections_of(name)[heading] if heading else (PAGES / name).read_text(encoding="utf-8")
         self.directory = directory
         self.places = places or {}
         self._steps = deque(
@@ -79,6 +81,12 @@ class Page:
 
     def __exit__(self, error_type: object, *details: object) -> None:
         assert error_type or not self._steps, f"not run: {self._steps}"
+
+
+def sections_of(name: str) -> dict[str, str]:
+    """The text below each heading of a page, up to the next heading of any level."""
+    parts = re.split(r"^#+ (.*)\n", (PAGES / name).read_text(encoding="utf-8"), flags=re.M)
+    return dict(zip(parts[1::2], parts[2::2], strict=True))
 
 
 def addresses(cluster):

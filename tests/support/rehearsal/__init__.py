@@ -1,1 +1,1 @@
-"""A cluster that has everything, and a model of it, for rehearsals of the operations pages."""
+"""A cluster with every kind of state, for rehearsals of the operations pages. Begin with site.py."""

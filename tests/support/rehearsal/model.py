@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import time
+from collections import defaultdict
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -20,37 +21,52 @@ DAY_MS = 86_400_000
 OLD_MS = 30 * DAY_MS
 SOON_MS = "100"
 BATCH_RECORDS = 3
+DELAY = ("deliver-after", b"2d")
 _numbers = itertools.count()
 
 
-def new_records(age_ms=0):
+def new_records(age_ms=0, header=("header", b"1")):
     """A batch with unique values. Its first key is new, and the others repeat."""
     timestamp, number = time.time_ns() // 1_000_000 - age_ms, next(_numbers)
     return [
-        Record(index, timestamp, b"%d" % (-index or number), b"<value %d.%d>" % (number, index), [("header", b"1")])
+        Record(index, timestamp, b"%d" % (-index or number), b"<value %d.%d>" % (number, index), [header])
         for index in range(BATCH_RECORDS)
     ]
 
 
 @dataclass
 class Model:
-    """`records` has the committed ones by partition and offset. `facts` has groups, schemas, users and ACLs."""
+    """`records` has the committed ones by partition and offset. `inventory` has all other state.
+
+    `processed` has the values that each group has finished. It must not get them again, unless they are in its set
+    in `repeatable`."""
 
     settings: dict = field(default_factory=dict)
     records: dict = field(default_factory=dict)
-    facts: dict = field(default_factory=dict)
+    inventory: dict = field(default_factory=dict)
+    processed: dict = field(default_factory=partial(defaultdict, set))
+    repeatable: dict = field(default_factory=partial(defaultdict, set))
 
     def partitions(self, *topics):
         return [one for one in self.records if not topics or one[0] in topics]
 
+    def due_values(self, *partitions, start=0):
+        """The values of the records in these partitions from the offset `start` on, without the delayed jobs."""
+        records = (record for one in partitions for offset, record in self.records[one].items() if offset >= start)
+        return {value for _, value, _, headers in records if DELAY not in headers}
+
     def write(self, client, *topics, age_ms=0):
         """Write a batch to each partition of these topics, or of all."""
-        for topic, index in self.partitions(*topics):
-            producer, records = Producer(client, topic, partition=index), new_records(age_ms)
-            for each in records:
-                producer.add(each.key, each.value, each.headers, timestamp=each.timestamp)
-            producer.flush()
-            self.add((topic, index), producer.last_offsets[index], records)
+        for one in self.partitions(*topics):
+            self.append(client, one, new_records(age_ms))
+
+    def append(self, client, partition, records):
+        topic, index = partition
+        producer = Producer(client, topic, partition=index)
+        for each in records:
+            producer.add(each.key, each.value, each.headers, timestamp=each.timestamp)
+        producer.flush()
+        self.add(partition, producer.last_offsets[index], records)
 
     def begin_transaction(self, producer, *topics, age_ms=0):
         """Returns the arguments of `add`, for the case that it commits."""

@@ -1,4 +1,4 @@
-"""Three nodes with every kind of topic and state, and a second cluster with the same store and topic ids.
+"""A cluster with every kind of topic and state, and the check that follows each procedure.
 
 The store is a folder. For an S3 server on this machine, set REHEARSAL_S3 to its address, such as http://127.0.0.1:8333.
 It needs the bucket `rehearsal`, and must accept `rehearsal` as the key and its secret.
@@ -7,57 +7,62 @@ It needs the bucket `rehearsal`, and must accept `rehearsal` as the key and its 
 from __future__ import annotations
 
 import copy
-import io
 import json
 import os
-import shutil
 import uuid
-from contextlib import ExitStack, redirect_stderr, redirect_stdout
 
-from millstream.broker.client.groups import list_groups
-from millstream.broker.client.offsets import CommittedOffset, commit_each, committed_offsets
-from millstream.broker.client.registry import RegistryClient
-from millstream.broker.client.share_groups import set_start_offsets, share_offsets
+from millstream.broker.client.offsets import committed_offsets
+from millstream.broker.client.reassignments import elect_leaders, reassign, reassignments
+from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.client.topics import create_topic
 from millstream.broker.client.transactional_producer import TransactionalProducer
 from millstream.broker.client.users import Credential, alter_user
-from millstream.broker.tools.cli.app import run
-from millstream.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
+from millstream.protocol.messages.delegation_tokens import CreateDelegationTokenRequest, CreateDelegationTokenResponse
 from millstream.protocol.messages.streams_groups import StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse
 from support.groups.streams import JOIN, LEAVE, subtopology, topology
-from support.mirrors import connected
-from support.processes.broker_process import BrokerProcess
-from support.processes.cluster_process import ClusterProcess
-from support.processes.ports import free_ports
-from support.rehearsal.model import DAY_MS, OLD_MS, SOON_MS, Model
+from support.rehearsal.applications import CONSUMERS, DEAD_LETTERS, GROUP_SETTINGS, QUEUES, run_applications
+from support.rehearsal.cluster import ADMIN, APPLICATION, MECHANISM, PASSWORD, Cluster, Shape
+from support.rehearsal.inventory import KINDS, differences, take_inventory
+from support.rehearsal.model import DAY_MS, DELAY, OLD_MS, SOON_MS, Model, new_records
 from support.waiting import wait_until
 
 TIERED = {"remote.storage.enable": "true", "retention.ms": "-1", "local.retention.ms": SOON_MS}
-# The replicas of each partition, and the settings.
+# The replicas of each partition on three nodes, and the settings.
 TOPICS = {
     "orders": ([[3, 2, 1], [1, 2, 3]], {"retention.ms": str(2 * OLD_MS)}),
+    "jobs": ([[3, 2, 1], [2, 1, 3]], {"retention.ms": "-1"}),
     "payments": ([[2, 1, 3]], {"retention.ms": "-1"}),
-    "users": ([[3, 1]], {"cleanup.policy": "compact", "max.compaction.lag.ms": "1"}),
+    "users": ([[1, 3]], {"cleanup.policy": "compact", "max.compaction.lag.ms": "1", "retention.ms": "-1"}),
     "remote": ([[3, 2], [1, 2]], TIERED),
     "single": ([[3]], TIERED),
     "partly": ([[1, 2, 3]], TIERED | {"local.retention.ms": str(DAY_MS)}),
     "expired": ([[3, 2]], TIERED | {"retention.ms": str(DAY_MS)}),
 }
+# The replicas on four nodes, by the leader. Node 1 also leads the internal topics, so it has the groups' positions in
+# partitions of which it has no replica.
+ON_FOUR_NODES = {1: [1, 4, 2], 2: [2, 1, 3], 3: [3, 2, 4]}
+# JOBS begins with delayed jobs. So the queue's start offset stays there, and each later job needs its own mark.
+ORDERS, JOBS = ("orders", 0), ("jobs", 0)
+DEAD_LETTER_SETTINGS = {"errors.deadletterqueue.group.enable": "true", "retention.ms": "-1"}
+NEWER = "newer"  # a topic that a test may create
 LASTING = [topic for topic in TOPICS if topic != "expired"]
-# The second cluster began with copies of these, so it uploads to the same folders.
+# The neighbour begins with copies of these, so it uploads to the same folders.
 SHARED = ("remote", "partly")
 OFTEN_MS = "300"
 SETTINGS = {
     "log.retention.check.interval.ms": OFTEN_MS,
     "log.cleaner.backoff.ms": OFTEN_MS,
     "remote.log.manager.task.interval.ms": OFTEN_MS,
-    "offsets.topic.num.partitions": "1",
-    "transaction.state.log.num.partitions": "1",
-    "share.coordinator.state.topic.num.partitions": "1",
+    "offsets.topic.num.partitions": "2",
+    "transaction.state.log.num.partitions": "2",
+    "share.coordinator.state.topic.num.partitions": "2",
+    "schema.registry.enable": "true",
+    "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+    "sasl.enabled.mechanisms": MECHANISM,
+    "delegation.token.secret.key": "of-the-rehearsal",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-    "super.users": "User:ANONYMOUS;User:alice",
+    "super.users": f"User:ANONYMOUS;User:{ADMIN}",
 }
-GROUPS = ("classic", "consumer", "streams")
 TRANSACTION_TIMEOUT_MS = 900_000
 
 
@@ -70,50 +75,90 @@ def store_settings(directory):
     return {"remote.log.storage.system.enable": "true"} | {f"rsm.config.{key}": text for key, text in store.items()}
 
 
-def millstream(command, bootstrap="", *, codes=(0,)):
-    """Run a command that a page names in its text, without the cost of a process. Returns its output."""
-    output = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
-    with redirect_stdout(output), redirect_stderr(output):
-        code = run([*command.split(), *(["-b", bootstrap] if bootstrap else [])])
-    said = output.buffer.getvalue().decode()
-    print(f"$ millstream {command}\n{said}", end="")
-    assert code in codes, said
-    return said
+class Site(Cluster):
+    """A cluster and its model. Between two checks, a transaction is open, and every group has unread records."""
 
+    def __init__(self, directory, shape, store):
+        super().__init__(directory, shape, SETTINGS | store)
+        self.model, self._store = Model(), store
+        self._producer, self._uncommitted = None, []
 
-class Site(ExitStack):
-    """Node 1 stays through every procedure, so clients and commands begin there."""
+    def other_site(self, name, processes=1):
+        """A stopped, empty node with the same store."""
+        return self.enter_context(Site(self.directory.parent / name, Shape(1, processes), self._store))
 
-    def __init__(self, directory):
-        super().__init__()
-        self.directory, self.settings = directory, SETTINGS | store_settings(directory)
-        self.cluster = ClusterProcess(directory, settings=self.settings)
-        self.nodes, self.bootstrap, self.model = self.cluster.nodes, self.cluster.nodes[1].bootstrap, Model()
-        for node in self.nodes.values():
-            node.settings |= {"schema.registry.enable": "true", "schema.registry.port": str(*free_ports(1))}
-            del node.settings["default.replication.factor"], node.settings["offsets.topic.replication.factor"]
-        self.registry = f"http://127.0.0.1:{self.nodes[1].settings['schema.registry.port']}"
+    # --- the state --------------------------------------------------------------------------------------------------
 
     def fill(self):
-        self.enter_context(self.cluster)
-        client = self.enter_context(self.client())
-        self._fill_topics(client)
-        self._fill_groups(client)
-        self.create_user_and_acls()
-        self._ask_registry("POST", "/subjects/orders-value/versions", {"schema": '"string"'})
-        self.model.facts = self.facts(client)
-        assert all(self.model.facts.values()), self.model.facts
-        self._fill_neighbour()
-        self._producer = TransactionalProducer(client, "open", TRANSACTION_TIMEOUT_MS)
-        self._uncommitted = self.model.begin_transaction(self._producer, "payments", "partly")
+        self.start()
+        self.create_users_and_limits()
+        self.create_acls()
+        with self.client() as client:
+            self._fill_topics(client)
+            self._fill_groups(client)
+            self._fill_registry()
+            if self.shape.nodes == 4:
+                internal = [each.name for each in client.topics(None) if each.name.startswith("_")]
+                self.move({(name, index): ON_FOUR_NODES[1] for name in internal for index in client.partitions(name)})
+        with self.logged_in(APPLICATION) as client:
+            client.send_to_any(CreateDelegationTokenRequest(max_lifetime_ms=-1), CreateDelegationTokenResponse)
+        self.go_on(*LASTING)
+        assert {name.split()[0] for name in self.model.inventory} == KINDS
+
+    def create_users_and_limits(self):
+        """What a mirror does not copy."""
+        with self.client() as client:
+            for user in (ADMIN, APPLICATION):
+                alter_user(client, user, set=[Credential(MECHANISM, 4096, PASSWORD)])
+        self.run(f"quotas set producer_byte_rate=9000000 --user {APPLICATION}")
+        self.configure("broker", {"message.max.bytes": "2000000"})
+        self.configure("client-metrics latency", {"metrics": "org.apache.kafka.producer."})
+        self.wait_until_applied()
+
+    def create_acls(self):
+        resources = [f"--topic {name}" for name in (*TOPICS, NEWER)] + [
+            f"--group {name}" for name in CONSUMERS | QUEUES
+        ]
+        self.run(f"acls create --allow User:{APPLICATION} --producer --consumer {' '.join(resources)}")
+
+    def configure(self, resource, settings):
+        self.run(f"configs alter {resource} " + " ".join(f"--set {name}={text}" for name, text in settings.items()))
+
+    def configure_groups(self):
+        for group, settings in GROUP_SETTINGS.items():
+            self.configure(f"group {group}", settings)
+
+    def brokers_for(self, replicas):
+        """The brokers of a partition that has these replicas on three nodes.
+
+        With two processes, the second ones get the partitions that node 3 would lead."""
+        process = -1 if replicas[0] == 3 else 0
+        if self.shape.nodes == 1:
+            replicas = [1]
+        elif self.shape.nodes == 4 and len(replicas) > 1:
+            replicas = ON_FOUR_NODES[replicas[0]]
+        return [self.nodes[node_id].broker_ids[process] for node_id in replicas]
+
+    def move(self, replicas):
+        """Give partitions these replicas, with the first one as the leader."""
+        with self.client() as client:
+            reassign(client, replicas)
+            wait_until(lambda: not reassignments(client), "the partitions have moved")
+            wait_until(lambda: not elect_leaders(client, list(replicas), unclean=False)[1], "the first replicas lead")
+        self.wait_until_applied()
+
+    def create_topic(self, client, topic, replicas, settings):
+        create_topic(client, topic, assignment=[self.brokers_for(each) for each in replicas], configs=settings)
+        self.model.settings[topic] = dict(settings)
+        self.model.records |= {(topic, index): {} for index in range(len(replicas))}
 
     def _fill_topics(self, client):
         model = self.model
         for topic, (replicas, settings) in TOPICS.items():
-            create_topic(client, topic, assignment=replicas, configs=settings)
-            model.settings[topic] = dict(settings)
-            model.records |= {(topic, index): {} for index in range(len(replicas))}
-        self.cluster.wait_until_applied()
+            self.create_topic(client, topic, replicas, settings)
+        create_topic(client, DEAD_LETTERS[0], assignment=[self.brokers_for([1, 2, 3])], configs=DEAD_LETTER_SETTINGS)
+        self.wait_until_applied()
+        model.append(client, JOBS, new_records(header=DELAY))
         model.write(client, *LASTING, age_ms=OLD_MS)
         model.expire(client, "expired")
         model.wait_until_remote(client, "partly")
@@ -124,131 +169,115 @@ class Site(ExitStack):
         self.run("records delete payments partly --to-offset 1 --yes")
         for one in model.partitions("payments", "partly"):
             model.lose(one, end=1)
-        model.wait_for_housekeeping(client)
 
     def _fill_groups(self, client):
-        positions = dict.fromkeys([("orders", 1), ("remote", 1)], 2)
-        for group in GROUPS:
-            commit_each(client, group, {one: CommittedOffset(offset) for one, offset in positions.items()})
-        set_start_offsets(client, "share", {("orders", 1): 2})
-        consumer = {"group_id": "consumer", "subscribed_topic_names": ["orders"], "topic_partitions": []}
-        streams = {"group_id": "streams", "topology": topology(subtopology("0", "orders")), "process_id": "process"}
-        streams |= {"active_tasks": [], "standby_tasks": [], "warmup_tasks": []}
-        for request, response, fields in (
-            (ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, consumer),
-            (StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, streams),
-        ):
-            join = request(member_id="member", member_epoch=JOIN, rebalance_timeout_ms=60_000, **fields)
-            for each in (join, request(group_id=join.group_id, member_id="member", member_epoch=LEAVE)):
-                assert not client.coordinator(join.group_id).send(each, response).error_code
+        self.configure_groups()
+        for group, topics in QUEUES.items():
+            set_start_offsets(client, group, dict.fromkeys(self.model.partitions(*topics), 0))
+        member = {"group_id": "streams", "member_id": "member"}
+        joining = {"topology": topology(subtopology("0", "orders")), "process_id": "process"}
+        joining |= {"active_tasks": [], "standby_tasks": [], "warmup_tasks": [], "rebalance_timeout_ms": 60_000}
+        committed_offsets(client, "streams")  # waits for the coordinator
+        for fields in ({"member_epoch": JOIN, **joining}, {"member_epoch": LEAVE}):
+            request = StreamsGroupHeartbeatRequest(**member, **fields)
+            assert not client.coordinator("streams").send(request, StreamsGroupHeartbeatResponse).error_code
 
-    def _fill_neighbour(self):
-        self._neighbour, self._neighbours_model = self.other_cluster("neighbour"), copy.deepcopy(self.model)
-        self._neighbours_model.forget(*TOPICS.keys() - set(SHARED))
-        with self._neighbour, connected(self._neighbour.bootstrap) as client:
-            topics = "|".join(SHARED)
-            millstream(f"mirrors create m --from {self.bootstrap} --topics {topics} --once", self._neighbour.bootstrap)
-            self._neighbours_model.write(client)
-            self._neighbours_model.wait_for_housekeeping(client)
+    def _fill_registry(self):
+        self._register("deleted-value")
+        self.ask_registry("DELETE", "/subjects/deleted-value")
+        self.ask_registry("PUT", "/config/orders-value", {"compatibility": "FULL"})
 
-    # --- what an operator or an accident does -----------------------------------------------------------------------
+    def _register(self, subject):
+        """A new schema must get an id that no other one has."""
+        used = {each["id"] for each in self.ask_registry("GET", "/schemas?deleted=true")}
+        fields = [{"name": f"field_{uuid.uuid4().hex}", "type": "long", "default": 0}]
+        schema = json.dumps({"type": "record", "name": "Order", "fields": fields})
+        assert self.ask_registry("POST", f"/subjects/{subject}/versions", {"schema": schema})["id"] not in used
 
-    def client(self):
-        return connected(self.bootstrap)
-
-    def run(self, command, **options):
-        return millstream(command, self.bootstrap, **options)
-
-    def create_user_and_acls(self):
-        with self.client() as client:
-            alter_user(client, "alice", set=[Credential("SCRAM-SHA-256", 4096, "secret")])
-        self.run("acls create --allow User:bob --producer --topic orders")
-        self.cluster.wait_until_applied()
-
-    def other_cluster(self, name):
-        """A stopped node with the same store."""
-        node = BrokerProcess(self.directory / name, self.settings)
-        self.callback(node.kill)
-        return node
-
-    def add_node(self, node_id, settings, port):
-        """A stopped node with the configuration of node 1, without its voters."""
-        settings = self.nodes[1].settings | {"node.id": str(node_id), "schema.registry.port": "0"} | settings
-        del settings["controller.quorum.voters"]
-        self.nodes[node_id] = BrokerProcess(self.directory / f"node-{node_id}", settings, port=port)
-        self.cluster.client_ports[node_id] = port
-
-    def kill(self, *node_ids):
-        for node_id in node_ids or self.nodes:
-            self.nodes[node_id].kill()
-
-    def lose_disks(self, *node_ids):
-        self.kill(*node_ids)
-        for node_id in node_ids:
-            shutil.rmtree(self.nodes[node_id].data_directory)
-
-    def start(self):
-        self.cluster.start_stopped_nodes()
-        self.cluster.wait_until_applied()
+    # --- what applications do ---------------------------------------------------------------------------------------
 
     def write(self, *topics):
-        with self.client() as client:
+        with self.logged_in(APPLICATION) as client:
             self.model.write(client, *topics)
+
+    def serve(self, *topics):
+        """Write to these topics, or to all, and see each record and job arrive."""
+        self.write(*topics)
+        run_applications(self, self.model)
+
+    def go_on(self, *topics):
+        """Use everything, let the nodes do their periodic work, and take the inventory for the next check."""
+        self.wait_until_applied()
+        self.serve(*topics)
+        self._register("orders-value")
+        self.write("orders", "jobs")
+        with self.client() as client:
+            self.model.wait_for_housekeeping(client)
+        if self._producer is None:
+            self._begin_transaction()
+        self.model.inventory = take_inventory(self)
+
+    def _begin_transaction(self):
+        self._producer = TransactionalProducer(self.enter_context(self.client()), "open", TRANSACTION_TIMEOUT_MS)
+        self._uncommitted = self.model.begin_transaction(self._producer, "payments", "partly")
 
     def commit_transaction(self):
         self._producer.commit()
         for each in self._uncommitted:
             self.model.add(*each)
+        self._producer = None
 
-    def abort_transaction(self):
-        with self.client() as client:
-            TransactionalProducer(client, "open")
+    def stop_clients(self):
+        """The open transaction is aborted when its producer starts again."""
+        self._producer = None
 
     # --- checks -----------------------------------------------------------------------------------------------------
 
-    def wait_until_healthy(self):
-        self.cluster.wait_until_applied()
-        wait_until(lambda: "is healthy" in self.run("cluster health", codes=(0, 1)), "a healthy cluster")
+    def check(self, *changed):
+        """Compare the cluster with its model, and go on. `changed` has patterns for the items that a page gives up."""
+        self.compare(*changed)
+        self.go_on()
 
-    def go_on(self):
-        """Write more, and let the nodes do their periodic work."""
+    def compare(self, *changed):
+        """This ends the open transaction."""
         self.wait_until_healthy()
+        found = differences(self.model.inventory, take_inventory(self), *changed)
+        assert not found, "\n".join(found)
+        with self.client() as client:
+            if self._producer:
+                self.commit_transaction()
+            else:
+                TransactionalProducer(client, "open")
+            self.model.compare(client)
+
+    def compare_after_crash(self):
+        """A start must not undo a procedure. Nor must the new leaders, which clean up the store before they upload."""
+        self.kill()
+        self.start()
+        self.wait_until_healthy()
+        self.upload()
+        self.compare()
+
+    def upload(self):
         with self.client() as client:
             self.model.write(client)
             self.model.wait_for_housekeeping(client)
 
-    def check(self):
-        """Go on, restart all nodes, and compare them with the model."""
-        self.go_on()
-        self.kill()
-        self.start()
-        self.go_on()
-        with self.client() as client:
-            self.model.compare(client)
-            facts = self.facts(client)
-            assert facts == self.model.facts, facts
+    def add_neighbour(self):
+        """A second cluster with the same store and topic ids, which no procedure may change."""
+        neighbour = self._neighbour = self.other_site("neighbour")
+        neighbour.model = copy.deepcopy(self.model)
+        neighbour.model.forget(*TOPICS.keys() - set(SHARED))
+        neighbour.start()
+        neighbour.run(f"mirrors create m --from {self.bootstrap} --topics {'|'.join(SHARED)} --once")
+        neighbour.upload()
+        neighbour.kill()
 
-    def check_with_neighbour(self):
+    def compare_with_neighbour(self):
         """The last check of a test. Each cluster is read after the other one has cleaned up the store."""
-        with self._neighbour, connected(self._neighbour.bootstrap) as client:
-            self._neighbours_model.write(client)
-            self._neighbours_model.wait_for_housekeeping(client)
-            self.check()
-            self._neighbours_model.compare(client)
-
-    def facts(self, client):
-        return {
-            "offsets": group_offsets(client),
-            "groups": {each.group_id: each.group_type for each in list_groups(client)},
-            "schemas": self._ask_registry("GET", "/subjects/orders-value/versions/1"),
-            "users": json.loads(self.run("users list --json")),
-            "acls": sorted(map(str, json.loads(self.run("acls list --json")))),
-        }
-
-    def _ask_registry(self, *request):
-        return RegistryClient(self.registry, timeout_s=60, tls=None, login="alice:secret").ask(*request)
-
-
-def group_offsets(client):
-    shared = {one: each.start for one, each in share_offsets(client, "share").items() if each.start}
-    return {group: committed_offsets(client, group) for group in GROUPS} | {"share": shared}
+        neighbour = self._neighbour
+        neighbour.start()
+        neighbour.upload()
+        self.compare_after_crash()
+        with neighbour.client() as client:
+            neighbour.model.compare(client)
