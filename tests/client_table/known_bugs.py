@@ -47,7 +47,7 @@ KNOWN_BUGS = (
     KnownBug("aiokafka", "restart-of-all", "producer ended: NodeNotReadyError"),
     KnownBug("rskafka", "failed-replica", "ended: .*KafkaStorageError"),
     KnownBug("kafka-python-2.0", "failed-replica", "ended: UnknownError"),  # its name for KAFKA_STORAGE_ERROR
-    KnownBug("franz-go", OUTAGES, "consumer ended: unable to join group session: .*(dial|connection|EOF)"),
+    KnownBug("franz-go", OUTAGES, "consumer ended: .*(unable to dial|closed the connection|connection reset|EOF)"),
     KnownBug("kcat", "restart-of-all", "ended: .*All broker connections are down"),
     KnownBug(LIBRDKAFKA, ANY, "consumer ended: .*Failed to fetch committed offsets.*Not coordinator"),
 )
