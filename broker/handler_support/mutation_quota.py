@@ -27,6 +27,7 @@ class Mutations:
 
         Their changes are made, and the client is throttled afterwards."""
         self._quotas = services.quotas
+        self._quorum = services.quorum
         self._session = context.session
         self._is_controller = services.controller.is_active
         self._num_partitions = services.config.num_partitions
@@ -37,7 +38,8 @@ class Mutations:
         self, topics: Sequence[T], partitions_of: Callable[[T], int]
     ) -> Steps[tuple[Sequence[T], list[tuple[T, KafkaError]]]]:
         """Count the partitions of the topics. Returns the topics to change, and the refused ones with their error."""
-        if not self._quotas.are_set:
+        # During a change of the controller, the request fails and is repeated. Such attempts must not use up the quota.
+        if not self._quotas.are_set or not self._quorum.accepts_proposals:
             return topics, []
         accepted = []
         refused = []

@@ -189,6 +189,11 @@ class RaftQuorum:
         return target
 
     @property
+    def accepts_proposals(self) -> bool:
+        """Whether this node leads, and is not transferring its leadership."""
+        return self.is_leader and self._node.status().transfer_target == NO_NODE
+
+    @property
     def write_waits_ms(self) -> int:
         return self._readies.write_waits_ms
 
