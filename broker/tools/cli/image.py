@@ -93,7 +93,7 @@ def plan_start(
     given = _without_invalid_address(given, warnings)
     derived = settings_of_image(environ, given.values)
     defaults = {"admin.port": str(DEFAULT_PORT), **_default_listeners(given, warnings)}
-    volumes = Volumes(root)
+    volumes = Volumes(root, config_file)
     given = given.with_defaults(defaults | derived.settings)
     if variables.keys().isdisjoint(_DIRECTORY_VARIABLES) and not given.is_argument("log.dirs"):
         configured = given.values.get("log.dirs") or given.values.get("log.dir", "")

@@ -6,7 +6,7 @@ The first of these is used:
 2. the directory that 0.8.0 chose, if it has data. That release ignored `log.dirs` in a file, and knew fewer volumes
 3. `log.dirs` from the configuration file. If it is unusable and has no data, the choice of 4 replaces it if that has
    data, and otherwise 0.8.0's directory. If it is unusable and may have data, the node refuses to start. If it
-   is empty and on no volume, a usable volume of 4 or on /data outranks it
+   is empty and on no volume, a usable volume of 4 or on /data outranks it, unless that volume is for settings
 4. a volume on one of USUAL_VOLUMES, preferably one with data. The user's volume on /data outranks those that have no
    data and that 0.8.0 did not know
 5. /data
@@ -54,8 +54,9 @@ _NAME_OF_DATA = re.compile(r"data|(kafka|kraft).*logs")
 class Volumes:
     """The directories that are mounted in a container whose filesystem begins at `root`."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, config_file: str | None) -> None:
         self._root = root
+        self._config_file = config_file
         self._default = root / "data"
         self._mount_points = _mount_points(root)
         self._mounted = [each for each in self._mount_points if os.path.isdir(each)]
@@ -70,7 +71,7 @@ class Volumes:
         usual = self._usual_directory(known, former)
         chosen = Path(configured) if configured else usual
         problem = _why_unusable(configured) if configured else ""
-        if configured and not problem and self._outranks(usual, chosen):
+        if configured and not problem and self._outranks(usual, chosen) and not self._is_for_settings(usual, former):
             warnings.append(
                 f"log.dirs of the configuration file is ignored, because {chosen} is on no volume, unlike {usual}. "
                 f"KAFKA_LOG_DIRS={chosen} overrules this"
@@ -123,6 +124,14 @@ class Volumes:
         if not is_temporary or _may_have_data(configured) or (configured.is_dir() and os.listdir(configured)):
             return False
         return self._volume_of(usual) is not None and not _why_unusable(str(usual))
+
+    def _is_for_settings(self, usual: Path, former: Path) -> bool:
+        """Whether the volume of `usual` contains the configuration file, and no release has used it for data.
+
+        Several brokers may share such a volume, and only one of them could lock a data directory there."""
+        if self._config_file is None or usual == former or _may_have_data(usual):
+            return False
+        return self._volume_of(Path(self._config_file)) == self._volume_of(usual)
 
     def _replacement(self, configured: str, former: Path, usual: Path) -> Path | None:
         """The directory to use instead of an unusable one.

@@ -38,9 +38,9 @@ class Container:
         self.write(f"{directory}/meta.properties", "")
         (self.root / directory / "metadata").mkdir()
 
-    def start(self, *settings, **variables):
+    def start(self, *settings, file=None, **variables):
         environ = {"KAFKA_ADMIN_PORT": "9644", **variables}
-        self.config = plan_start(environ=environ, settings=settings, root=self.root).prepare()
+        self.config = plan_start(config_file=file, environ=environ, settings=settings, root=self.root).prepare()
         self.directory = self.config.data_directory.removeprefix(f"{self.root}/")
         self.log = "\n".join(self.config.warnings).replace(str(self.root), "")
 
@@ -162,6 +162,22 @@ def test_usable_volume_outranks_only_an_empty_directory_that_is_on_no_volume(con
     container.start()
     assert container.directory == directory
     assert "To move the data" not in container.log
+
+
+@pytest.mark.parametrize(
+    ("volume", "has_data", "directory"),
+    [("kafka", False, "tmp/logs"), ("kafka", True, "kafka/millstream"), ("data", False, "data")],
+)
+def test_brokers_can_share_a_volume_for_their_files_unless_it_was_for_data(container, volume, has_data, directory):
+    container.mount(volume)
+    container.write(f"{volume}/config/broker-1.properties", f"log.dirs={container.root}/tmp/logs")
+    if has_data:
+        container.add_data(directory)
+
+    container.start(file=f"{container.root}/{volume}/config/broker-1.properties")
+
+    assert container.directory == directory
+    assert ("the volume on /kafka is not used" in container.log) == (directory == "tmp/logs")
 
 
 def test_volume_outranks_tmp_in_memory_unless_a_variable_names_it(container):
