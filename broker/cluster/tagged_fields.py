@@ -128,11 +128,23 @@ def write_replica_reports(request: BrokerHeartbeatRequest, reports: ReplicaRepor
     if reports:
         # Not all reports may fit. Sort them, so that all brokers report the same partitions first, and the controller
         # can compare the replicas of these partitions.
-        named = sorted(reports.items())[:REPLICA_REPORTS_MAX]
+        entries = sorted([*reports.items(), *_for_older_controllers(reports).items()])
         packed = [
-            _REPORT.pack(*key, each.state, each.leader_epoch, each.last_epoch, each.end_offset) for key, each in named
+            _REPORT.pack(*key, each.state, each.leader_epoch, each.last_epoch, each.end_offset)
+            for key, each in entries[:REPLICA_REPORTS_MAX]
         ]
-        _add(request, REPLICA_REPORTS_TAG, _COUNT.pack(len(reports)) + b"".join(packed))
+        _add(request, REPLICA_REPORTS_TAG, _COUNT.pack(len(entries)) + b"".join(packed))
+
+
+def _for_older_controllers(reports: ReplicaReports) -> ReplicaReports:
+    """A controller of 0.9.0 skips LOST_START. Without a report, its unclean election would prefer a shorter log.
+
+    These substitutes sort before the real reports, which replace them in a controller that knows the state."""
+    return {
+        key: each._replace(state=ReplicaState.LOST_RECORDS)
+        for key, each in reports.items()
+        if each.state is ReplicaState.LOST_START
+    }
 
 
 def read_replica_reports(request: BrokerHeartbeatRequest) -> tuple[ReplicaReports, bool]:

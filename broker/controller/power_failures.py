@@ -73,4 +73,6 @@ def can_do_without_absent(
     ]
     if partition.eligible_replicas or any(each.broker_epoch > failed_at for each in stopped):
         return False
-    return all(each in reports and reports[each].state is ReplicaState.WHOLE for each in (leader, *partition.isr))
+    states = {node_id: report.state for node_id, report in reports.items()}
+    # If all logs are empty, `leader` may be a replica without a directory.
+    return states.get(leader) in _HAS_LOST_NOTHING and states.get(partition.isr[0]) is ReplicaState.WHOLE

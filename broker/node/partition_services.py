@@ -84,6 +84,8 @@ class PartitionServices:
             truncations=self._truncation_queue,
             changing_files=changing_files,
         )
+        if storage.logs.lost_starts:
+            storage.high_watermarks.store_losses(self.table.files.lost)
         self.large_batches = LargeBatches(
             self._directory_sync, clock=core.clock, other_clocks=metadata.clocks, slices=core.slices, loop=loop
         )

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping
 
 from millstream.broker.log import Disk, PartitionLog, TopicIdPartition, read_by_topic_id, write_by_topic_id
 from millstream.broker.partition.partition import Partition
-from millstream.wal import CorruptionError, Filesystem
+from millstream.wal import CorruptionError, Filesystem, StorageError
 
 logger = logging.getLogger(__name__)
 
@@ -44,6 +44,13 @@ class HighWatermarkCheckpoint:
         """Write and sync the file. Blocks, so call it on a worker thread. Raises StorageError."""
         write_by_topic_id(Disk(self._filesystem, 1), self._path, offsets, has_checksum=self.has_checksum)
         self._written = offsets
+
+    def store_losses(self, lost: Mapping[TopicIdPartition, int]) -> None:
+        """Add `ReplicaFiles.lost` to the file at the start, for losses that the next start could not detect again."""
+        try:
+            self.write({**self._written, **lost})
+        except StorageError as error:
+            logger.warning("%s; the next checkpoint tries again", error)
 
 
 def high_watermarks_of(partitions: Iterable[Partition]) -> dict[TopicIdPartition, int]:

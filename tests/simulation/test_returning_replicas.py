@@ -9,7 +9,7 @@ from simulation.stored_files import cut_end, put, take
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
 from simulation.test_failed_replicas_heal import leftovers
 from simulation.test_old_copies import produce
-from simulation.test_operator_scenarios import PARTITION, SEGMENT, findings, start_in_order, stop
+from simulation.test_operator_scenarios import PARTITION, SEGMENT, elect_unclean, findings, start_in_order, stop
 
 pytestmark = pytest.mark.slow
 
@@ -87,7 +87,8 @@ def test_partition_that_lost_nothing_returns_without_a_node_that_was_down_before
 
 
 @pytest.mark.exhaustive
-def test_former_directory_stays_when_the_operator_keeps_a_leader_without_its_first_segment():
+@pytest.mark.parametrize("is_killed", [False, True], ids=["one start", "killed before its election"])
+def test_former_directory_stays_when_the_operator_keeps_a_leader_without_its_first_segment(is_killed):
     cluster = cluster_with_topic({"min.insync.replicas": "1"}, replicas=2)
     kept, other = (cluster.brokers[each] for each in cluster.newest_image.partition(TOPIC, 0).replicas)
     for name in ("first", "second"):
@@ -102,8 +103,14 @@ def test_former_directory_stays_when_the_operator_keeps_a_leader_without_its_fir
     stop(kept, cleanly=True)
     metadata = kept.machine.disk.content(f"{PARTITION}/partition.metadata")
     metadata[:] = b"".join(line for line in metadata.splitlines(keepends=True) if b"creation_id" not in line)
+    epoch = other.image.brokers[kept.node_id].broker_epoch
 
     kept.start()
+    if is_killed:
+        cluster.world.run_until(lambda: other.image.brokers[kept.node_id].broker_epoch > epoch, within_s=10)
+        kept.kill()
+        start_in_order(cluster, kept, pause_s=3)
+        elect_unclean(cluster)
     cluster.world.poll_until(cluster.is_quiet, within_s=40, what="the other replica is copied")
     cluster.world.run_for(3)
 

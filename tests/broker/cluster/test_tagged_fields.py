@@ -9,6 +9,7 @@ from millstream.broker.cluster.tagged_fields import (
     DISK_TAG,
     PARTITIONS_MAX,
     REPLICA_REPORTS_MAX,
+    REPLICA_REPORTS_TAG,
     UNKNOWN_OFFSET,
     read_directory_state,
     read_replica_reports,
@@ -70,6 +71,17 @@ def test_controller_knows_that_a_heartbeat_does_not_have_all_reports() -> None:
     lost = ReplicaReport(ReplicaState.LOST_RECORDS, 7)
     reports, has_more = received({(TOPIC_ID, index): lost for index in range(REPLICA_REPORTS_MAX + 1)})
     assert (len(reports), has_more) == (REPLICA_REPORTS_MAX, True)
+
+
+def test_lost_start_is_also_reported_in_a_state_that_release_0_9_0_knows():
+    reports = {(TOPIC_ID, 0): ReplicaReport(ReplicaState.LOST_START, 7, 6, 200)}
+    request = BrokerHeartbeatRequest()
+
+    write_replica_reports(request, reports)
+
+    released = struct.pack(">16sibiiq", TOPIC_ID, 0, ReplicaState.LOST_RECORDS, 7, 6, 200)
+    assert released in dict(request.unknown_tagged_fields)[REPLICA_REPORTS_TAG]
+    assert received(reports) == (reports, False)
 
 
 def received(reports: ReplicaReports) -> tuple[ReplicaReports, bool]:

@@ -94,6 +94,12 @@ def test_replica_that_was_down_before_is_awaited_only_briefly_unless_a_loss_is_k
     assert (elected.leader, elected.unclean_leader_epoch) == (1, 0)
 
 
+def test_empty_partition_does_without_an_absent_replica_only_if_the_last_member_has_its_directory():
+    image, missing = start(stopped((1, 2)), 1, 2), (ReplicaState.NEVER_WRITTEN, 0)
+    assert elect(image, missing, (WHOLE, 0), overdue={KEY}).leader == 1
+    assert elect(image, (WHOLE, 0), missing, overdue={KEY}).leader == NO_LEADER
+
+
 def test_replica_is_awaited_when_it_is_eligible_or_has_stopped_again():
     returned = start(stopped(), 3, 1, 2)
     for image in (after(returned, decide_fence(returned, 3)), start(stopped((2,), eligible_replicas=[3]), 1, 2)):
