@@ -4,8 +4,8 @@ Entries collect while one sync runs, and the next sync covers all of them. Recor
 commit begins, because it is then known how many each log has. A log with many syncs its segment, and the journal gets a
 short reference in place of its records. Any other entry first passes the collected ones on, so the order is kept.
 
-Collected records stay in memory until then. The request budget limits those of producers, and the fetch window those of
-a follower: both count records until they are durable.
+Collected records stay in memory, where the request budget and the fetch windows count them. But those counts end with
+their connections, which a hanging disk can outlast. So records are also passed on at `COLLECTED_BYTES_MAX`.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ logger = logging.getLogger(__name__)
 
 # A commit begins when this many requests wait for it, so that the event loop has others to handle during its sync.
 GATHERED_REQUESTS_MAX = 40
+COLLECTED_BYTES_MAX = 16 * 1024 * 1024
 
 OnDurable = Callable[[], None]
 # Returns a function for a worker thread, which syncs what one log has written to its segments.
@@ -158,6 +159,8 @@ class Committer:
             self._collected.append((kind, parts, on_durable, source, size_bytes))
             self._collected_bytes += size_bytes
             self._collected_logs.add(source)
+            if self._collected_bytes >= COLLECTED_BYTES_MAX:
+                self._enqueue_collected()
 
     def _enqueue_collected(self) -> None:
         """Pass the collected entries to the journal, or references in their place. Raises JournalPoisoned."""

@@ -13,6 +13,7 @@ from support.log.batches import NOW_MS, records_of
 from support.processes.partition_host import StandaloneHost, single_replica_partition
 
 from millstream.broker.durability import SEGMENT_ONLY_BYTES_MIN, Committer
+from millstream.broker.durability.committer import COLLECTED_BYTES_MAX
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.log import LogManager
 from millstream.broker.log.files.journal_entries import APPEND, LOG_START, SYNCED, decode, encode_log_start
@@ -93,6 +94,21 @@ def test_journal_gets_no_records_when_the_logs_grow_large_one_after_the_other():
         assert sum(len(entry.payload) for entry in node.journal.replay()) < 1000
         restarted = Node(node.disk.power_loss(), count=8)
         assert all(restarted.values(index) == [bytes(16_000), 4 * PIECE] for index in range(8))
+
+    asyncio.run(scenario())
+
+
+def test_large_records_do_not_pile_up_in_memory_while_no_commit_begins():
+    async def scenario():
+        node, value = Node(), 15 * PIECE
+        count = COLLECTED_BYTES_MAX // len(value) + 2
+        for _ in range(count):
+            node.write(0, value)
+            assert node.committer.pending_bytes() < COLLECTED_BYTES_MAX
+
+        assert node.partitions[0].high_watermark == 0
+        assert await node.commit() == [(SYNCED, 0)] * 2
+        assert node.partitions[0].high_watermark == count
 
     asyncio.run(scenario())
 
