@@ -48,16 +48,19 @@ from millstream.broker.controller.proposals import Proposals
 from millstream.broker.controller.reassignment import Reassignment, decide_reassignments
 from millstream.broker.controller.remedies import Remedies
 from millstream.broker.controller.reported_replicas import ABSENT_REPLICAS_MAX_MS, ReportedReplicas
+from millstream.broker.controller.used_epochs import decide_used_epochs
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.event_loop.ticker import Ticker
 from millstream.broker.metadata import (
     NO_LEADER,
+    LeaderEpochRecord,
     MetadataImage,
     MetadataRecord,
     PartitionChangeRecord,
     PublishedSettings,
     ReplicaReports,
+    ReplicaState,
     name_some,
 )
 from millstream.broker.metadata_log import LeadershipWatch, uuid_text
@@ -212,6 +215,7 @@ class BrokerManager:
         if committed is not None:
             await shared(committed)
         if not decision.is_fenced:
+            self._raise_used_epochs(node_id, heartbeat.replica_reports)
             self._report_replicas(node_id, heartbeat.replica_reports)
         return decision
 
@@ -317,10 +321,17 @@ class BrokerManager:
 
     # --- what brokers report ---------------------------------------------------------------------------------------
 
+    def _raise_used_epochs(self, node_id: int, reports: ReplicaReports) -> None:
+        image = self._proposals.image
+        records = decide_used_epochs(image, node_id, reports)
+        if records and self._changes.submit(records, "could not raise leader epochs"):
+            logger.warning("raising the leader epochs of %s: stored data has later ones", _named(image, records))
+
     def _report_replicas(self, node_id: int, reports: ReplicaReports) -> None:
         """Store what a heartbeat reported, and elect leaders for the partitions that this broker can lead now."""
         image, now_ms = self._proposals.image, self._clock.monotonic_ms()
-        self._replicas.store(node_id, reports, now_ms)
+        of_logs = {key: each for key, each in reports.items() if each.state is not ReplicaState.EPOCH_TOO_LOW}
+        self._replicas.store(node_id, of_logs, now_ms)
         records = decide_found_replicas(
             image,
             node_id,
@@ -378,7 +389,7 @@ def _once(partitions: Iterable[TopicPartition]) -> Iterator[TopicPartition]:
             yield place
 
 
-def _named(image: MetadataImage, records: Sequence[PartitionChangeRecord]) -> str:
+def _named(image: MetadataImage, records: Sequence[LeaderEpochRecord | PartitionChangeRecord]) -> str:
     return name_some([f"{image.topics_by_id[each.topic_id].name}-{each.partition}" for each in records])
 
 

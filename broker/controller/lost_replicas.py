@@ -64,7 +64,7 @@ def decide_lost_replicas(
 ) -> list[PartitionChangeRecord]:
     """Returns the changes for in-sync or eligible replicas that broker `node_id` reports to have lost records."""
     records = []
-    for topic, partition, report in _known(image, reports):
+    for topic, partition, report in known_reports(image, reports):
         has_lost = report.state in (ReplicaState.LOST_RECORDS, ReplicaState.NEVER_WRITTEN)
         if not has_lost or not must_report_loss(image, partition, node_id):
             continue
@@ -113,7 +113,7 @@ def decide_found_replicas(
     A clean election makes this broker the leader. An unclean election may choose another broker. It waits for the
     reports of all active replicas, except for `overdue` partitions, which have waited long enough."""
     records = []
-    for topic, partition, report in _known(image, reports.get(node_id, {})):
+    for topic, partition, report in known_reports(image, reports.get(node_id, {})):
         if node_id not in partition.replicas:
             continue
         if report.state is ReplicaState.WHOLE and replaces_last_member(partition, node_id):
@@ -169,7 +169,7 @@ def decide_after_power_failure(
 
     `overdue` partitions have waited long enough for absent replicas."""
     records = []
-    for topic, partition, _ in _known(image, reports.get(node_id, {})):
+    for topic, partition, _ in known_reports(image, reports.get(node_id, {})):
         if power_failure_offset(partition) is None:
             continue
         key = (topic.topic_id, partition.partition)
@@ -192,7 +192,7 @@ def decide_ahead_of_leader(image: MetadataImage, node_id: int, reports: ReplicaR
     """Elect broker `node_id` where it is in sync, and has committed records that the leader lacks."""
     return [
         PartitionChangeRecord(topic.topic_id, partition.partition, isr=[node_id], leader=node_id, eligible_replicas=[])
-        for topic, partition, report in _known(image, reports)
+        for topic, partition, report in known_reports(image, reports)
         if report.state is ReplicaState.AHEAD_OF_LEADER and report.leader_epoch == partition.leader_epoch
         if partition.leader not in (NO_LEADER, node_id) and may_lead(image, partition, node_id)
     ]
@@ -260,7 +260,9 @@ def _is_offline(report: ReplicaReport | None) -> bool:
     return report is not None and report.state is ReplicaState.OFFLINE
 
 
-def _known(image: MetadataImage, reports: ReplicaReports) -> Iterator[tuple[TopicImage, PartitionImage, ReplicaReport]]:
+def known_reports(
+    image: MetadataImage, reports: ReplicaReports
+) -> Iterator[tuple[TopicImage, PartitionImage, ReplicaReport]]:
     """The reports about partitions that exist."""
     for (topic_id, index), report in reports.items():
         topic = image.topics_by_id.get(topic_id)

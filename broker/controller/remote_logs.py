@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from millstream.broker.metadata import (
     EMPTY_REMOTE_LOG,
+    RECOVERED_EPOCH_MAX,
     TIERED_STORAGE_MIN_LEVEL,
     ConfigRecord,
     LeaderEpochRecord,
@@ -39,8 +40,7 @@ from millstream.broker.metadata import (
 from millstream.broker.metadata.features import METADATA_VERSION
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# Limits for the numbers that a leader reads from the names of objects.
-RECOVERED_EPOCH_MAX = 2**30
+# The limit for a partition count that a leader reads from the names of objects.
 RECOVERED_PARTITIONS_MAX = 10_000
 
 

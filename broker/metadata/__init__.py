@@ -140,6 +140,7 @@ from millstream.broker.metadata.remote_logs import (
 from millstream.broker.metadata.replica_state import (
     FILES_LOST,
     MAY_BE_OLD,
+    RECOVERED_EPOCH_MAX,
     AwaitedReplica,
     ReplicaReport,
     ReplicaReports,
@@ -200,6 +201,7 @@ __all__ = [
     "NO_OWNER",
     "OBJECT_OWNER",
     "OF_TOPIC",
+    "RECOVERED_EPOCH_MAX",
     "RESOURCE_BROKER",
     "RESOURCE_GROUP",
     "RESOURCE_TOPIC",

@@ -17,6 +17,9 @@ from typing import NamedTuple
 
 from millstream.broker.metadata.image import NO_LEADER, MetadataImage, PartitionImage
 
+# The highest leader epoch that the metadata accepts from stored data. A damaged value must not use up all epochs.
+RECOVERED_EPOCH_MAX = 2**30
+
 
 class ReplicaState(IntEnum):
     # The replica has every record that it ever acknowledged, as far as its node knows.
@@ -36,6 +39,8 @@ class ReplicaState(IntEnum):
     NO_DIRECTORY = 5
     # The last in-sync replica lacks only its oldest segments, and an operator has accepted that loss.
     LOST_START = 6
+    # The leader has found that the partition had a later leader epoch before, which it reports as `last_epoch`.
+    EPOCH_TOO_LOW = 7
 
 
 class ReplicaReport(NamedTuple):

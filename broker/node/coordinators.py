@@ -113,6 +113,7 @@ class Coordinators:
             ensure_topic=lambda: self._metadata.controller.ensure_internal_topic(SHARE_GROUP_STATE),
             connect=self._metadata.connection_to,
             write_timeout_ms=config.share_coordinator_write_timeout_ms,
+            on_fenced=self._partitions.files.report_used_epoch,
         )
         self._channels.append(states)
         self._reminders.keep_watched(coordinator.share_partitions)

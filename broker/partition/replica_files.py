@@ -20,6 +20,7 @@ from millstream.broker.log import LogManager, TopicIdPartition
 from millstream.broker.metadata import (
     FILES_LOST,
     NO_LEADER,
+    RECOVERED_EPOCH_MAX,
     MetadataImage,
     PartitionImage,
     ReplicaReport,
@@ -61,6 +62,8 @@ class ReplicaFiles:
         self._leaderless: dict[TopicIdPartition, int] = {}
         # Partitions of which this follower has committed records that the leader lacks, each with that leader's epoch.
         self._ahead: dict[TopicIdPartition, int] = {}
+        # Partitions whose leader epoch is below one in stored data, see `controller/used_epochs.py`.
+        self._low_epochs: dict[TopicIdPartition, ReplicaReport] = {}
         # Whether the controller knows which replicas lost records, and has unfenced this broker.
         self._has_joined = False
 
@@ -103,6 +106,7 @@ class ReplicaFiles:
         self.lost.pop(key, None)
         self._lost_starts.discard(key)
         self._ahead.pop(key, None)
+        self._low_epochs.pop(key, None)
 
     def forget_topics(self, topic_ids: Iterable[bytes]) -> None:
         deleted = set(topic_ids)
@@ -116,13 +120,22 @@ class ReplicaFiles:
         self._forget_where(lambda key: key not in assigned)
 
     def _forget_where(self, is_gone: Callable[[TopicIdPartition], bool]) -> None:
-        for key in {*self.missing, *self._not_copied, *self._leaderless, *self.lost, *self._ahead}:
+        for key in {*self.missing, *self._not_copied, *self._leaderless, *self.lost, *self._ahead, *self._low_epochs}:
             if is_gone(key):
                 self.forget(key)
 
     def follower_is_ahead(self, key: TopicIdPartition, leader_epoch: int) -> None:
         """Record that this replica has committed records that its leader lacks."""
         self._ahead[key] = leader_epoch
+
+    def report_used_epoch(self, key: TopicIdPartition, leader_epoch: int, used_epoch: int) -> bool:
+        """Ask the controller to raise `leader_epoch` if it is below `used_epoch`. Returns whether this node asks."""
+        is_too_low = leader_epoch < used_epoch <= RECOVERED_EPOCH_MAX
+        if is_too_low:
+            report = ReplicaReport(ReplicaState.EPOCH_TOO_LOW, leader_epoch, used_epoch)
+            # A late call for an earlier leader epoch must not replace the report for the current one.
+            self._low_epochs[key] = max(report, self._low_epochs.get(key, report))
+        return is_too_low
 
     # --- queries ---------------------------------------------------------------------------------------------------
 
@@ -165,8 +178,9 @@ class ReplicaFiles:
         }
 
     def reports(self, image: MetadataImage) -> dict[TopicIdPartition, ReplicaReport]:
-        """The replica reports for a heartbeat: partitions without a leader, and followers that are ahead of theirs."""
-        found = {}
+        """The replica reports for a heartbeat: leaderless partitions, followers that are ahead, and low epochs."""
+        self._low_epochs = {key: each for key, each in self._low_epochs.items() if _is_current(image, key, each)}
+        found = dict(self._low_epochs)
         for key in (*self._leaderless, *self._ahead):
             topic = image.topics_by_id.get(key[0])
             if topic is None or key[1] >= len(topic.partitions):
@@ -221,3 +235,8 @@ class ReplicaFiles:
         if log is None:
             return ReplicaReport(state, leader_epoch)
         return ReplicaReport(state, leader_epoch, log.leader_epochs.latest, log.log_end_offset)
+
+
+def _is_current(image: MetadataImage, key: TopicIdPartition, report: ReplicaReport) -> bool:
+    topic = image.topics_by_id.get(key[0])
+    return topic is not None and topic.partitions[key[1]].leader_epoch == report.leader_epoch

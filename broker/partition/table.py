@@ -437,7 +437,7 @@ class PartitionTable:
         former_epoch, was_leader = partition.leader_epoch, partition.is_leader
         leads = assigned.leader == self.node_id
         has_left = self._is_shutting_down and self.node_id not in assigned.isr
-        if leads and self._may_lead(partition, assigned) and (was_leader or self._prepare_leader(partition, assigned)):
+        if leads and self._may_lead(partition, assigned) and (was_leader or self._is_ready(partition, assigned)):
             partition.lead(assigned, is_provisional=self._is_provisional)
         elif leads or assigned.leader == NO_LEADER or (has_left and was_leader):
             partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -451,6 +451,16 @@ class PartitionTable:
         elif was_leader:
             self._announce(partition, None)
         self._announce_role(partition)
+
+    def _is_ready(self, partition: Partition, assigned: PartitionImage) -> bool:
+        """Whether an elected replica can begin to lead. If its log has a later epoch, it waits for a higher one."""
+        if not self._prepare_leader(partition, assigned):
+            return False
+        if partition.mirror:
+            return True  # its batches have the epochs of the source, and the mirror raises the leader epoch
+        return not self.files.report_used_epoch(
+            partition.key, assigned.leader_epoch, partition.log.leader_epochs.latest
+        )
 
     def _unclean_leader_epoch(self, assigned: PartitionImage) -> int:
         has_them = finalized(self._image)[METADATA_VERSION] >= ELIGIBLE_REPLICAS_MIN_LEVEL

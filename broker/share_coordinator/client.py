@@ -47,7 +47,7 @@ class ShareStateClient:
     """A client for the share coordinators. No method raises KafkaError: each partition has its own error code.
 
     `ensure_topic` creates `__share_group_state` if it is missing. `connect(node id, client id)` opens a connection to
-    another broker."""
+    another broker. `on_fenced(partition, leader epoch, stored leader epoch)` is called when a read is fenced."""
 
     def __init__(
         self,
@@ -58,12 +58,14 @@ class ShareStateClient:
         ensure_topic: Callable[[], Awaitable[object]],
         connect: Callable[[int, str], PeerConnection],
         write_timeout_ms: int,
+        on_fenced: Callable[[TopicIdPartition, int, int], object] = lambda partition, own, stored: None,
     ) -> None:
         self._node_id = node_id
         self._publisher = publisher
         self.coordinator = coordinator
         self._ensure_topic = ensure_topic
         self._connect = connect
+        self._on_fenced = on_fenced
         self._timeout_ms = write_timeout_ms + RESPONSE_MARGIN_MS
         self._pools: dict[int, ConnectionPool] = {}
         # The last error from creating `__share_group_state`. It is kept so that retries do not log it again.
@@ -130,7 +132,7 @@ class ShareStateClient:
         self, group_id: str, leader_epochs: Mapping[TopicIdPartition, int]
     ) -> Mapping[TopicIdPartition, messages.ReadShareGroupStateResponsePartitionResult]:
         """Read the state as the new leader of partitions. This fences earlier leaders."""
-        return await self._ask(
+        results = await self._ask(
             messages.ReadShareGroupStateRequest,
             messages.ReadStateData,
             group_id,
@@ -139,6 +141,11 @@ class ShareStateClient:
                 for each, leader_epoch in leader_epochs.items()
             },
         )
+        if fenced := [each for each, result in results.items() if result.error_code == ErrorCode.FENCED_LEADER_EPOCH]:
+            for each, summary in (await self.summarize(group_id, fenced)).items():
+                if summary.error is ErrorCode.NONE:
+                    self._on_fenced(each, leader_epochs[each], summary.leader_epoch)
+        return results
 
     async def write(
         self, group_id: str, partition: TopicIdPartition, change: messages.WriteShareGroupStateRequestPartitionData

@@ -15,6 +15,7 @@ from support.processes.metadata_node import NODE_ID, MetadataNode, registration
 from support.processes.partition_table import partition_table
 
 from millstream.broker.controller import NewTopic
+from millstream.broker.controller.used_epochs import decide_used_epochs
 from millstream.broker.event_loop.slices import SLICE_MS, finish
 from millstream.broker.log import LogConfig, LogManager
 from millstream.broker.metadata import (
@@ -361,3 +362,23 @@ def test_journal_gets_the_records_when_the_lock_against_backups_is_not_available
         assert node.partitions.references() is node.committer
         node.changing_files = refuse
         assert node.partitions.references() is None
+
+
+@pytest.mark.parametrize(("log_epoch", "waits"), [(2, False), (3, False), (4, True), (2**31 - 1, False)])
+def test_elected_replica_waits_for_a_higher_epoch_when_its_log_has_a_later_one(log_epoch, waits):
+    """Crash recovery would truncate the log at a batch whose epoch is lower than the one before it."""
+    with MetadataNode() as node:
+        table = table_of(node)
+        node.propose(registration(2), FeatureLevelRecord(METADATA_VERSION, NEWEST_LEVEL))
+        node.propose(TopicRecord(TOPIC, TOPIC_ID), PartitionRecord(TOPIC_ID, 0, [2, NODE_ID], [2, NODE_ID], 2, 2))
+        partition = table.find(TOPIC, 0)
+        partition.log.leader_epochs.assign(log_epoch, 0)
+
+        node.propose(PartitionChangeRecord(TOPIC_ID, 0, leader=NODE_ID))
+
+        assert partition.is_leader is not waits
+        if waits:
+            table.files.report_used_epoch(partition.key, 1, 2)  # a late answer of a share coordinator
+            node.propose(*decide_used_epochs(node.image, NODE_ID, table.files.reports(node.image)))
+            assert partition.is_leader and partition.leader_epoch > log_epoch
+        assert not table.files.reports(node.image)

@@ -32,3 +32,18 @@ def test_reason_is_logged_once_when_the_internal_topic_cannot_be_created(caplog:
     (warning,) = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
     assert "__share_group_state" in warning and "3 replicas need 3 brokers" in warning
     world.close()
+
+
+@pytest.mark.parametrize(
+    ("leader_epoch", "error", "fenced"),
+    [(6, ErrorCode.FENCED_LEADER_EPOCH, [(PARTITION, 6, 7)]), (7, ErrorCode.NONE, [])],
+)
+def test_stored_leader_epoch_is_reported_only_when_it_fences_a_read(leader_epoch, error, fenced):
+    world = StateWorld()
+    world.initialize()
+    world.read(leader_epoch=7)
+
+    result = world.read(leader_epoch=leader_epoch)
+
+    assert (result.error_code, world.fenced) == (error, fenced)
+    world.close()

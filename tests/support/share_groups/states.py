@@ -56,6 +56,8 @@ class StateWorld:
         self.partition = StatePartition(self.loop)
         # Share partitions whose leader must write dead letters.
         self.reminded: list[SharePartitionId] = []
+        # The partition, leader epoch and stored leader epoch of each fenced read.
+        self.fenced = []
         self.start_coordinator(leader_epoch=0)
 
     def working_ms(self) -> int:
@@ -79,6 +81,7 @@ class StateWorld:
             ensure_topic=_exists,
             connect=no_other_broker,
             write_timeout_ms=5_000,
+            on_fenced=lambda *read: self.fenced.append(read),
         )
         self.loop.settle()
 

@@ -12,9 +12,12 @@ from confluent_kafka import TopicPartition
 from support.faults.directory_tree import tree
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition
+from support.share_groups.wire import Leader, Member
+from support.waiting import wait_until
 
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.producer import new_producer_id
+from millstream.protocol.errors import ErrorCode
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN
 
 pytestmark = pytest.mark.slow
@@ -124,3 +127,19 @@ def test_copy_of_a_partition_is_refused(node: BrokerProcess, message: Message) -
     shutil.copytree(node.data_directory / "orders-0", node.data_directory / "orders_old-0")
 
     assert "are copies of the same partition" in message("recover", "--data", node.data_directory, code=1)
+
+
+def test_share_group_gets_jobs_when_its_state_has_a_later_leader_epoch_than_any_record(node, message):
+    node.start()
+    with Leader(node.bootstrap, "orders") as former:
+        assert former.initialize(90) is ErrorCode.NONE
+        assert former.read(leader_epoch=500)[0] is ErrorCode.NONE
+    node.kill()
+    shutil.rmtree(node.data_directory / "metadata")
+
+    message("recover", "--data", node.data_directory)
+    node.start()
+
+    with Member(node.bootstrap, "orders", "m1") as member, Leader(node.bootstrap, "orders") as former:
+        assert wait_until(member.take, "jobs arrive") == [(90, 99, 1, ErrorCode.NONE)]
+        assert former.write(leader_epoch=500) is ErrorCode.FENCED_LEADER_EPOCH
