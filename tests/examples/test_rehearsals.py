@@ -639,7 +639,8 @@ def exchange_node_3(site):
         page.repeat("quorum add")
         page.repeat("quorum remove")
     site.wait_until_healthy()
-    with site.section("scaling.md", "Remove a node") as page:
+    notice = {"TOPIC ": "Node 3 shares its machine with 1003, which are drained as well.\nTOPIC "}
+    with site.section("scaling.md", "Remove a node", notice if site.shape.processes > 1 else {}) as page:
         page.run_through("drain")
         (old := site.nodes.pop(3)).stop()
         site.wait_until_applied()
