@@ -29,9 +29,9 @@ KNOWN_BUGS = (
     KnownBug(WITH_STICKY_FOLLOWERS, "removed-node", "rack-consumer stalled: after"),
     KnownBug("kafkajs", OUTAGES, "rack-consumer stalled: (during|after)"),
     # After its follower has returned, a consumer can miss that. This also happens with Apache Kafka.
-    KnownBug("kafka-python|aiokafka", "killed-leader", "rack-consumer stalled: after"),
-    # These fetch without a pause while their follower leaves or returns. It is not established that Kafka has the same
-    # effect, so the cause may be in the broker.
+    KnownBug("kafka-python|aiokafka|java-2.8", "killed-leader", "rack-consumer stalled: after"),
+    KnownBug("aiokafka", "lagging-follower", "rack-consumer stalled: after"),
+    # If their metadata lacks the follower that the leader names, these ask the leader again without a pause.
     KnownBug("aiokafka|java-2.8", OUTAGES, "rack-consumer looped: FETCH"),
     # Its choice of a follower expires after 5 s, which is as long as its previous fetch waits at that node.
     KnownBug("platformatic", ANY, "rack-consumer stalled"),

@@ -6,7 +6,7 @@ import json
 import shutil
 
 import pytest
-from confluent_kafka import TopicPartition
+from confluent_kafka import KafkaError, KafkaException, TopicPartition
 from support.processes.backups import as_earlier_release, once_after
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, consumer, create_topic, deliver, producer, read_partition
@@ -66,7 +66,17 @@ class Service:
 
     def committed_offsets(self):
         partitions = [TopicPartition("orders", index) for index in range(PARTITIONS)]
-        return [each for group in self.groups.values() for each in group.committed(partitions, DEADLINE_S)]
+
+        def fetch():
+            """A new cluster spreads its partitions over the processes, and librdkafka does not follow a coordinator."""
+            try:
+                return [each for group in self.groups.values() for each in group.committed(partitions, DEADLINE_S)]
+            except KafkaException as error:
+                if error.args[0].code() != KafkaError.NOT_COORDINATOR:
+                    raise
+                return None
+
+        return wait_until(fetch, "the committed offsets")
 
     def values(self, index):
         return [
