@@ -62,8 +62,8 @@ REJOIN_CODES = frozenset(
 class GroupConsumer:
     """Consumes topics for a group. Commits the positions every `INTERVAL_S`, before a rebalance, and in `close`.
 
-    With `partitions`, it reads those without joining the group. Otherwise it joins the group and reads the partitions
-    that are assigned to it. `start_of` returns the start positions of partitions without a committed offset.
+    With `joins`, it joins the group and reads the partitions that are assigned to it. Otherwise it reads all those of
+    `subscribe`. `start_of` returns the start positions of partitions without a committed offset.
     `commits` is Kafka's enable.auto.commit.
     """
 
@@ -71,8 +71,8 @@ class GroupConsumer:
         self,
         client: Client,
         group: str,
-        *topics: str,
-        partitions: Sequence[TopicPartition] | None,
+        *,
+        joins: bool,
         start_of: Callable[[list[TopicPartition]], dict[TopicPartition, int]],
         follow: bool,
         read_committed: bool,
@@ -85,16 +85,11 @@ class GroupConsumer:
         self._follow = follow
         self._until_ms = until_ms
         self._commits = commits
-        self._membership = Membership(client, group, *topics) if partitions is None else None
+        self._membership = Membership(client, group) if joins else None
         self._committed: dict[TopicPartition, int] = {}
         self._next_commit_s = 0.0
-        self._partitions = list(partitions or ())
+        self._partitions: list[TopicPartition] = []
         self.progress = Progress({}, read_committed=read_committed)
-
-    def begin(self) -> Progress:
-        """Join the group. Returns the positions. The caller may correct them before `close` commits them."""
-        self._resume()
-        return self.progress
 
     def subscribe(self, partitions: Sequence[TopicPartition]) -> None:
         """Commit, and begin again with these partitions. A member of the group subscribes to their topics."""

@@ -6,30 +6,22 @@ import os
 import signal
 import sys
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext
 from enum import StrEnum
 from typing import Annotated
 
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.consumer import Batches, Progress, consume
+from millstream.broker.client.consumer import Batches, Progress
 from millstream.broker.client.errors import Unreachable
 from millstream.broker.client.group_consumer import GroupConsumer
-from millstream.broker.client.offsets import ends_before
 from millstream.broker.client.record_objects import Decode, no_schema
 from millstream.broker.text import unescaped
-from millstream.broker.tools.cli.consume_positions import (
-    BEGINNING,
-    begin,
-    checked_start,
-    say_if_held_back,
-    start_positions,
-)
+from millstream.broker.tools.cli.console_properties import KEEPS_OWN_STYLE, Properties
+from millstream.broker.tools.cli.consume_positions import BEGINNING, checked_start
 from millstream.broker.tools.cli.interrupts import Interrupts, ended_like_ctrl_c
-from millstream.broker.tools.cli.kafka_tools.console_records import Properties, console_formatter
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
-from millstream.broker.tools.cli.kafka_tools.subscription import Subscription, Wanted
 from millstream.broker.tools.cli.options import (
     ConsoleProperties,
     Json,
@@ -39,7 +31,17 @@ from millstream.broker.tools.cli.options import (
     parse_time_ms,
 )
 from millstream.broker.tools.cli.output import progress_bar, say, say_no_effect
-from millstream.broker.tools.cli.record_formats import Format, Formatter, Template, formatter, parse_format
+from millstream.broker.tools.cli.record_formats import (
+    KAFKA_STYLE,
+    KCAT_STYLE,
+    OWN_STYLE,
+    Format,
+    Formatter,
+    Template,
+    formatter,
+    parse_format,
+)
+from millstream.broker.tools.cli.subscription import Subscription, Wanted
 from millstream.broker.tools.cli.topic_patterns import chosen_topics, pattern_of
 
 
@@ -142,75 +144,43 @@ def consume_topic(
         say_no_effect("waiting for new records", "--until only reads those that exist")
         follow = False
     kind = Format.JSON if as_json else parse_format(format)
-    if key_separator != "\t" and kind is Format.VALUE:
-        say_no_effect("--key-separator", "keys are printed with --format key-value")
-    decode = _decoder(client, schema_registry)
     properties = Properties(dict(parse_pairs(console_properties or (), option="--formatter-property")))
-    if current_tool() and kind is Format.VALUE and not shows_null:
-        line_of = console_formatter(properties, decode, for_terminal=sys.stdout.isatty())
-    else:
-        line_of = _line_formatter(kind, unescaped(key_separator), decode, b"NULL" if shows_null else b"")
-    wanted = Wanted(topic, regex, partition, start, group, isolation_level is IsolationLevel.READ_COMMITTED)
-    printer = _Printer(line_of, 0 if properties.text("max.messages") else max_messages, timeout_ms)
-    if current_tool() and follow:
-        _consume_like_kafka(client, wanted, properties, printer)
-    else:
-        properties.report_unused()
-        _consume_existing(client, wanted, printer, follow=follow, until_ms=until_ms)
+    like_kafka = not properties.flag(KEEPS_OWN_STYLE) and current_tool() and kind is Format.VALUE
+    line_of = formatter(
+        kind,
+        unescaped(key_separator),
+        properties=properties,
+        decode=_decoder(client, schema_registry),
+        for_terminal=sys.stdout.isatty(),
+        style=KCAT_STYLE if shows_null else KAFKA_STYLE if like_kafka else OWN_STYLE,
+    )
+    line_end = b"" if isinstance(kind, Template) else properties.data("line.separator", "\n")
+    printer = _Printer(line_of, line_end, 0 if properties.text("max.messages") else max_messages, timeout_ms)
+    read_committed = isolation_level is IsolationLevel.READ_COMMITTED
+    _read(client, Wanted(topic, regex, partition, start, group, read_committed, follow, until_ms), properties, printer)
 
 
-def _consume_existing(client: Client, wanted: Wanted, printer: _Printer, *, follow: bool, until_ms: int | None) -> None:
-    """Read the partitions that exist now."""
-    topic, group, start, read_committed = wanted.topic, wanted.group, wanted.start, wanted.read_committed
-    topics = chosen_topics(client, None, [pattern_of(topic)], internal=False) if wanted.is_pattern else [topic]
-    if group is not None and len(topics) > 1:
-        raise typer.BadParameter(f"it works with one topic, and {len(topics)} match", param_hint="--group")
-    topic = topics[0] if len(topics) == 1 else topic
-    with _needing_read(client, topic, group):
-        partitions = [
-            (name, number) for name in topics for number in dict.fromkeys(wanted.numbers or client.partitions(name))
-        ]
-        if read_committed:
-            say_if_held_back(client, partitions)
-        member = None
-        if group is not None:
-            member = GroupConsumer(
-                client,
-                group,
-                topic,
-                partitions=None if wanted.numbers is None else partitions,
-                start_of=lambda assigned: start_positions(client, assigned, start, read_committed=read_committed),
-                follow=follow,
-                until_ms=until_ms,
-                read_committed=read_committed,
-            )
-            printer.handle_signals()
-        with _ended_well(client, member, follow=follow):
-            if member is not None:
-                progress, batches = member.begin(), member.batches()
-            else:
-                progress = begin(client, partitions, start, follow=follow, read_committed=read_committed)
-                progress.ends = ends_before(client, progress.ends, until_ms)
-                batches = consume(client, progress)
-            printer.print_all(batches, progress)
-
-
-def _consume_like_kafka(client: Client, wanted: Wanted, properties: Properties, printer: _Printer) -> None:
-    subscription = Subscription(client, wanted, properties)
+def _read(client: Client, wanted: Wanted, properties: Properties, printer: _Printer) -> None:
+    waits = current_tool() is not None and wanted.follow
+    creates_topic = waits and properties.flag("allow.auto.create.topics", default=True)
+    # With -e or --until, kafka-console-consumer always commits: a script may rely on that to read each record once.
+    subscription = Subscription(client, wanted, Properties({}) if current_tool() and not waits else properties)
     properties.report_unused()
+    topics = [wanted.topic]
+    if wanted.is_pattern and not waits:
+        topics = chosen_topics(client, None, [pattern_of(wanted.topic)], internal=False)
     if subscription.member is not None:
         printer.handle_signals()
+    topic, group = topics[0] if len(topics) == 1 else wanted.topic, wanted.group
     with (
-        _needing_read(client, wanted.topic, wanted.group),
-        _ended_well(client, subscription.member, follow=True),
-        ended_like_ctrl_c(),
+        needing(client, "READ", topic, ["--consumer", "--topic", topic, *(["--group", group] if group else [])]),
+        _ended_well(client, subscription.member, follow=wanted.follow),
+        ended_like_ctrl_c() if waits else nullcontext(),
     ):
-        printer.print_all(subscription.batches(), subscription.progress)
-    say(f"Processed a total of {printer.count} messages")
-
-
-def _needing_read(client: Client, topic: str, group: str | None) -> AbstractContextManager[None]:
-    return needing(client, "READ", topic, ["--consumer", "--topic", topic, *(["--group", group] if group else [])])
+        batches = subscription.batches(creates_topic=creates_topic) if waits else subscription.existing_batches(topics)
+        printer.print_all(batches, subscription.progress)
+    if waits:
+        say(f"Processed a total of {printer.count} messages")
 
 
 def _decoder(client: Client, schema_registry: str | None) -> Decode:
@@ -221,12 +191,6 @@ def _decoder(client: Client, schema_registry: str | None) -> Decode:
     from millstream.broker.tools.cli.schema_values import ValueDecoder
 
     return ValueDecoder(registry_of(client, schema_registry))
-
-
-def _line_formatter(kind: Format | Template, key_separator: str, decode: Decode, null: bytes) -> Formatter:
-    """The formatter for one record. It adds a newline at the end, unless a template has its own."""
-    text_of = formatter(kind, key_separator, decode=decode, for_terminal=sys.stdout.isatty(), null=null)
-    return text_of if isinstance(kind, Template) else lambda *record: text_of(*record) + b"\n"
 
 
 @contextmanager
@@ -255,8 +219,9 @@ def _ended_well(client: Client, member: GroupConsumer | None, *, follow: bool) -
 class _Printer:
     """Prints up to `limit` records, and stops if none arrives for `timeout_ms`."""
 
-    def __init__(self, line_of: Formatter, limit: int | None, timeout_ms: int | None) -> None:
+    def __init__(self, line_of: Formatter, line_end: bytes, limit: int | None, timeout_ms: int | None) -> None:
         self._line_of = line_of
+        self._line_end = line_end
         self._limit = limit
         self._timeout_ms = timeout_ms
         self._interrupts = Interrupts()
@@ -277,7 +242,7 @@ class _Printer:
         with progress_bar("Consuming", total=total) if total else nullcontext(_no_progress) as advance:
             for (topic, partition), records in batches:
                 taken = records if limit is None else records[: limit - self.count]
-                lines = b"".join(line_of(topic, partition, record) for record in taken)
+                lines = self._line_end.join([line_of(topic, partition, record) for record in taken] + [b""])
                 with self._interrupts.deferred():
                     out.write(lines)
                     out.flush()

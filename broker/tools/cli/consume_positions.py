@@ -30,17 +30,6 @@ def checked_start(text: str) -> str:
     return start
 
 
-def begin(
-    client: Client, partitions: list[TopicPartition], start: str, *, follow: bool, read_committed: bool
-) -> Progress:
-    """The offsets to read: from the `--from` value `start` to the present end, or without an end if `follow`."""
-    # Get the end offsets before the start offsets. Otherwise, records that arrive in between would be printed in
-    # addition to the last N.
-    ends = None if follow else end_offsets(client, partitions, read_committed=read_committed)
-    positions = start_positions(client, partitions, start, read_committed=read_committed, ends=ends)
-    return Progress(positions, ends or {}, read_committed=read_committed)
-
-
 def start_positions(
     client: Client, partitions: list[TopicPartition], start: str, *, read_committed: bool, ends: Offsets | None = None
 ) -> Offsets:

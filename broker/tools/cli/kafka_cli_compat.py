@@ -27,23 +27,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
 from itertools import pairwise, takewhile
 from typing import Any
 
 import typer
 from typer.core import TyperOption
 
-from millstream.broker.config.properties import read_properties_file
 from millstream.broker.tools.cli.help_pages import HelpCommand, HelpGroup
-from millstream.broker.tools.cli.kafka_cli_options import (
-    ACTIONS,
-    NEEDED,
-    OVERRULED,
-    TRANSLATIONS,
-    Properties,
-    Translation,
-)
+from millstream.broker.tools.cli.kafka_cli_options import ACTIONS, NEEDED, OVERRULED, TRANSLATIONS, Translation
 from millstream.broker.tools.cli.kafka_cli_rewrites import REWRITTEN_OPTIONS, names_quota_entity
 from millstream.broker.tools.cli.kafka_tools.arguments import tool_arguments
 from millstream.broker.tools.cli.kafka_tools.invocation import TIMEOUT_S, current_tool
@@ -66,8 +57,8 @@ class KafkaCommand(HelpCommand):
     """A command that also accepts the options of Kafka's tool, and refuses an option with two different values."""
 
     def parse_args(self, ctx: typer.Context, args: list[str]) -> list[str]:  # type: ignore[override]
-        translate, tool = partial(translate_options, _name(ctx)), current_tool()
-        arguments = translate(args) if tool is None else tool_arguments(tool, args, translate)
+        tool = current_tool()
+        arguments = translate_options(_name(ctx), args if tool is None else tool_arguments(tool, args))
         if tool is not None and tool.waits_for_broker:
             ctx.default_map = {"timeout": TIMEOUT_S}
         options = [each for each in self.params if isinstance(each, TyperOption)]
@@ -168,10 +159,7 @@ def translate_options(command: str, arguments: Sequence[str]) -> list[str]:
     if translation is None:
         return list(arguments)
     translated: list[str] = []
-    properties: dict[str, str] = {}
-    in_files: dict[str, str] = {}
     rest = translation.rewrite(arguments)
-    with_value = (*translation.options, *translation.property_options, *translation.ignored, translation.property_file)
     if translation.first_argument and rest and not rest[0].startswith("-"):
         translated += [*translation.first_argument, rest.pop(0)]
     while rest:
@@ -188,37 +176,21 @@ def translate_options(command: str, arguments: Sequence[str]) -> list[str]:
             translated += translation.flags[argument]
         elif argument in translation.ignored_flags:
             say_no_effect(argument, translation.ignored_flags[argument])
-        elif option in with_value:
+        elif option in translation.options or option in translation.ignored:
             if not has_value and not rest:
                 raise typer.BadParameter("a value is missing", param_hint=option)
             value = value if has_value else rest.pop(0)
             if option in translation.options:
                 translated += [*translation.options[option], _translate_value(option, value)]
-            elif option in translation.ignored:
+            else:
                 say_no_effect(option, translation.ignored[option])
-            elif option == translation.property_file:
-                in_files |= read_properties_file(value)
-            elif option in translation.property_options:
-                name, _, value = value.partition("=")
-                if properties.setdefault(name, value) != value:
-                    raise typer.BadParameter(f"{name} has two different values", param_hint=option)
         else:
             translated.append(argument)
-    return translated + _translate_properties(translation, in_files | properties)
+    return translation.properties(translated, arguments)
 
 
 def _translate_value(option: str, value: str) -> str:
     return "all" if option == "--request-required-acks" and value == "-1" else value
-
-
-def _translate_properties(translation: Translation, properties: Properties) -> list[str]:
-    try:
-        return translation.properties(properties)
-    except KeyError as error:
-        raise typer.BadParameter(
-            f"{error.args[0]} is not supported; --help shows the available options",
-            param_hint=translation.property_options[0],
-        ) from None
 
 
 def _words(arguments: Sequence[str]) -> list[str]:

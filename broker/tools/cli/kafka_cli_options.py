@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-import typer
-
-from millstream.broker.tools.cli.console_client_options import NOT_TUNED, consumer_options, producer_options
+from millstream.broker.tools.cli.console_client_options import consumer_options, producer_options
+from millstream.broker.tools.cli.console_properties import NOT_TUNED, consumer_properties, producer_properties
 from millstream.broker.tools.cli.kafka_cli_rewrites import (
     config_entity,
     election,
@@ -19,10 +18,7 @@ from millstream.broker.tools.cli.kafka_cli_rewrites import (
     quota_entities,
     quota_filter,
 )
-from millstream.broker.tools.cli.output import say_no_effect
 from millstream.broker.tools.cli.topic_patterns import name_filters, names_or_patterns
-
-Properties = Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,12 +30,10 @@ class Translation:
     defaults          option whose value can be left out -> the value that it then has
     ignored           option with a value -> why it has no effect, which the command says
     ignored_flags     the same for a flag
-    property_file     the option that names a file with properties
-    property_options  options that take NAME=VALUE, such as --property
-    properties        translates these properties; raises KeyError for an unsupported one
     unsupported       Kafka's option -> what to use instead
     first_argument    inserted before the first argument if that is not an option
     rewrite           replaces options that depend on each other, before all others
+    properties        replaces NAME=VALUE properties, after all other options; also gets the typed arguments
     """
 
     flags: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -47,82 +41,16 @@ class Translation:
     defaults: Mapping[str, str] = field(default_factory=dict)
     ignored: Mapping[str, str] = field(default_factory=dict)
     ignored_flags: Mapping[str, str] = field(default_factory=dict)
-    property_file: str | None = None
-    property_options: Sequence[str] = ()
-    properties: Callable[[Properties], list[str]] = lambda properties: []
     unsupported: Mapping[str, str] = field(default_factory=dict)
     first_argument: Sequence[str] = ()
     rewrite: Callable[[Sequence[str]], list[str]] = list
+    properties: Callable[[list[str], Sequence[str]], list[str]] = lambda translated, typed: translated
 
     def option_names(self) -> set[str]:
         """Kafka's options in these tables. Those that only `rewrite` reads are in `REWRITTEN_OPTIONS`."""
-        names = {*self.flags, *self.options, *self.ignored, *self.ignored_flags, *self.unsupported}
-        return names.union(self.property_options, filter(None, [self.property_file]))
+        return {*self.flags, *self.options, *self.ignored, *self.ignored_flags, *self.unsupported}
 
 
-# The print.* properties of kafka-console-consumer, each with its part of our template, in the order of printing.
-_PRINTED = {
-    "print.timestamp": "CreateTime:%T",
-    "print.partition": "Partition:%p",
-    "print.offset": "Offset:%o",
-    "print.headers": "%h",
-    "print.key": "%k",
-    "print.value": "%s",
-}
-
-
-def _consumer_properties(properties: Properties) -> list[str]:
-    arguments: list[str] = []
-    wanted = {"print.value": "true"}
-    separator = properties.get("key.separator")
-    for name, value in properties.items():
-        if name in _PRINTED and value in ("true", "false"):
-            wanted[name] = value
-        elif name == "schema.registry.url":
-            arguments += ["--schema-registry", value]
-        elif name != "key.separator" and not (name.endswith(".deserializer") and value.endswith("StringDeserializer")):
-            raise KeyError(f"{name}={value}")
-    printed = [name for name in _PRINTED if wanted.get(name) == "true"]
-    if printed not in (["print.value"], ["print.key", "print.value"]):
-        literal = (separator or "\t").replace("\\", "\\\\").replace("%", "%%")
-        return [*arguments, "--format", literal.join([_PRINTED[name] for name in printed]) + "\\n"]
-    if "print.key" in printed:
-        arguments += ["--format", "key-value"]
-    return arguments if separator is None else [*arguments, "--key-separator", _literal(separator)]
-
-
-def _literal(separator: str) -> str:
-    """Kafka's key.separator has no escapes, unlike our option."""
-    return separator.replace("\\", "\\x5c")
-
-
-def _producer_properties(properties: Properties) -> list[str]:
-    arguments: list[str] = []
-    for name, value in properties.items():
-        if name in _SCHEMA_PROPERTIES:
-            arguments += [_SCHEMA_PROPERTIES[name], value]
-        elif name.removesuffix(".file") in ("key.schema", "value.schema"):
-            part = name.partition(".")[0]
-            raise typer.BadParameter(
-                f"this command registers no schemas. Register it for the subject TOPIC-{part} and leave out {name}, "
-                f"or name a registered one with --property {part}.schema.id=ID",
-                param_hint="--property",
-            )
-        elif (name, value) not in (("parse.key", "true"), ("parse.key", "false")) and name != "key.separator":
-            raise KeyError(f"{name}={value}")
-    if properties.get("parse.key") == "true":
-        arguments += ["--key-separator", _literal(properties.get("key.separator", "\t"))]
-    elif "key.separator" in properties:
-        say_no_effect("key.separator", "lines have a key only with --property parse.key=true")
-    return arguments
-
-
-# The properties of Confluent's kafka-avro-console-producer, and our options for them.
-_SCHEMA_PROPERTIES = {
-    "schema.registry.url": "--schema-registry",
-    "value.schema.id": "--schema-id",
-    "key.schema.id": "--key-schema-id",
-}
 _QUOTAS = Translation(flags={"--alter": ()}, options={"--add-config": ()}, rewrite=quota_entities)
 _TOPIC = Translation(options={"--topic": ()})
 _TOPICS = Translation(options={"--topic": ()}, rewrite=names_or_patterns)
@@ -169,9 +97,7 @@ TRANSLATIONS: Mapping[str, Translation] = {
             **_BROKERS,
         },
         ignored_flags={"--skip-message-on-error": "a record that cannot be decoded is printed as it is"},
-        property_options=("--property", "--formatter-property"),
-        property_file="--formatter-config",
-        properties=_consumer_properties,
+        properties=consumer_properties,
         unsupported={
             "--tail": "use --from -5 for the last 5 records of each partition",
             "--output": "use --format json, or another format",
@@ -191,8 +117,6 @@ TRANSLATIONS: Mapping[str, Translation] = {
             "--producer.config": ("--command-config",),
             **_BROKERS,
         },
-        property_options=("--property", "--reader-property"),
-        property_file="--reader-config",
         defaults={"--compression-codec": "gzip"},
         ignored=dict.fromkeys(
             (
@@ -208,7 +132,7 @@ TRANSLATIONS: Mapping[str, Translation] = {
             ),
             NOT_TUNED,
         ),
-        properties=_producer_properties,
+        properties=producer_properties,
         unsupported=dict.fromkeys(
             ("--message", "--value"), "values are read from standard input: echo hello | millstream produce greetings"
         ),

@@ -18,7 +18,7 @@ from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.line_files import LINE_BYTES_MAX, LineChecks, read_lines
 from millstream.broker.client.producer import Producer
 from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat
-from millstream.broker.tools.cli.kafka_tools.console_records import ConsoleReader, Properties
+from millstream.broker.tools.cli.console_properties import Properties
 from millstream.broker.tools.cli.line_import import LineImport
 from millstream.broker.tools.cli.options import (
     ConsoleProperties,
@@ -29,7 +29,7 @@ from millstream.broker.tools.cli.options import (
     with_options,
 )
 from millstream.broker.tools.cli.output import counted, progress_bar, say_no_effect, show_result, warn
-from millstream.broker.tools.cli.produce_input import input_parser, whole_files
+from millstream.broker.tools.cli.produce_input import ConsoleReader, input_parser, whole_files
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.produce import ACKS_ALL

@@ -4,18 +4,27 @@ from __future__ import annotations
 
 import datetime
 import re
+import struct
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import StrEnum
 
 import typer
 
 from millstream.broker.client.record_objects import Decode, Decoded, no_schema, record_line
 from millstream.broker.extensions.schemas.value_framing import Side
-from millstream.broker.text import plain_text
-from millstream.broker.tools.cli.output import visible_json
+from millstream.broker.text import java_double_text, plain_text
+from millstream.broker.tools.cli.console_properties import Properties
+from millstream.broker.tools.cli.output import say_no_effect, visible_json
 from millstream.protocol.records import Record
 
 Formatter = Callable[[str, int, Record], bytes]
+_NUMBERS = {
+    "ShortDeserializer": ">h",
+    "IntegerDeserializer": ">i",
+    "LongDeserializer": ">q",
+    "DoubleDeserializer": ">d",
+}
 
 
 class Format(StrEnum):
@@ -29,6 +38,21 @@ class Template(str):
     """A text with a place for each field of a record, such as `%k: %s\\n`. It is not followed by a newline."""
 
     __slots__ = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Style:
+    """How nulls, empty data and headers are printed by default."""
+
+    null: str = ""
+    empty: bytes = b""
+    after_header_name: bytes = b"="
+    no_headers: bytes = b""
+
+
+OWN_STYLE = Style()
+KCAT_STYLE = Style(null="NULL", empty=b"NULL")
+KAFKA_STYLE = Style(null="null", after_header_name=b":", no_headers=b"NO_HEADERS")
 
 
 def parse_format(text: str) -> Format | Template:
@@ -48,41 +72,116 @@ def formatter(
     kind: Format | Template,
     separator: str,
     *,
+    properties: Properties | None = None,
     decode: Decode = no_schema,
     for_terminal: bool = False,
-    null: bytes = b"",
+    style: Style = OWN_STYLE,
 ) -> Formatter:
-    """A function that formats (topic, partition, record), without a newline at the end.
+    """A function that formats (topic, partition, record), without a newline at the end. Raises typer.BadParameter.
 
-    Only KEY_VALUE uses `separator`. `decode` is for data with a schema. With `for_terminal`, characters that would
-    change the terminal are escaped; otherwise keys and values are printed as they are. `null` stands for an empty or
-    null key or value, and for a null header."""
-
-    def shown(data: bytes | None) -> bytes:
-        if data is None:
-            return null
-        return terminal_text(data) if for_terminal else data
-
-    def content(record: Record, side: Side) -> bytes:
-        decoded = decode(record, side)
-        data = record.key if side == "key" else record.value
-        return shown(decoded.text.encode("utf-8", "surrogatepass") if decoded else data or None)
-
-    separator_bytes = separator.encode("utf-8", "surrogateescape")
+    The `properties` of Kafka's DefaultMessageFormatter can add columns to VALUE and KEY_VALUE. `decode` is
+    for data with a schema. With `for_terminal`, characters that would change the terminal are escaped; otherwise keys
+    and values are printed as they are."""
+    if kind is Format.FULL or kind is Format.JSON:
+        line_of = _full if kind is Format.FULL else _json
+        return lambda topic, partition, record: line_of(topic, partition, record, decode)
+    properties = properties or Properties({})
+    fields = _fields(properties, decode, style, for_terminal=for_terminal)
     if isinstance(kind, Template):
-        return _template(kind, content, shown)
-    match kind:
-        case Format.VALUE:
-            return lambda topic, partition, record: content(record, "value")
-        case Format.KEY_VALUE:
-            return lambda topic, partition, record: content(record, "key") + separator_bytes + content(record, "value")
-        case Format.FULL:
-            return lambda topic, partition, record: _full(topic, partition, record, decode)
-        case Format.JSON:
-            return lambda topic, partition, record: _json(topic, partition, record, decode)
+        return _template(kind, fields)
+    for name in ("print.epoch", "print.delivery"):
+        if properties.flag(name):
+            raise typer.BadParameter(f"{name}=true is not supported", param_hint="--formatter-property")
+    printable: dict[str, Formatter] = {
+        "timestamp": lambda topic, partition, record: b"CreateTime:%d" % record.timestamp,
+        "partition": lambda topic, partition, record: b"Partition:%d" % partition,
+        "offset": lambda topic, partition, record: b"Offset:%d" % record.offset,
+        "headers": fields[b"h"],
+        "key": fields[b"k"],
+        "value": fields[b"s"],
+    }
+    # KEY_VALUE prints the key in spite of print.key=false.
+    names = [
+        name
+        for name in printable
+        if properties.flag(f"print.{name}", default=name == "value") or (name, kind) == ("key", Format.KEY_VALUE)
+    ]
+    if separator != "\t" and names != ["key", "value"]:
+        say_no_effect("--key-separator", "keys are printed with --format key-value")
+        separator = "\t"
+    columns = [printable[name] for name in names]
+    if separator == "\t" and (len(columns) > 1 or style is KAFKA_STYLE):
+        separator = properties.text("key.separator", separator)
+    if len(columns) == 1:
+        return columns[0]
+    between = separator.encode("utf-8", "surrogateescape")
+    if len(columns) == 2:  # faster than a join
+        first, second = columns
+        return lambda *record: first(*record) + between + second(*record)
+    return lambda topic, partition, record: between.join([column(topic, partition, record) for column in columns])
 
 
-def terminal_text(data: bytes) -> bytes:
+def _fields(properties: Properties, decode: Decode, style: Style, *, for_terminal: bool) -> dict[bytes, Formatter]:
+    """The formatter for each letter of a template. The letters are those of kcat, and %v from rpk."""
+    null, between_headers = properties.data("null.literal", style.null), properties.data("headers.separator", ",")
+
+    def content(side: Side) -> Formatter:
+        text_of = _deserializer(properties.text(f"{side}.deserializer"))
+
+        def field(topic: str, partition: int, record: Record) -> bytes:
+            data = record.key if side == "key" else record.value
+            if decoded := decode(record, side):
+                text = decoded.text.encode("utf-8", "surrogatepass")
+            elif data is None:
+                return null
+            else:
+                text = text_of(data) or style.empty
+            return _terminal_text(text) if for_terminal else text
+
+        return field
+
+    header_text = _deserializer(properties.text("headers.deserializer"))
+
+    def header(name: str, value: bytes | None) -> bytes:
+        text = name.encode("utf-8", "surrogateescape") + style.after_header_name
+        text += null if value is None else header_text(value)
+        return _terminal_text(text) if for_terminal else text
+
+    return {
+        **dict.fromkeys((b"s", b"v"), content("value")),
+        b"k": content("key"),
+        b"S": lambda topic, partition, record: _size(record.value),
+        b"K": lambda topic, partition, record: _size(record.key),
+        b"t": lambda topic, partition, record: topic.encode(),
+        b"p": lambda topic, partition, record: b"%d" % partition,
+        b"o": lambda topic, partition, record: b"%d" % record.offset,
+        b"T": lambda topic, partition, record: b"%d" % record.timestamp,
+        b"h": lambda topic, partition, record: (
+            between_headers.join([header(*each) for each in record.headers]) or style.no_headers
+        ),
+    }
+
+
+def _deserializer(java_class: str) -> Callable[[bytes], bytes]:
+    """Data whose size is not that of the number stays as it is."""
+    name = java_class.strip().rpartition(".")[2]
+    if not name:
+        return lambda data: data
+    if name not in _NUMBERS:
+        known = ", ".join(["StringDeserializer", *_NUMBERS])
+        raise typer.BadParameter(f"{name} is not one of {known}. --json shows other bytes as value_base64")
+    layout = struct.Struct(_NUMBERS[name])
+
+    def text_of(data: bytes) -> bytes:
+        if len(data) != layout.size:
+            return data
+        (number,) = layout.unpack(data)
+        return java_double_text(number).encode() if isinstance(number, float) else b"%d" % number
+
+    return text_of
+
+
+def _terminal_text(data: bytes) -> bytes:
     """The data with escapes for what would change the terminal. Line breaks and tabs stay."""
     text = data.decode("utf-8", "backslashreplace")
     return text.encode() if text.isprintable() else _LINE_PARTS.sub(lambda part: plain_text(part[0]), text).encode()
@@ -97,22 +196,7 @@ _TOKEN = re.compile(rb"%(.?)|\\(x[0-9a-fA-F]{1,2}|.)", re.DOTALL)
 _ESCAPES = {b"n": b"\n", b"t": b"\t", b"r": b"\r", b"0": b"\0", b"\\": b"\\"}
 
 
-def _template(text: str, content: Callable[[Record, Side], bytes], shown: Callable[[bytes | None], bytes]) -> Formatter:
-    """The formatter for a template. The letters are those of kcat, and %v from rpk."""
-    fields: dict[bytes, Formatter] = {
-        b"s": lambda topic, partition, record: content(record, "value"),
-        b"v": lambda topic, partition, record: content(record, "value"),
-        b"k": lambda topic, partition, record: content(record, "key"),
-        b"S": lambda topic, partition, record: _size(record.value),
-        b"K": lambda topic, partition, record: _size(record.key),
-        b"t": lambda topic, partition, record: topic.encode(),
-        b"p": lambda topic, partition, record: b"%d" % partition,
-        b"o": lambda topic, partition, record: b"%d" % record.offset,
-        b"T": lambda topic, partition, record: b"%d" % record.timestamp,
-        b"h": lambda topic, partition, record: b",".join(
-            [shown(name.encode("utf-8", "surrogateescape")) + b"=" + shown(value) for name, value in record.headers]
-        ),
-    }
+def _template(text: str, fields: dict[bytes, Formatter]) -> Formatter:
     parts: list[bytes | Formatter] = []
     position = 0
     template = text.encode("utf-8", "surrogateescape")

@@ -141,10 +141,10 @@ def test_records_and_groups_of_an_old_broker(newest, start_broker):
         assert not end_alike(first_log, second_log, 1)
 
         member = GroupConsumer(
-            client, "billing", "orders", partitions=None, start_of=lambda assigned: dict.fromkeys(assigned, 0),
+            client, "billing", joins=True, start_of=lambda assigned: dict.fromkeys(assigned, 0),
             follow=False, read_committed=True,
         )  # fmt: skip
-        member.begin()
+        member.subscribe(partitions)
         assert sum(len(records) for _, records in member.batches()) == 40
         member.close()
         assert [group.group_id for group in list_groups(client)] == ["billing"]

@@ -16,11 +16,11 @@ from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import create_topic, delete_topic
+from millstream.broker.tools.cli import subscription
 from millstream.broker.tools.cli.app import run
-from millstream.broker.tools.cli.kafka_tools import subscription
-from millstream.broker.tools.cli.kafka_tools.console_records import Properties
-from millstream.broker.tools.cli.kafka_tools.subscription import Subscription, Wanted
+from millstream.broker.tools.cli.console_properties import Properties
 from millstream.broker.tools.cli.options import connected
+from millstream.broker.tools.cli.subscription import Subscription, Wanted
 
 pytestmark = pytest.mark.slow
 
@@ -111,6 +111,7 @@ def test_client_waits_for_a_broker_that_starts_after_the_first_attempt(tmp_path)
     [
         ("kafka-topics --list --timeout 0.1", True),
         ("kafka-consumer-groups --describe --group g --timeout 1000", True),
+        ("kafka-consumer-groups --list --timeout 0.1", True),
         ("kafka-console-producer --topic t --max-block-ms 1", True),
         ("kafka-console-consumer --topic t --group g --timeout-ms 1", True),
         ("kafka-broker-api-versions", False),
@@ -140,6 +141,74 @@ def test_consumer_applies_the_settings_of_a_pipe(tool, broker, client, topic):
     assert consume("auto.offset.reset=none") == (1, "")
     assert consume("no.such=1") == (0, "a\n")
     assert committed_offsets(client, topic) == {(topic, 0): 1}
+
+
+both_consumers = pytest.mark.parametrize("name", ["consume", "kafka-console-consumer"])
+
+
+@both_consumers
+@pytest.mark.parametrize(
+    ("options", "printed"),
+    [
+        ("-n 2 --property null.literal=-", "ab\n-\n"),
+        ("-n 2 --property null.literal=- --format %s;", "ab;-;"),
+        ("-n 1 --value-deserializer org.x.ShortDeserializer", "24930\n"),
+        ("-n 1 --property print.offset=TRUE --property key.separator=% --property line.separator=;", "Offset:0%ab;"),
+        ("-n 1 --property print.value=false --property print.partition=true", "Partition:0\n"),
+        ("-n 1 --property print.key=true -K :", ":ab\n"),
+        ("-n 1 --format key-value --property key.separator=:", ":ab\n"),
+        ("-e -Z --max-messages -1", "ab\nNULL\n"),
+        ("--max-messages 0", ""),
+    ],
+)
+def test_consumer_prints_the_same_under_both_names(tool, broker, client, topic, name, options, printed):
+    write(client, topic, b"ab")
+    write(client, topic, None)
+
+    assert tool(f"{name} --topic {topic} --from-beginning {options} -b {broker.bootstrap}") == (0, printed)
+
+
+@pytest.mark.parametrize(
+    ("name", "printed"),
+    [("consume", "h=1\tk\t\n\t\tv\n"), ("kafka-console-consumer", "h:1\tk\tnull\nNO_HEADERS\tnull\tv\n")],
+)
+@pytest.mark.parametrize("producer", ["produce", "kafka-console-producer"])
+def test_headers_and_nulls_are_read_alike_and_printed_by_name(tool, broker, topic, producer, name, printed):
+    common = f"--topic {topic} -b {broker.bootstrap}"
+    parsing = "--property parse.headers=true --property parse.key=true --property null.marker=-"
+    assert tool(f"{producer} {common} {parsing}", "h:1\tk\t-\n-\t-\tv\n")[0] == 0
+
+    assert tool(f"{name} {common} -o 0 -n 2 --property print.headers=true --property print.key=true") == (0, printed)
+
+
+@both_consumers
+def test_consumer_applies_the_settings_for_commits_under_both_names(tool, broker, client, topic, name):
+    write(client, topic, b"a")
+    line = f"{name} --topic {topic} --group {topic} -n 1 -b {broker.bootstrap}"
+    line += " --command-property enable.auto.commit=false --command-property auto.offset.reset=none"
+    assert tool(line) == (1, "")
+
+    commit_offsets(client, topic, {(topic, 0): 0})
+
+    assert tool(line) == (0, "a\n")
+    assert committed_offsets(client, topic) == {(topic, 0): 0}
+
+
+def test_kafkas_consumer_reads_from_the_beginning_and_commits_when_it_stops_at_the_end(tool, broker, client, topic):
+    write(client, topic, b"a")
+    options = f"-g {topic} --command-property enable.auto.commit=false -b {broker.bootstrap}"
+
+    assert tool(f"kafka-console-consumer -Ceq -t {topic} {options}") == (0, "a\n")
+    assert committed_offsets(client, topic) == {(topic, 0): 1}
+
+
+@both_consumers
+def test_group_reads_all_matching_topics_under_both_names(tool, broker, client, topic, name):
+    for suffix in "ab":
+        write(client, f"{topic}-{suffix}", b"v")
+
+    assert tool(f"{name} --include {topic}-.* --group {topic} -o 0 -n 2 -b {broker.bootstrap}") == (0, "v\nv\n")
+    assert committed_offsets(client, topic) == {(f"{topic}-a", 0): 1, (f"{topic}-b", 0): 1}
 
 
 @pytest.fixture(params=["alone", "in a group"])

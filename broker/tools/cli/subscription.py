@@ -1,4 +1,4 @@
-"""How kafka-console-consumer reads: it waits for brokers and topics, and finds new topics and partitions."""
+"""How `consume` reads: either the partitions that exist, or also those that appear later."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.consumer import Batches, Progress, fetch_once
+from millstream.broker.client.consumer import Batches, Progress, consume, fetch_once
 from millstream.broker.client.errors import ClientError, UnknownTopic, Unreachable
 from millstream.broker.client.group_consumer import GroupConsumer
-from millstream.broker.client.offsets import first_offsets, within_range
+from millstream.broker.client.offsets import end_offsets, ends_before, first_offsets, within_range
 from millstream.broker.patterns import name_matcher
 from millstream.broker.platform.real_time import monotonic_s
+from millstream.broker.tools.cli.console_properties import Properties
 from millstream.broker.tools.cli.consume_positions import BEGINNING, Offsets, say_if_held_back, start_positions
-from millstream.broker.tools.cli.kafka_tools.console_records import Properties
 from millstream.broker.tools.cli.output import say, say_no_effect
 from millstream.broker.tools.cli.topic_patterns import pattern_of
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
@@ -34,25 +34,25 @@ class Wanted:
     start: str
     group: str | None
     read_committed: bool
+    follow: bool = True
+    until_ms: int | None = None
 
 
 class Subscription:
-    """Reads until `progress` has timed out.
-
-    A partition that appears later is read from its beginning, because all its records are new."""
+    """Reads until `progress` is at its end or has timed out. The caller closes `member`."""
 
     def __init__(self, client: Client, wanted: Wanted, properties: Properties) -> None:
         self._client = client
         self._wanted = wanted
         self._matches = name_matcher(pattern_of(wanted.topic)) if wanted.is_pattern else None
-        self._creates_topic = properties.flag("allow.auto.create.topics", default=True)
         reset = properties.text("auto.offset.reset")
         self._needs_commits = reset.lower() == "none"
         if reset and not self._needs_commits:
             say_no_effect(f"auto.offset.reset={reset}", "use earliest, latest or none, or --from with a time")
-        # The partitions that have existed since the first response of a broker.
+        # The partitions that have existed since the first response of a broker. Only `batches` tracks them.
         self._original: set[TopicPartition] | None = None
         self._partitions: list[TopicPartition] = []
+        self._ends: Offsets = {}
         self._next_check_s = 0.0
         self._last_reason = ""
         commits = properties.flag("enable.auto.commit", default=True)
@@ -63,19 +63,36 @@ class Subscription:
         return GroupConsumer(
             self._client,
             group,
-            partitions=None if self._wanted.numbers is None else [],
+            joins=self._wanted.numbers is None,
             start_of=self._start_of,
-            follow=True,
+            follow=self._wanted.follow,
+            until_ms=self._wanted.until_ms,
             read_committed=self._wanted.read_committed,
             commits=commits,
         )
 
-    def batches(self) -> Batches:
-        """Raises errors that cannot pass. Others are raised if they last until the timeout, except UnknownTopic."""
+    def existing_batches(self, topics: Sequence[str]) -> Batches:
+        """Read the partitions that `topics` have now. `progress` has its ends when this returns."""
+        client, wanted = self._client, self._wanted
+        partitions = [
+            (name, each) for name in topics for each in dict.fromkeys(wanted.numbers or client.partitions(name))
+        ]
+        if self.member is None and not wanted.follow:
+            # Get the end offsets before the start offsets. Otherwise, records that arrive in between would be printed
+            # in addition to the last N.
+            self._ends = end_offsets(client, partitions, read_committed=wanted.read_committed)
+            self.progress.ends = ends_before(client, self._ends, wanted.until_ms)
+        self._assign(partitions)
+        return self.member.batches() if self.member else consume(client, self.progress)
+
+    def batches(self, *, creates_topic: bool = True) -> Batches:
+        """Wait for brokers and topics, like kafka-console-consumer. A new partition is read from its beginning.
+
+        Raises errors that cannot pass. Others are raised if they last until the timeout, except UnknownTopic."""
         while not self.progress.has_timed_out:
             began_s = monotonic_s()
             try:
-                yield from self._poll()
+                yield from self._poll(creates_topic=creates_topic)
                 self._last_reason = ""
             except (Unreachable, UnknownTopic, KafkaError) as error:
                 if isinstance(error, KafkaError) and not error.code.retriable:
@@ -85,10 +102,10 @@ class Subscription:
                 if self.progress.has_timed_out and not isinstance(error, UnknownTopic):
                     raise
 
-    def _poll(self) -> Batches:
+    def _poll(self, *, creates_topic: bool) -> Batches:
         if not self._partitions or monotonic_s() >= self._next_check_s:
             self._next_check_s = monotonic_s() + PARTITIONS_CHECK_S
-            self._move_to(self._existing())
+            self._move_to(self._existing(), creates_topic=creates_topic)
         try:
             yield from self.member.poll() if self.member else fetch_once(self._client, self.progress, self._partitions)
         except KafkaError as error:
@@ -108,18 +125,21 @@ class Subscription:
         found = [(topic.name or "", each.partition_index) for topic in topics for each in topic.partitions]
         return sorted(one for one in found if self._wanted.numbers is None or one[1] in self._wanted.numbers)
 
-    def _move_to(self, partitions: list[TopicPartition]) -> None:
+    def _move_to(self, partitions: list[TopicPartition], *, creates_topic: bool) -> None:
         """Read these partitions from now on. Raises UnknownTopic if there is none."""
         existing, positions = set(partitions), self.progress.positions
         self._original = existing if self._original is None else self._original & existing
         for deleted in positions.keys() - existing:
             del positions[deleted]
         if not partitions:
-            if self._creates_topic and self._matches is None:
+            if creates_topic and self._matches is None:
                 self._client.retry(lambda: self._client.metadata([self._wanted.topic], create=True))
             raise UnknownTopic(f"there is no such topic or partition: {self._wanted.topic}")
-        if partitions == self._partitions:
-            return
+        if partitions != self._partitions:
+            self._assign(partitions)
+
+    def _assign(self, partitions: list[TopicPartition]) -> None:
+        positions = self.progress.positions
         if self._wanted.read_committed:
             say_if_held_back(self._client, partitions)
         if self.member is not None:
@@ -132,8 +152,12 @@ class Subscription:
         if partitions and self._needs_commits:
             raise ClientError("{}-{} has no committed offset, and auto.offset.reset is none".format(*partitions[0]))
         start, read_committed = self._wanted.start, self._wanted.read_committed
-        original = [one for one in partitions if one in (self._original or ())]
-        starts = start_positions(self._client, original, start, read_committed=read_committed) if original else {}
+        original = [one for one in partitions if self._original is None or one in self._original]
+        starts = (
+            start_positions(self._client, original, start, read_committed=read_committed, ends=self._ends)
+            if original
+            else {}
+        )
         return starts | first_offsets(self._client, [one for one in partitions if one not in starts])
 
     def _reset_positions(self) -> None:
