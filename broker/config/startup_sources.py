@@ -8,7 +8,7 @@ set `advertised.listeners` without `listeners`, and values have the escapes of a
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from millstream.broker.config.broker_config import BROKER_DEFINITIONS, BrokerConfig
@@ -105,13 +105,18 @@ def load_config(
     return read_settings(config_file, environ or {}, settings).to_config(port)
 
 
-def read_settings(config_file: str | None, environ: Mapping[str, str], settings: Sequence[str]) -> GivenSettings:
+def read_settings(
+    config_file: str | None,
+    environ: Mapping[str, str],
+    settings: Sequence[str],
+    read_file: Callable[[str, list[str]], Mapping[str, str]] = read_properties_file,
+) -> GivenSettings:
     """Merge the sources. Raises ConfigError if one cannot be read."""
     merged: dict[str, str] = {}
     warnings: list[str] = []
     sources: dict[str, str] = {}
     if config_file is not None:
-        merged.update(read_properties_file(config_file, warnings))
+        merged.update(read_file(config_file, warnings))
         if not merged:
             warnings.append(f"the configuration file {config_file} has no settings")
         sources = dict.fromkeys(merged, f"the configuration file {config_file}")

@@ -2,6 +2,7 @@
 
 .lock           held by the node that uses the directory
 .backup.lock    held by a backup while it copies files, or by the node while it replaces or deletes some
+.claim          in the Docker image, identifies the node that took this directory in place of its `log.dirs`
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from pathlib import Path
 
 LOCK_FILE = ".lock"
 BACKUP_LOCK_FILE = ".backup.lock"
+CLAIM_FILE = ".claim"
 # Written to measure the disk, and never read.
 PROBE_FILE = ".disk-probe"
 BACKUP_RETRY_S = 0.05

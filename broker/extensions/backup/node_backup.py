@@ -42,14 +42,20 @@ from millstream.broker.log import (
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import read_meta_properties
 from millstream.broker.partition import HIGH_WATERMARKS
-from millstream.broker.platform.data_directory import BACKUP_LOCK_FILE, LOCK_FILE, PROBE_FILE, create_private
+from millstream.broker.platform.data_directory import (
+    BACKUP_LOCK_FILE,
+    CLAIM_FILE,
+    LOCK_FILE,
+    PROBE_FILE,
+    create_private,
+)
 from millstream.broker.platform.disk_reserve import RESERVE_FILE
 from millstream.checksum import crc32c
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE
 from millstream.wal import Buffer, CorruptionError, OsFilesystem, StorageError, read_committed, sync_data
 
 SNAPSHOT = f"{METADATA}/snapshot"
-SKIPPED_FILES = {LOCK_FILE, BACKUP_LOCK_FILE, PROBE_FILE, RESERVE_FILE}
+SKIPPED_FILES = {LOCK_FILE, BACKUP_LOCK_FILE, CLAIM_FILE, PROBE_FILE, RESERVE_FILE}
 SKIPPED_SUFFIXES = (".deleted", ".tmp", ".cleaned", ".damaged")
 
 # How often the metadata log is copied again because a snapshot was taken meanwhile.

@@ -4,7 +4,7 @@ The first of these sources that has a setting counts:
 
 1. the command line
 2. variables that name a setting
-3. the configuration file, which may be a mounted `server.properties`
+3. the configuration file, which may be a mounted `server.properties` or the image's own (image_properties.py)
 4. the special variables of other Kafka images (image_environment.py)
 5. the image's defaults for the listeners, the admin port and the data directory
 
@@ -25,11 +25,12 @@ from millstream.broker.cluster import was_used, write_first_cluster_id, write_fi
 from millstream.broker.config import BrokerConfig, ConfigError, clients_need_login
 from millstream.broker.config.image_environment import cluster_id_of, settings_of_image, without_own_variables
 from millstream.broker.config.listeners import on_every_interface
-from millstream.broker.config.startup_sources import GivenSettings, read_settings, without_harmless_typos
+from millstream.broker.config.startup_sources import GivenSettings, without_harmless_typos
 from millstream.broker.config.zookeeper import ZOOKEEPER_CONNECT
 from millstream.broker.hosts import host_and_port, is_unspecified, parse_host
 from millstream.broker.security import SCRAM_MECHANISMS
 from millstream.broker.tools.cli.health import DEFAULT_PORT, PORT_FILE
+from millstream.broker.tools.cli.image_properties import changes_in, read_image_settings
 from millstream.broker.tools.cli.image_volumes import Volumes
 from millstream.wal import OsFilesystem
 
@@ -43,7 +44,6 @@ _OTHER_CONFIG_DIRECTORIES = (
     "etc/kafka/kraft",
     "etc/kafka/docker",
 )
-_SETTING_LINE = re.compile(rb"^[ \t]*[^#\s]", re.MULTILINE)
 _INIT_SCRIPTS = "docker-entrypoint-initdb.d"  # of Bitnami's image
 _DIRECTORY_VARIABLES = ("KAFKA_LOG_DIRS", "KAFKA_LOG_DIR", "KAFKA_CFG_LOG_DIRS", "KAFKA_CFG_LOG_DIR")
 _OPEN_CONSOLE = {"admin.host": "0.0.0.0", "admin.console.remote.enable": "true"}
@@ -86,10 +86,10 @@ def plan_start(
     port: int | None = None,
     root: Path = Path("/"),
 ) -> ImageStart:
-    """Like `load_config`, with the image's defaults. Changes no file. Raises ConfigError and ClientError."""
+    """Like `load_config`, with the image's defaults. May claim a volume. Raises ConfigError and ClientError."""
     warnings: list[str] = []
     variables = _users_variables(environ, warnings)
-    given = read_settings(config_file or _mounted_file(root, warnings), variables, settings)
+    given = read_image_settings(config_file or _mounted_file(root, warnings), variables, settings)
     given = _without_invalid_address(given, warnings)
     derived = settings_of_image(environ, given.values)
     defaults = {"admin.port": str(DEFAULT_PORT), **_default_listeners(given, warnings)}
@@ -97,7 +97,8 @@ def plan_start(
     given = given.with_defaults(defaults | derived.settings)
     if variables.keys().isdisjoint(_DIRECTORY_VARIABLES) and not given.is_argument("log.dirs"):
         configured = given.values.get("log.dirs") or given.values.get("log.dir", "")
-        directory = volumes.choose_directory(configured.strip(), warnings)
+        node_id = given.values.get("node.id") or given.values.get("broker.id") or "1"
+        directory = volumes.choose_directory(configured.strip(), node_id.strip(), warnings)
         given = given.without("log.dirs").with_defaults({"log.dirs": directory})
     if "advertised.listeners" in defaults:
         given = given.without("advertised.host.name", "advertised.port")  # the default contains them
@@ -124,8 +125,8 @@ def _mounted_file(root: Path, warnings: list[str]) -> str | None:
 
 
 def _may_have_settings(file: Path) -> bool:
-    """The image's own files have only comments."""
-    return not os.access(file, os.R_OK) or _SETTING_LINE.search(file.read_bytes()) is not None
+    changes = changes_in(str(file))
+    return changes is None or bool(changes.strip())
 
 
 def _warn_of_init_scripts(directory: Path) -> list[str]:

@@ -10,6 +10,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError, load_config
 from millstream.broker.tools.cli.health import PORT_FILE
 from millstream.broker.tools.cli.image import plan_start
+from millstream.broker.tools.cli.image_properties import STOCK_FILE
 from millstream.broker.tools.cli.image_volumes import USUAL_VOLUMES
 
 MOUNTED_FILE = "mnt/shared/config/server.properties"
@@ -180,6 +181,85 @@ def test_brokers_can_share_a_volume_for_their_files_unless_it_was_for_data(conta
     assert ("the volume on /kafka is not used" in container.log) == (directory == "tmp/logs")
 
 
+@pytest.mark.parametrize("volume", ["data", "var/lib/kafka/data", "kafka"])
+@pytest.mark.parametrize("nodes", [["1a", "2b", "3c"], ["1a", "2a"], ["1a", "1b"]], ids="-".join)
+def test_nodes_that_share_a_volume_keep_separate_directories_in_any_order(container, volume, nodes):
+    def directory_of(node):
+        container.write(node, f"node.id={node[0]}\nlog.dirs={container.root}/{node[1]}\n")
+        container.start(file=f"{container.root}/{node}")
+        assert "is not used" not in container.log
+        assert ("belongs to a node with another" in container.log) == (node != nodes[0])
+        return container.directory
+
+    container.mount(volume)
+    first = {node: directory_of(node) for node in nodes}
+    assert len(set(first.values())) == len(nodes)
+    assert all(directory.startswith(volume) for directory in first.values())
+
+    for directory in first.values():
+        container.add_data(directory)
+    assert {node: directory_of(node) for node in reversed(nodes)} == first
+
+
+@pytest.mark.parametrize(("log_dirs", "directory"), [("", "data"), ("data", "data"), ("own", "own")])
+def test_claimed_volume_is_used_without_log_dirs_but_outranks_no_other_volume(container, log_dirs, directory):
+    container.mount("data")
+    container.mount("own")
+    container.write(MOUNTED_FILE, f"log.dirs={container.root}/tmp/logs")
+    container.start()
+    container.add_data("data")
+
+    (container.root / MOUNTED_FILE).write_text(log_dirs and f"log.dirs={container.root}/{log_dirs}")
+    container.start()
+
+    assert container.directory == directory
+
+
+def test_unclaimed_data_stays_in_use_whatever_the_file_says(container):
+    container.mount("data")
+    container.add_data("data")
+    for name in ("first", "second"):
+        container.write(MOUNTED_FILE, f"log.dirs={container.root}/{name}\n")
+        container.start()
+        assert container.directory == "data"
+
+
+@pytest.mark.parametrize(
+    ("pattern", "replacement", "host", "controller_ports"),
+    [
+        ("no such line", "", "localhost", []),
+        ("^advertised.listeners=.*", "advertised.listeners=PLAINTEXT://kafka:9092", "kafka", []),
+        ("^#advertised.listeners=.*", "advertised.listeners=PLAINTEXT://kafka:9092", "kafka", []),
+        ("localhost", "kafka", "kafka", [9093]),
+        (r"\Z", "advertised.listeners=PLAINTEXT://kafka:9092,CONTROLLER://kafka:9093", "kafka", [9093]),
+        ("^listeners=.*", "listeners=PLAINTEXT://:9092,CONTROLLER://:29093", "localhost", [29093]),
+    ],
+)
+def test_scripts_can_edit_the_stock_file(container, pattern, replacement, host, controller_ports):
+    container.write("server.properties", re.sub(pattern, replacement, STOCK_FILE, flags=re.MULTILINE))
+
+    container.start(file=f"{container.root}/server.properties")
+
+    assert [each.host for each in container.config.advertised_listeners] == [host]
+    assert [each.port for each in container.config.controller_listeners] == controller_ports
+    assert container.directory == "data"
+
+
+@pytest.mark.parametrize(
+    ("text", "ports"),
+    [
+        (STOCK_FILE, [19092]),
+        (STOCK_FILE + "listeners=PLAINTEXT://:9092,CONTROLLER://:9093", [9092]),
+        ("listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER", [9092]),
+    ],
+    ids=["unchanged", "appended", "own file"],
+)
+def test_stock_line_counts_only_when_the_user_wrote_it(container, text, ports):
+    container.write("server.properties", text)
+    container.start(file=f"{container.root}/server.properties", KAFKA_ADVERTISED_LISTENERS="PLAINTEXT://kafka:19092")
+    assert [each.port for each in container.config.listeners] == ports
+
+
 def test_volume_outranks_tmp_in_memory_unless_a_variable_names_it(container):
     container.mount("data")
     (container.root / "tmp/logs").mkdir(parents=True)
@@ -328,7 +408,7 @@ def test_init_scripts_are_reported_when_there_are_any(container):
 
 
 def test_file_in_another_directory_is_reported_when_it_has_settings(container):
-    container.write("opt/kafka/config/server.properties", "#node.id=\n\n")
+    container.write("opt/kafka/config/server.properties", STOCK_FILE)
     container.start()
     assert "is not read" not in container.log
 
