@@ -99,6 +99,8 @@ async def plan_reset(visitor: Visitor, group: GroupView, topics: list[str], targ
             client.close()
         notes += client.notes
         for partition, end in sorted(ends.items()):
+            if target is Target.TIME and partition not in at_time:
+                continue  # the search has failed, and at the end the group would skip records
             wanted = {
                 Target.EARLIEST: starts[partition],
                 Target.LATEST: end,

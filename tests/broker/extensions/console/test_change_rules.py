@@ -1,0 +1,194 @@
+"""The console deletes only what was confirmed, and reports no change that has not happened."""
+
+import json
+import zlib
+
+import pytest
+from support.processes.console_client import ConsoleClient
+from support.processes.ports import free_ports
+from support.thread_node import NOW_MS, ThreadNode
+from support.waiting import wait_until
+
+from millstream.broker.client.offsets import commit_offsets, committed_offsets
+from millstream.broker.client.share_groups import set_start_offsets
+from millstream.broker.extensions.console.messages.import_partitions import placed
+from millstream.broker.extensions.schemas.record_lines import InputRecord
+from millstream.protocol import KafkaError
+
+COMPACTED = {"cleanup.policy": "compact"}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    ports = dict(zip(("admin.port", "schema.registry.port"), map(str, free_ports(2)), strict=True))
+    settings = {**ports, "schema.registry.enable": "true"}
+    with ThreadNode(tmp_path_factory.mktemp("node"), settings) as running:
+        yield running
+
+
+@pytest.fixture
+def console(node):
+    return ConsoleClient(f"http://127.0.0.1:{node.settings['admin.port']}")
+
+
+@pytest.fixture
+def orders(node, topic):
+    """A topic with three records and with one. Only the first is from 1970. Its group has read that one."""
+    node.create(topic, partitions=2, configs={"retention.ms": "-1"})
+    node.write(topic, "a", timestamp=1000)
+    node.write(topic, "bc")
+    node.write(topic, "d", partition=1)
+    commit_offsets(node.client, topic, {(topic, 0): 1})
+    return topic
+
+
+def test_change_that_cannot_be_undone_needs_the_name(node, console, orders):
+    changes = [(f"/{kind}/{orders}/delete", {}) for kind in ("topics", "groups", "schemas")]
+    changes += [(f"/mirrors/{orders}", {"action": action}) for action in ("promote", "failover", "recover")]
+    changes += [(f"/topics/{orders}/deletion", {"offsets": '{"0": 3}'}), ("/access/users/delete", {"name": orders})]
+
+    for path, form in changes:
+        assert "type its name" in console.refusal(path, {**form, "confirm": orders[:-1]})[1], path
+
+    assert (node.read(orders), committed_offsets(node.client, orders)) == ("abc", {(orders, 0): 1})
+
+
+def test_preview_of_a_deletion_has_exactly_the_chosen_records(node, console, orders):
+    for query, before, emptied, is_everything in [
+        ("before=end", {0: 3, 1: 1}, [0, 1], True),
+        ("before=end&partition=1", {1: 1}, [1], False),
+        ("before=offset&offset=1", {0: 1, 1: 1}, [1], False),
+        ("before=time&time=2000-01-01", {0: 1}, [], False),
+    ]:
+        plan = console.view(f"/topics/{orders}/deletion?{query}")
+        assert {each["partition"]: each["before"] for each in plan["lost"]} == before
+        assert (plan["emptied"], plan["is_everything"]) == (emptied, is_everything)
+
+    assert node.read(orders) == "abc"
+
+
+def test_unclear_choice_is_not_taken_for_all_records(console, orders):
+    for query in ("offset=1", "before=never", "before=time", "before=offset&offset=2", "partition=2"):
+        assert console.refusal(f"/topics/{orders}/deletion?{query}")[0] == 400, query
+
+
+def test_records_are_only_deleted_when_all_offsets_exist(node, console, orders):
+    path = f"/topics/{orders}/deletion"
+    for offsets in ('{"0": 3, "1": 2}', '{"0": 3, "2": 0}', '{"0": -1}'):
+        assert console.refusal(path, {"offsets": offsets, "confirm": orders})[0] == 400
+
+    console.change(path, offsets='{"0": 2}', confirm=orders)
+
+    assert (node.read(orders), node.read(orders, 1)) == ("c", "d")
+
+
+def test_preview_of_a_reset_stays_within_the_records(node, console, orders):
+    for query, offsets in {"earliest": [0, 0], "offset&offset=2": [2, 1], "time&time=2000-01-01": [1, 0]}.items():
+        plan = console.view(f"/groups/{orders}/reset?to={query}")
+        assert [each["after"] for each in plan["offsets"]] == offsets
+
+    assert committed_offsets(node.client, orders) == {(orders, 0): 1}
+
+
+@pytest.mark.parametrize(
+    ("path", "changes"), [("/topics/{}/deletion?before", "lost"), ("/groups/{}/reset?to", "offsets")]
+)
+def test_preview_does_not_choose_the_end_when_the_time_cannot_be_looked_up(node, console, topic, path, changes):
+    node.create(topic, "ab")
+    commit_offsets(node.client, topic, {(topic, 0): 0})
+    [segment] = node.data.glob(f"{topic}-0/*.log")
+    segment.write_bytes(bytes(wait_until(lambda: segment.stat().st_size)))
+
+    plan = console.view(f"{path.format(topic)}=time&time=2000-01-01")
+
+    assert plan["notes"]
+    assert plan[changes] == []
+
+
+def test_group_forgets_only_the_chosen_topic(node, console, orders):
+    node.create(other := f"{orders}-other", partitions=2)
+    commit_offsets(node.client, orders, {(other, 1): 0})
+
+    console.change(f"/groups/{orders}/forget", topic=other)
+
+    assert committed_offsets(node.client, orders) == {(orders, 0): 1}
+
+
+def test_change_that_the_broker_refuses_is_not_reported_as_done(node, console, orders):
+    set_start_offsets(node.client, f"{orders}-jobs", {(orders, 0): 1})
+
+    for path, form in [
+        ("/topics", {"name": orders}),
+        (f"/topics/{orders}/partitions", {"partitions": 1}),
+        (f"/topics/{orders}/settings", {"name": "retention.ms", "value": "long"}),
+        (f"/topics/{orders}/duplicate", {"to": orders, "messages": "true"}),
+        (f"/groups/{orders}/offsets", {"offsets": json.dumps({orders: {9: 0}})}),
+        (f"/groups/{orders}-jobs/offsets", {"offsets": json.dumps({orders: {9: 0}})}),
+        (f"/groups/{orders}/forget", {"topic": "unknown"}),
+    ]:
+        assert console.refusal(path, form)[0] in range(400, 500), path
+
+
+def test_nothing_is_sent_when_a_part_of_the_form_is_wrong(node, console, topic):
+    node.create(topic, configs=COMPACTED)
+    line = '{"key": "k", "value": "v"}\n'
+
+    for what, form in [
+        ("messages", {"key": "k", "value": "v", "is_null": "true", "value_format": "text"}),
+        ("messages", {"key": "k", "value": "v", "value_format": "hex"}),
+        ("messages", {"value": "without a key"}),
+        ("copies", {"offset": 0}),
+        ("lines", {"lines": "without a key"}),
+        ("lines", {"lines": line + "{", "format": "json"}),
+        ("lines", {"lines": line + '{"key": "k", "value": "v", "partition": 1}', "format": "json"}),
+        ("lines", {"lines": line, "format": "json", "key_separator": ":"}),
+    ]:
+        assert console.refusal(f"/topics/{topic}/{what}", form)[0] == 400, form
+
+    assert node.end_offset(topic) == 0
+
+
+def duplicate(console, topic):
+    """Returns the error of the copy, which is empty after a success."""
+    path = console.change(f"/topics/{topic}/duplicate", to=f"{topic}-copy", messages="true")
+    wait_until(lambda: not console.view(path)["copying"]["is_running"])
+    return console.view(path)["copying"]["error"]
+
+
+def test_duplicate_has_the_committed_records_in_their_partitions(node, console, orders):
+    node.begin(orders, "x")
+    node.abort(orders)
+    node.write(orders, "e")
+    node.begin(orders, "y")
+
+    assert duplicate(console, orders) == ""
+    assert [node.read(f"{orders}-copy", index) for index in (0, 1)] == ["abce", "d"]
+
+
+def test_duplicate_is_incomplete_when_a_record_is_refused(console, orders):
+    console.change(f"/topics/{orders}/settings", name="message.timestamp.before.max.ms", value=NOW_MS // 2)
+
+    assert "refused the message" in duplicate(console, orders)
+
+
+@pytest.mark.parametrize(("count", "may_move", "modulo"), [(3, True, 3), (2, False, 2), (5, True, 5), (5, False, 3)])
+def test_imported_keys_go_where_their_producer_writes_them_or_get_a_warning(count, may_move, modulo):
+    keys, warnings = [b"%d" % number for number in range(20)], []
+    records = [InputRecord(key, b"", [], zlib.crc32(key) % 3, None) for key in keys]
+
+    found = placed(records, count, warnings.append, may_move=may_move)
+
+    assert [each.partition for each in found] == [zlib.crc32(key) % modulo for key in keys]
+    assert len(warnings) == (count != 3)
+
+
+def test_registry_needs_a_topic_that_keeps_its_schemas_and_has_no_other_writer(node, console):
+    console.change("/schemas", subject="first", type="AVRO", schema='"int"')
+    with pytest.raises(KafkaError):
+        node.write("_schemas", "a")
+
+    console.change("/topics/_schemas/settings", name="cleanup.policy", value="delete")
+    _, reason = console.refusal("/schemas", {"subject": "second", "type": "AVRO", "schema": '"long"'})
+    console.change("/topics/_schemas/settings", name="cleanup.policy", value="compact")
+
+    assert "deletes old schemas" in reason
