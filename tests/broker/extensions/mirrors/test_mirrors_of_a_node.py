@@ -204,6 +204,18 @@ def test_copy_has_no_gap_when_the_disk_refuses_a_new_segment(node: DataNode) -> 
     assert copy.end_offset == 1
 
 
+def test_copy_does_not_grow_with_too_few_replicas_in_sync(scripted_node):
+    node = scripted_node()
+    copy = node.create("copied", isr=[1])
+    table = node._broker.table
+    mirrored = MirroredPartition(table.find("copied", 0), copy.assigned.leader_epoch, table)
+
+    with pytest.raises(KafkaError, match="fewer replicas"):
+        mirrored.append(memoryview(build_batch([Record(0, 1, None, b"a")])))
+
+    assert copy.stored() == []
+
+
 def test_nobody_waits_for_a_source_whose_settings_were_changed(node: DataNode) -> None:
     async def scenario() -> None:
         source = Source("main", parse_settings({"bootstrap.servers": f"127.0.0.1:{free_ports(1)[0]}"}))
