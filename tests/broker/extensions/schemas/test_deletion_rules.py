@@ -1,5 +1,7 @@
 """Records cannot be read without their schema, so each way to remove or replace one has its conditions."""
 
+import json
+
 import pytest
 from support.schemas.memory_registry import Registry
 
@@ -57,3 +59,15 @@ def test_context_with_schemas_is_not_deleted(registry):
     registry.register(":.staging:order", "int")
 
     assert registry.refusal("DELETE", "/contexts/.staging")[0] == 422
+
+
+def test_registration_does_not_replace_a_version(registry):
+    changed = {"schema": json.dumps(CUSTOMER | {"doc": "changed"}), "version": 1}
+
+    assert registry.refusal("POST", "/subjects/customer/versions", changed) == (422, 42201)
+
+
+def test_ids_come_either_from_the_registry_or_from_an_import(registry):
+    assert registry.refusal("POST", "/subjects/new/versions", {"schema": '"int"', "id": 7}) == NOT_PERMITTED
+    registry("PUT", "/mode/new", {"mode": "IMPORT"})
+    assert registry.refusal("POST", "/subjects/new/versions", {"schema": '"int"'}) == NOT_PERMITTED
