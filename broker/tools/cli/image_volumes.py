@@ -11,32 +11,25 @@ The first of these is used:
    data and that 0.8.0 did not know
 5. /data
 
-Several nodes may share the volume that outranks their `log.dirs`. The first one claims its data directory, and each
-other one gets a subdirectory of that. Rule 2 does not apply to a directory that another node has claimed.
+Several nodes may share the volume that outranks their `log.dirs` (image_claims.py). Rule 2 then applies to each node's
+own directory.
 
 This module never moves or changes data.
 """
 
 from __future__ import annotations
 
-import fcntl
 import os
 import re
 from collections.abc import Collection
 from pathlib import Path
-from urllib.parse import quote
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.cluster import was_used
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.node.start_checks import KAFKAS_NAMES
-from millstream.broker.platform.data_directory import (
-    BACKUP_LOCK_FILE,
-    CLAIM_FILE,
-    DirectoryInUse,
-    create_private,
-    require_writable,
-)
+from millstream.broker.platform.data_directory import BACKUP_LOCK_FILE, CLAIM_FILE, DirectoryInUse, require_writable
+from millstream.broker.tools.cli.image_claims import claim, directory_of, name_of_node
 
 _VOLUMES_OF_0_8 = ("bitnami/kafka", "bitnami", "tmp/kraft-combined-logs", "var/lib/kafka/data")
 # Where compose files mount Kafka's data, by priority. docker/image/install-links creates these directories.
@@ -82,20 +75,21 @@ class Volumes:
         usual = self._usual_directory(known, former)
         chosen = Path(configured) if configured else usual
         problem = _why_unusable(configured) if configured else ""
-        node = _name_of_node(node_id, chosen) if configured and not problem else ""
+        node = name_of_node(node_id, chosen) if configured and not problem else ""
         if node and self._outranks(usual, chosen) and not self._is_for_settings(usual, former):
-            usual = _claim(usual, node, warnings)
+            usual = claim(usual, node, warnings, has_data=_may_have_data(usual))
             warnings.append(
                 f"log.dirs of the configuration file is ignored, because {chosen} is on no volume, unlike {usual}. "
                 f"KAFKA_LOG_DIRS={chosen} overrules this"
             )
             chosen = usual
+        own = directory_of(former, node, has_other_data=_may_have_data(chosen)) if node else former
         if problem and (replacement := self._replacement(configured, former, usual)):
             warnings.append(f"log.dirs of the configuration file is ignored, and {replacement} is used: {problem}")
             chosen = replacement
-        elif chosen.resolve() != former.resolve() and _may_have_data(former) and not _is_of_another(former, node):
-            warnings.append(self._how_to_move(former, chosen))
-            chosen = former
+        elif own is not None and chosen.resolve() != own.resolve() and _may_have_data(own):
+            warnings.append(self._how_to_move(own, chosen))
+            chosen = own
         volume = self._volume_of(chosen)
         existing = next(each for each in (chosen, *chosen.parents) if os.path.exists(each))
         if volume is not None and (problem := _wrong_owner(existing)):
@@ -199,41 +193,6 @@ def _mount_points(root: Path) -> dict[Path, str]:
             path = root / re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), target[1:])
             found[path] = line.partition(" - ")[2].partition(" ")[0]
     return dict(sorted(found.items()))
-
-
-def _name_of_node(node_id: str, configured: Path) -> str:
-    """Identifies a node across containers: `node2_tmp_kafka-logs.data`. No partition has such a name."""
-    return quote(f"node{node_id}{os.path.abspath(configured)}.data").replace("/", "_")
-
-
-def _claim(directory: Path, node: str, warnings: list[str]) -> Path:
-    """Return `directory`, or a subdirectory if another node came first. Raises ClientError."""
-    if not _may_have_data(directory):
-        try:
-            create_private(str(directory))
-            with open(directory / CLAIM_FILE, "ab", buffering=0) as file:
-                fcntl.flock(file, fcntl.LOCK_EX)  # containers start at the same time
-                if not file.seek(0, os.SEEK_END) and not os.path.isdir(directory / node):
-                    file.write(node.encode())
-                    os.fsync(file.fileno())
-        except OSError as error:
-            raise ClientError(f"cannot write {directory / CLAIM_FILE}: {error.strerror}") from None
-    if not _is_of_another(directory, node):
-        return directory
-    warnings.append(
-        f"{directory} belongs to a node with another node.id or log.dirs, so this node uses a subdirectory. "
-        f"If that was this node, set KAFKA_LOG_DIRS={directory}"
-    )
-    return directory / node
-
-
-def _is_of_another(directory: Path, node: str) -> bool:
-    """Whether another node has claimed the directory. `node` is empty for a node without a usable `log.dirs`."""
-    if not node:
-        return False
-    file = directory / CLAIM_FILE
-    owner = file.read_bytes() if os.access(file, os.R_OK) else b""
-    return owner not in (b"", node.encode()) or os.path.isdir(directory / node)
 
 
 def _why_unusable(configured: str) -> str:

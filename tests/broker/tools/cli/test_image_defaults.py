@@ -2,12 +2,14 @@
 
 import os
 import re
+from contextlib import contextmanager
 
 import pytest
 from style.source_files import ROOT
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError, load_config
+from millstream.broker.platform.data_directory import DirectoryLock
 from millstream.broker.tools.cli.health import PORT_FILE
 from millstream.broker.tools.cli.image import plan_start
 from millstream.broker.tools.cli.image_properties import STOCK_FILE
@@ -38,6 +40,21 @@ class Container:
     def add_data(self, directory):
         self.write(f"{directory}/meta.properties", "")
         (self.root / directory / "metadata").mkdir()
+
+    @contextmanager
+    def running_in(self, directory):
+        lock = DirectoryLock(str(self.root / directory))
+        lock.claim()
+        try:
+            yield
+        finally:
+            lock.release()
+
+    def start_node(self, node_id, log_dirs):
+        file = self.root / "node.properties"
+        file.write_text(f"node.id={node_id}\n" + (log_dirs and f"log.dirs={self.root}/{log_dirs}"))
+        self.start(file=str(file))
+        return self.directory
 
     def start(self, *settings, file=None, **variables):
         environ = {"KAFKA_ADMIN_PORT": "9644", **variables}
@@ -201,18 +218,43 @@ def test_nodes_that_share_a_volume_keep_separate_directories_in_any_order(contai
     assert {node: directory_of(node) for node in reversed(nodes)} == first
 
 
-@pytest.mark.parametrize(("log_dirs", "directory"), [("", "data"), ("data", "data"), ("own", "own")])
-def test_claimed_volume_is_used_without_log_dirs_but_outranks_no_other_volume(container, log_dirs, directory):
+@pytest.mark.parametrize(
+    ("node_id", "log_dirs"),
+    [(1, ""), (1, "data"), (1, "tmp/other"), (1, "data/kafka"), (1, "own"), (2, "tmp/other"), (2, "own")],
+)
+def test_node_keeps_its_data_when_log_dirs_changes(container, node_id, log_dirs):
     container.mount("data")
     container.mount("own")
-    container.write(MOUNTED_FILE, f"log.dirs={container.root}/tmp/logs")
-    container.start()
-    container.add_data("data")
+    used = {each: container.start_node(each, "tmp/logs") for each in (1, 2)}
+    for directory in used.values():
+        container.add_data(directory)
 
-    (container.root / MOUNTED_FILE).write_text(log_dirs and f"log.dirs={container.root}/{log_dirs}")
-    container.start()
+    assert container.start_node(node_id, log_dirs) == used[node_id]
+    with container.running_in(used[node_id]):
+        assert container.start_node(node_id, log_dirs) == used[node_id]
+        assert container.start_node(node_id, "tmp/logs") == used[node_id]
 
-    assert container.directory == directory
+
+@pytest.mark.parametrize("log_dirs", ["tmp/other", "own"])
+def test_node_gets_its_own_directory_beside_a_running_node_with_its_id(container, log_dirs):
+    container.mount("data")
+    container.mount("own")
+    container.add_data(container.start_node(1, "tmp/logs"))
+
+    with container.running_in("data"):
+        second = container.start_node(1, log_dirs)
+
+    assert second != "data"
+    container.add_data(second)
+    assert container.start_node(1, log_dirs) == second
+
+
+@pytest.mark.parametrize("log_dirs", ["tmp/logs", "own"])
+def test_node_leaves_the_data_of_a_stopped_node_with_another_id(container, log_dirs):
+    container.mount("data")
+    container.mount("own")
+    container.add_data(container.start_node(11, "tmp/logs"))
+    assert container.start_node(1, log_dirs) != "data"
 
 
 def test_unclaimed_data_stays_in_use_whatever_the_file_says(container):
