@@ -73,6 +73,14 @@ class CoordinatorRuntime(Generic[S, R]):
         self._leader_epochs[index] = leader_epoch
         self._load(partition)
 
+    def elect_or_continue(self, partition: CoordinatorPartition, leader_epoch: int) -> None:
+        """Like `elect`, but a leader that only enters a new epoch keeps its state and its waiting requests.
+
+        The state must not depend on the epoch, and only the coordinator may write to the partition."""
+        runtime = self._runtimes.get(partition.index)
+        if runtime is None or runtime.state is State.CLOSED:
+            self.elect(partition, leader_epoch)
+
     def resign(self, index: int) -> None:
         self._leader_epochs.pop(index, None)
         self._failed_loads.pop(index, None)

@@ -153,7 +153,7 @@ class ShareCoordinator:
     # --- metadata changes --------------------------------------------------------------------------------------
 
     def on_elected(self, partition: CoordinatorPartition, leader_epoch: int) -> None:
-        self._runtime.elect(partition, leader_epoch)
+        self._runtime.elect_or_continue(partition, leader_epoch)
 
     def on_resigned(self, index: int) -> None:
         self._runtime.resign(index)

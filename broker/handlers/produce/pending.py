@@ -148,7 +148,7 @@ class PendingProduce:
     def _isr_state_ended(self, place: int, state: IsrState) -> None:
         error = state.error
         if error:
-            self.refuse(place, KafkaError(error))
+            self._wait_failed(place, error)
         elif state.role is not None and (self.acks == ACKS_ALL or (self.acks and state.role.is_provisional)):
             # Other replicas may need the records, too: the in-sync set has changed, or one of them may lead by now.
             self.outstanding += 1
@@ -158,12 +158,20 @@ class PendingProduce:
     def _replicated(self, place: int, error: ErrorCode) -> None:
         """Called when the wait for the high watermark of a partition has ended."""
         if error:
-            self.refuse(place, KafkaError(error))
+            self._wait_failed(place, error)
             if error is ErrorCode.REQUEST_TIMED_OUT:
                 # The disk may be the cause. The request's bytes must count as in use while the journal holds them.
                 self.services.partitions.when_durable(_bind(self._durable, []))
                 return
         self._wait_ended()
+
+    def _wait_failed(self, place: int, error: ErrorCode) -> None:
+        """As in Kafka, the response keeps the offsets of a batch that is in the log, but may never be committed."""
+        if error is ErrorCode.KAFKA_STORAGE_ERROR:
+            self.refuse(place, KafkaError(error))
+        else:
+            self.services.produce_errors[error] += 1
+            self.response_at(place).error_code = error
 
     def _wait_ended(self) -> None:
         self.outstanding -= 1

@@ -18,6 +18,8 @@ LEADER_HINTS_MAX = 500
 # Bytes before the body of a response: the size and the correlation id. Flexible versions add one byte for the header's
 # empty tagged fields.
 HEADER_BYTES = 8
+# The base offset of a correction that changes only the error code.
+AS_ENCODED = -2
 
 # The error message that a producer gets with a storage error. It is generic, because a failed write passes only an
 # error code to the requests that wait for it.
@@ -69,7 +71,9 @@ def with_corrections(
         partitions = topic.partition_responses
         for position, prepared in enumerate(partitions):
             correction = corrections.get(place)
-            if correction is not None:
+            if correction is not None and correction.base_offset == AS_ENCODED:
+                prepared.error_code = correction.error_code
+            elif correction is not None:
                 correction.index = prepared.index
                 partitions[position] = correction
             place += 1

@@ -274,6 +274,25 @@ def test_repeated_election_with_the_same_epoch_does_nothing(world: World) -> Non
     assert world.names == ["a"]
 
 
+def test_waiting_request_succeeds_when_the_leader_continues_in_a_new_epoch(world: World) -> None:
+    world.partition.hold()
+    waiting = world.add("a")
+    world.runtime.elect_or_continue(world.partition, 1)
+    world.partition.release()
+    world.loop.settle()
+    assert (waiting.response, len(world.shards)) == (["a"], 1)
+
+
+def test_failed_coordinator_is_loaded_again_when_the_leader_continues_in_a_new_epoch(world: World) -> None:
+    world.add("a")
+    world.partition.log.read_error = ErrorCode.KAFKA_STORAGE_ERROR
+    world.elect(1)
+    world.partition.log.read_error = None
+    world.runtime.elect_or_continue(world.partition, 2)
+    world.loop.settle()
+    assert world.ask(names).response == ["a"]
+
+
 def test_slow_commit_times_out_but_is_not_undone(world: World) -> None:
     world.partition.hold()
     slow = world.add("a")

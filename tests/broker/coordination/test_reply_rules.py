@@ -70,6 +70,7 @@ def test_idle_coordinator_stops_answering_when_another_node_leads(offsets, order
 def test_new_coordinator_answers_only_when_its_whole_log_is_committed(offsets, orders):
     orders.commit_offset(10)
 
+    offsets.change(leader=-1)
     offsets.change(leader=1)
 
     assert orders.fetch_offset().error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
@@ -95,6 +96,7 @@ def test_coordinator_does_not_load_a_log_with_a_damaged_record(offsets, orders):
     disk, path = offsets.node.disk, offsets.segment_path()
     disk.damage(path, disk.size(path) - 3, b"xy")
 
+    offsets.change(leader=-1)
     offsets.change(leader=1)
 
     assert orders.fetch_offset().error is ErrorCode.NOT_COORDINATOR

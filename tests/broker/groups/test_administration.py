@@ -92,10 +92,18 @@ def test_group_apis_return_not_coordinator_after_the_partition_moved(world: Grou
     assert listed(world) == {}
 
 
+def test_groups_stay_loaded_when_their_coordinator_enters_a_new_epoch(world: GroupWorld) -> None:
+    world.commit(1)
+    world.partition.log.read_error = ErrorCode.KAFKA_STORAGE_ERROR
+    world.coordinator.on_elected(world.partition, 7)
+    assert list(listed(world)) == ["g"]
+
+
 def test_list_groups_returns_an_error_while_a_partition_is_not_loaded(world: GroupWorld) -> None:
     world.partition.hold()
     world.commit(1)
     world.partition.log.read_error = ErrorCode.KAFKA_STORAGE_ERROR
+    world.coordinator.on_resigned(world.partition.index)
     world.coordinator.on_elected(world.partition, 7)
     for code in (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE):
         asked = world.ask(world.coordinator.administration.list_groups(ListGroupsRequest()))

@@ -179,6 +179,14 @@ def test_consumer_of_another_leader_epoch_gets_no_records(orders, leader):
     assert errors == [ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.NONE, ErrorCode.UNKNOWN_LEADER_EPOCH]
 
 
+def test_replica_without_a_leader_fences_only_consumers_of_an_older_epoch(orders):
+    orders.change(leader=-1, isr=[], eligible_replicas=[])
+
+    older, *others = [orders.fetch(current_leader_epoch=epoch).error for epoch in (0, 1, -1)]
+
+    assert (older, others) == (ErrorCode.FENCED_LEADER_EPOCH, [ErrorCode.NOT_LEADER_OR_FOLLOWER] * 2)
+
+
 def test_record_that_the_disk_refused_is_not_acknowledged_with_the_next_at_its_offset(orders):
     follower = orders.follower(2)
     orders.node.disk.fail("write", errno.ENOSPC, path_part=".log")

@@ -45,6 +45,9 @@ class StandaloneHost:
     def machine_count(self, node_ids: Collection[int]) -> int:
         return len({self.machines.get(node_id, node_id) for node_id in node_ids})
 
+    def assignment(self, key) -> None:
+        """This host has no metadata."""
+
     def isr_change_proposed(self, partition: Partition) -> None:
         """Ignored: there is no controller."""
 

@@ -190,6 +190,7 @@ def test_added_partitions_get_their_state_without_members_when_the_coordinator_i
     member = ShareMember(world, "A", "orders")
     member.heartbeat()
     member.leave()
+    world.coordinator.on_resigned(world.partition.index)
     world.coordinator.on_elected(world.partition, 1)
 
     world.set_topic("orders", 6)

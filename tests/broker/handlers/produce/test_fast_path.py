@@ -469,7 +469,7 @@ def test_only_the_partition_that_lost_its_leader_before_the_sync_is_refused(
     disturb(broker, broker.partitions["payments"])
     assert answer_of(broker.receive(), 9) == [
         (ErrorCode.NONE, 0),
-        (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1),
+        (ErrorCode.NOT_LEADER_OR_FOLLOWER, 0),
         (ErrorCode.NONE, 0),
     ]
 
@@ -545,13 +545,13 @@ def test_request_that_timed_out_counts_in_the_budget_until_the_leader_has_synced
     assert budget.held_bytes > 100_000
     broker.node.committer.journal.commit()
     broker.node.committer.stop()
-    assert answer_of(broker.receive(), 9) == [(ErrorCode.REQUEST_TIMED_OUT, -1)]
+    assert answer_of(broker.receive(), 9) == [(ErrorCode.REQUEST_TIMED_OUT, 0)]
     assert budget.held_bytes == 0
 
 
 def test_request_with_acks_all_does_not_wait_for_the_disk_when_the_leader_resigns(broker: Broker) -> None:
     send_while_the_disk_hangs(broker).resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-    assert answer_of(broker.receive(), 9) == [(ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)]
+    assert answer_of(broker.receive(), 9) == [(ErrorCode.NOT_LEADER_OR_FOLLOWER, 0)]
 
 
 def test_request_with_acks_all_fails_when_too_few_replicas_are_in_sync_after_the_append(broker: Broker) -> None:
@@ -565,7 +565,7 @@ def test_request_with_acks_all_fails_when_too_few_replicas_are_in_sync_after_the
     partition.lead(msgspec.structs.replace(assigned, replicas=(1, 2), partition_epoch=99))
     assert answer_of(broker.receive(), 9) == [
         (ErrorCode.NONE, 0),
-        (ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, -1),
+        (ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, 0),
         (ErrorCode.NONE, 0),
     ]
 
@@ -703,11 +703,11 @@ def break_journal(broker: Broker, partition: Partition) -> None:
         ([set_quota], [], (ErrorCode.NONE, 1)),
         ([fill_disk], [], (ErrorCode.KAFKA_STORAGE_ERROR, -1)),
         ([break_journal], [], (ErrorCode.KAFKA_STORAGE_ERROR, -1)),
-        ([], [loses_its_leader], (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)),
+        ([], [loses_its_leader], (ErrorCode.NOT_LEADER_OR_FOLLOWER, 1)),
         ([], [add_follower, follower_has_everything], (ErrorCode.NONE, 1)),
         ([add_follower], [follower_has_everything], (ErrorCode.NONE, 1)),
         ([add_follower, set_quota], [follower_has_everything], (ErrorCode.NONE, 1)),
-        ([add_follower], [loses_its_leader], (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)),
+        ([add_follower], [loses_its_leader], (ErrorCode.NOT_LEADER_OR_FOLLOWER, 1)),
         ([add_follower, fill_disk], [], (ErrorCode.KAFKA_STORAGE_ERROR, -1)),
         ([add_follower, break_journal], [], (ErrorCode.KAFKA_STORAGE_ERROR, -1)),
     ],
