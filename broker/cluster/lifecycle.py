@@ -205,6 +205,11 @@ class BrokerLifecycle:
             with contextlib.suppress(KafkaError):
                 await self._wait_while(lambda: self._has_successors, self._barrier, HANDOVER_SEEN_TIMEOUT_S)
 
+    async def linger(self, duration_s: float) -> None:
+        """Wait after a successful `shut_down`, but only while clients can move to another broker."""
+        if self._may_shut_down:
+            await self._wait_while(lambda: self._has_successors, asyncio.Event().wait, duration_s)
+
     async def while_others_run(self, work: Callable[[], Awaitable[object]], timeout_s: float) -> None:
         """Wait for `work`, but not longer than `timeout_s`, and only while another broker runs, even a stopping one."""
         await self._wait_while(lambda: self._others_run, work, timeout_s)

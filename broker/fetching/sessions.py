@@ -61,6 +61,10 @@ class FetchSessions:
     def __len__(self) -> int:
         return len(self._sessions)
 
+    def was_any_used(self, since_ms: float) -> bool:
+        """Whether an incremental session has had a request since this monotonic time."""
+        return any(session.last_used_ms >= since_ms for session in self._sessions.values())
+
     def copied_bytes_max(self) -> int:
         """How many bytes of records one response may hold in memory. All consumers may be slow to read theirs."""
         if self._response_bytes is None:

@@ -11,6 +11,7 @@ Start:
 
 Stop:
 1. Hand over: wait until the followers have all acknowledged records, and let the controller move the leadership.
+   Give busy fetch sessions a moment to move, too.
 2. Answer the waiting requests of group members, and finish the other requests.
 3. Stop background tasks, commit the remaining records and close the logs.
 
@@ -83,6 +84,9 @@ HEALTH_CHECK_S = 60.0
 # How long a stopping node's last requests may wait for followers, which may be stopping, too. After that, the requests
 # get an error, and their clients retry.
 COMMIT_GRACE_S = 0.3
+# How long the connections stay open after the handover if a fetch session was busy. Kafka takes about twice as long.
+# A client that loses its connection earlier may retry within the session of another fetch, and fail each time.
+SESSION_GRACE_S = 1.0
 
 
 class Node:
@@ -199,8 +203,7 @@ class Node:
     async def stop(self) -> None:
         self._state.serves_clients = False
         self._optional.stop_serving_clients()
-        self._partitions.prepare_shutdown()
-        await self._failover.hand_over()
+        await self._hand_over()
         # Close the coordinators first, which answers the waiting requests of group members. The listeners cannot finish
         # until those have their responses.
         self._coordinators.registry.close()
@@ -332,6 +335,13 @@ class Node:
             self._background.every(period_s, "expired tokens", self._metadata_services.tokens.remove_expired)
 
     # --- steps of the stop -------------------------------------------------------------------------------------
+
+    async def _hand_over(self) -> None:
+        busy_since_ms = self._core.clock.monotonic_ms() - 1000 * SESSION_GRACE_S
+        self._partitions.prepare_shutdown()
+        await self._failover.hand_over()
+        if self._services.fetch_sessions.was_any_used(busy_since_ms):
+            await self._metadata_services.lifecycle.linger(SESSION_GRACE_S)
 
     async def _finish_requests(self) -> None:
         draining = asyncio.gather(*(listener.stop() for listener in self._listeners.for_clients))
