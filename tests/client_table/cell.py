@@ -105,9 +105,9 @@ class Cell:
         for program in self._running():
             program.wanted = program.acknowledged + PRODUCED_PARTITIONS
 
-    def is_awaited(self, ends: Mapping[TopicPartition, int], when: str) -> bool:
-        """Whether a program is behind that has no known reason for it."""
-        return any(not self._is_known(Problem(each.role, "stalled", when)) for each in self._behind(ends))
+    def laggards(self, ends: Mapping[TopicPartition, int], when: str) -> dict[str, bool]:
+        """The names of the programs that are behind, and whether a known bug explains that."""
+        return {each.name: self._is_known(Problem(each.role, "stalled", when)) for each in self._behind(ends)}
 
     def note_stalls(self, ends: Mapping[TopicPartition, int], when: str) -> None:
         for program in self._behind(ends):

@@ -139,10 +139,11 @@ def restart_of_all(cluster: TableCluster, load: Load) -> None:
 
 
 def _kill(cluster: TableCluster, load: Load, node_id: int) -> None:
-    cluster.nodes[node_id].kill()
-    load.start_late_programs()
-    cluster.wait_until_replaced(node_id)
-    load.catch_up()
+    with cluster.links.refusing(node_id):
+        cluster.nodes[node_id].kill()
+        load.start_late_programs()
+        cluster.wait_until_replaced(node_id)
+        load.catch_up()
     cluster.start_stopped_nodes()
 
 

@@ -16,23 +16,25 @@ class KnownBug:
 
 
 ANY = ".*"
+ELECTIONS = "(?!added-partitions).*"
+# The events in which a node goes away without a handover.
+FAILURES = "killed-.*|paused-node|cut-off-node|restart-of-all"
 # The events in which a node refuses connections or does not respond.
-OUTAGES = "rolling-restart|killed-.*|paused-node|cut-off-node|lagging-follower|removed-node|restart-of-all"
+OUTAGES = f"{FAILURES}|rolling-restart|lagging-follower|removed-node"
+# The events in which the follower of the consumers with a rack is missing from the metadata for long, and returns.
+RETURNS = "killed-leader|cut-off-node|lagging-follower|restart-of-all"
 # The events in which a running node loses its partitions while the late programs start.
 MOVES_AT_START = "rolling-restart|paused-node|cut-off-node|failed-replica|reassignment"
 LIBRDKAFKA = "confluent-kafka|debian-librdkafka|kcat"
-WITH_STICKY_FOLLOWERS = f"{LIBRDKAFKA}|kafka-python|franz-go"
+WITH_STICKY_FOLLOWERS = f"{LIBRDKAFKA}|kafka-python|franz-go|kafkajs"
 
 KNOWN_BUGS = (
     # A consumer stays with a follower that is gone, until its choice expires after five minutes or more.
     KnownBug(WITH_STICKY_FOLLOWERS, "killed-leader|cut-off-node", "rack-consumer stalled: during"),
     KnownBug(WITH_STICKY_FOLLOWERS, "removed-node", "rack-consumer stalled: after"),
-    KnownBug("kafkajs", OUTAGES, "rack-consumer stalled: (during|after)"),
-    # After its follower has returned, a consumer can miss that. This also happens with Apache Kafka.
-    KnownBug("kafka-python|aiokafka|java-2.8", "killed-leader", "rack-consumer stalled: after"),
-    KnownBug("aiokafka", "lagging-follower", "rack-consumer stalled: after"),
-    # If their metadata lacks the follower that the leader names, these ask the leader again without a pause.
-    KnownBug("aiokafka|java-2.8", OUTAGES, "rack-consumer looped: FETCH"),
+    # If their metadata lacks the follower that the leader names, these do not refresh it. Some ask again at once.
+    KnownBug("kafka-python|aiokafka|java-2.8|kafkajs", RETURNS, "rack-consumer stalled: after"),
+    KnownBug("aiokafka|java-2.8", f"{RETURNS}|rolling-restart", "rack-consumer looped: FETCH"),
     # Its choice of a follower expires after 5 s, which is as long as its previous fetch waits at that node.
     KnownBug("platformatic", ANY, "rack-consumer stalled"),
     # If the leader in their first metadata has been replaced, these keep asking it without a refresh.
@@ -41,12 +43,13 @@ KNOWN_BUGS = (
     # These ask the same bootstrap node for as long as that accepts connections.
     KnownBug("kafkajs|platformatic", "cut-off-node", "stalled: during"),
     # These give up after few retries, or none.
-    KnownBug("kafka-python-2.0", ANY, "producer ended: (NotLeaderForPartition|KafkaConnection|RequestTimedOut)Error"),
+    KnownBug("kafka-python-2.0", ELECTIONS, "producer ended: (NotLeaderForPartition|KafkaConnection|RequestTimedOut)"),
     KnownBug("kafka-python-2.0", ANY, "ended: (NoBrokersAvailable|UnrecognizedBrokerVersion|NodeNotReady)"),
+    KnownBug("kafka-python-2.0", OUTAGES, "late-.* ended: ValueError: Invalid file object"),  # a reset at its start
     KnownBug("sarama", OUTAGES, "ended: .*(connection re(fused|set)|broken pipe|EOF|available brokers|not connected)"),
-    KnownBug("sarama", ANY, "producer ended: .*(not the leader|leadership election|circuit breaker)"),
-    KnownBug("kafkajs", OUTAGES, "ended: .*KafkaJS(NumberOfRetriesExceeded|Connection)"),
-    KnownBug("platformatic", f"{OUTAGES}|failed-replica", "ended: .*(failed 4 times|PLT_KFK_NETWORK)"),
+    KnownBug("sarama", ELECTIONS, "producer ended: .*(not the leader|leadership election|circuit breaker)"),
+    KnownBug("kafkajs", FAILURES, "ended: .*KafkaJS(NumberOfRetriesExceeded|Connection)"),
+    KnownBug("platformatic", f"{FAILURES}|failed-replica", "ended: .*(failed 4 times|PLT_KFK_NETWORK)"),
     # These pass a temporary error on to the application.
     KnownBug("kafka-python", OUTAGES, "consumer ended: KafkaConnectionError"),
     KnownBug("aiokafka", "restart-of-all", "producer ended: NodeNotReadyError"),
@@ -54,7 +57,7 @@ KNOWN_BUGS = (
     KnownBug("kafka-python-2.0", "failed-replica", "ended: UnknownError"),  # its name for KAFKA_STORAGE_ERROR
     KnownBug("franz-go", OUTAGES, "consumer ended: .*(unable to dial|closed the connection|connection reset|EOF)"),
     KnownBug("kcat", "restart-of-all", "ended: .*All broker connections are down"),
-    KnownBug(LIBRDKAFKA, ANY, "consumer ended: .*Failed to fetch committed offsets.*Not coordinator"),
+    KnownBug(LIBRDKAFKA, ELECTIONS, "consumer ended: .*Failed to fetch committed offsets.*Not coordinator"),
 )
 
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 import itertools
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from dataclasses import dataclass
 
 from confluent_kafka import Producer
-from support.waiting import pause, wait_until
+from support.waiting import wait_until
 
 from client_table.cell import BUSY_INTERVAL_S, COMMITTED_OFFSET, Cell, Role
 from client_table.clients import Client
@@ -23,10 +24,6 @@ from millstream.protocol import TopicPartition
 
 # Most events hit node 1. It leads one partition. Consumers with a rack read the other one from it as a follower.
 REPLICAS = ([1, 2, 3], [2, 1, 3])
-# Longer than the session and request timeouts of most clients, and shorter than their periodic refresh of metadata.
-PATIENCE_S = 75.0
-# All clients load their code at the same time.
-START_PATIENCE_S = 150.0
 TICK_S = 0.1
 RECORD_BYTES = 100
 # The writer is not under test, so it has the settings that get it through each event quickly.
@@ -43,16 +40,32 @@ WRITER_SETTINGS = {
 _numbers = itertools.count(1)
 
 
+@dataclass(frozen=True)
+class Patience:
+    """How long a program may be behind, before it counts as stalled. `known_s` applies if it has a known stall."""
+
+    usual_s: float
+    known_s: float = 0.0
+
+
+# Longer than the session and request timeouts of most clients, and shorter than their periodic refresh of metadata.
+PATIENCE = Patience(75.0)
+# All clients load their code at the same time.
+START_PATIENCE = Patience(150.0)
+
+
 class Load:
     """Consumers read `topics["busy"]` or `topics["quiet"]`, which only this class writes. Producers have other topics.
 
     A thread drives the programs, while the event runs in the caller's thread."""
 
-    def __init__(self, cluster: TableCluster, event: str, roles: Sequence[Role], patience_s: float) -> None:
+    def __init__(self, cluster: TableCluster, event: str, roles: Sequence[Role], patience: Patience) -> None:
         name = f"{event}-{next(_numbers)}"
         self.topics = {use: f"{name}-{use}" for use in ("busy", "quiet", "busy-output", "quiet-output")}
         self.cells: list[Cell] = []
-        self._cluster, self._event, self._roles, self._patience_s = cluster, event, roles, patience_s
+        # How long the programs needed to catch up each time, and which was the last.
+        self.waits: list[str] = []
+        self._cluster, self._event, self._roles, self._patience = cluster, event, roles, patience
         self._directory = cluster.directory / name
         self._partition_count = len(REPLICAS)
         self._writer = Producer({"bootstrap.servers": cluster.bootstrap, **WRITER_SETTINGS})
@@ -79,7 +92,7 @@ class Load:
         driver = self._running.enter_context(ThreadPoolExecutor(1)).submit(self._drive)
         self._running.callback(driver.result)
         self._running.callback(self._is_stopping.set)
-        self._catch_up("before the event", START_PATIENCE_S)
+        self._catch_up("before the event", START_PATIENCE)
 
     def start_late_programs(self) -> None:
         with self._lock:
@@ -93,25 +106,34 @@ class Load:
                 add_partitions(operator, topic, self._partition_count)
         self._cluster.wait_until_known(self.partitions())
         for topic in self.topics.values():
-            self._writer.list_topics(topic, self._patience_s)
+            self._writer.list_topics(topic, self._patience.usual_s)
 
     def catch_up(self, when: str = "during the event") -> None:
         """Wait until each program has written or read a new record in each partition. Otherwise it has stalled."""
-        self._catch_up(when, self._patience_s)
+        self._catch_up(when, self._patience)
 
-    def _catch_up(self, when: str, patience_s: float) -> None:
+    def _catch_up(self, when: str, patience: Patience) -> None:
         with self._lock:
             for cell in self.cells:
                 cell.demand_records()
         ends = self._write_to_all_partitions()
-        deadline_s = time.monotonic() + patience_s
-        while True:
-            with self._lock:
-                if time.monotonic() > deadline_s or not any(cell.is_awaited(ends, when) for cell in self.cells):
-                    for cell in self.cells:
-                        cell.note_stalls(ends, when)
-                    return
-            pause()
+        began_s, last = time.monotonic(), []
+        while awaited := self._awaited(ends, when, patience, time.monotonic() - began_s):
+            last = awaited
+            time.sleep(TICK_S)
+        with self._lock:
+            for cell in self.cells:
+                cell.note_stalls(ends, when)
+        self.waits.append(f"{time.monotonic() - began_s:.0f} s {when} ({', '.join(last[:1])})")
+
+    def _awaited(self, ends: Mapping[TopicPartition, int], when: str, patience: Patience, waited_s: float) -> list[str]:
+        with self._lock:
+            return [
+                name
+                for cell in self.cells
+                for name, is_known in cell.laggards(ends, when).items()
+                if waited_s < (patience.known_s if is_known else patience.usual_s)
+            ]
 
     def close(self) -> None:
         self._running.close()

@@ -12,7 +12,7 @@ from client_table.cell import ROLES, Cell, Role
 from client_table.clients import Client
 from client_table.cluster import OFFSETS, TableCluster
 from client_table.events import Event
-from client_table.load import PATIENCE_S, Load
+from client_table.load import PATIENCE, Load, Patience
 
 
 def run_event(
@@ -20,12 +20,12 @@ def run_event(
     event: Event,
     clients: Sequence[Client],
     roles: Sequence[Role] = ROLES,
-    patience_s: float = PATIENCE_S,
+    patience: Patience = PATIENCE,
 ) -> list[Cell]:
     """Returns a cell for each client, and prints its problems. Afterwards, the cluster is ready for the next event."""
     began_s = time.monotonic()
     _place_coordinator(cluster, event.coordinator)
-    with closing(Load(cluster, event.name, roles, patience_s)) as load:
+    with closing(Load(cluster, event.name, roles, patience)) as load:
         load.start(clients)
         event.run(cluster, load)
         load.catch_up("after the event")
@@ -35,7 +35,7 @@ def run_event(
         if event.is_planned or cell.client.default_acks == "all":
             cell.note_losses(stored)
     load.delete_topics()
-    print(f"{event.name}: {time.monotonic() - began_s:.0f} s", flush=True)
+    print(f"{event.name}: {time.monotonic() - began_s:.0f} s; waited {', '.join(load.waits)}", flush=True)
     for cell in load.cells:
         _print_problems(cell)
     return load.cells

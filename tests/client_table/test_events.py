@@ -48,7 +48,6 @@ def test_python_clients_keep_working_through_a_rolling_restart(tmp_path):
         assert lasting_problems(cluster, EVENTS["rolling-restart"], clients, roles) == []
 
 
-@pytest.mark.soak
 @pytest.mark.toolchain
 @pytest.mark.timeout(2400)
 def test_all_clients_keep_working_through_all_events(tmp_path):

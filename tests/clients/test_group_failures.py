@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import subprocess
 import sys
@@ -11,14 +10,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
-from aiokafka import TopicPartition as AioPartition
 from confluent_kafka import OFFSET_INVALID, KafkaError
-from kafka import KafkaConsumer, KafkaProducer
-from kafka import TopicPartition as PythonPartition
 from support.exhaustive import mostly_exhaustive
 from support.processes.broker_process import BrokerProcess
-from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
+from support.processes.confluent import create_topic, deliver, producer, read_partition
 from support.processes.group_members import Members
 
 StartBroker = Callable[..., BrokerProcess]
@@ -195,69 +190,3 @@ def test_group_continues_without_a_rebalance_when_its_coordinator_restarts(
     for partition in range(6):
         values = [int(record.value()) for record in read_partition(running.bootstrap, topic, partition)]
         assert values == list(range(partition, 240, 6))
-
-
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("how", ["kill -9", "clean"])
-def test_kafka_python_continues_when_the_coordinator_restarts(start_broker: StartBroker, topic: str, how: str) -> None:
-    running = start_broker()
-    settings = {"bootstrap_servers": running.bootstrap, "reconnect_backoff_max_ms": 500}
-    sender = KafkaProducer(**settings)
-    reader = KafkaConsumer(topic, group_id=topic, auto_offset_reset="earliest", enable_auto_commit=False, **settings)
-    seen: set[int] = set()
-
-    def read(count: int) -> None:
-        while len(seen) < count:
-            for batch in reader.poll(timeout_ms=int(DEADLINE_S * 1000)).values():
-                seen.update(int(record.value) for record in batch)
-
-    for n in range(100):
-        sender.send(topic, b"%d" % n)
-    sender.flush(DEADLINE_S)
-    read(100)
-    reader.commit()
-
-    running.kill() if how == "kill -9" else running.stop()
-    running.start()
-
-    for n in range(100, 200):
-        sender.send(topic, b"%d" % n)
-    sender.flush(DEADLINE_S)
-    read(200)
-    reader.commit()
-    assert reader.committed(PythonPartition(topic, 0)) == 200
-    sender.close()
-    reader.close()
-
-
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("how", ["kill -9", "clean"])
-def test_aiokafka_continues_when_the_coordinator_restarts(start_broker: StartBroker, topic: str, how: str) -> None:
-    running = start_broker()
-
-    async def session() -> int | None:
-        sender = AIOKafkaProducer(bootstrap_servers=running.bootstrap, enable_idempotence=True)
-        await sender.start()
-        reader = AIOKafkaConsumer(
-            topic,
-            bootstrap_servers=running.bootstrap,
-            group_id=topic,
-            auto_offset_reset="earliest",
-            enable_auto_commit=False,
-        )
-        await sender.send_and_wait(topic, b"first")
-        await reader.start()
-        try:
-            assert (await asyncio.wait_for(reader.getone(), DEADLINE_S)).value == b"first"
-            await reader.commit()
-            await asyncio.to_thread(running.kill if how == "kill -9" else running.stop)
-            await asyncio.to_thread(running.start)
-            await asyncio.wait_for(sender.send_and_wait(topic, b"second"), DEADLINE_S)
-            assert (await asyncio.wait_for(reader.getone(), DEADLINE_S)).value == b"second"
-            await reader.commit()
-            return await reader.committed(AioPartition(topic, 0))  # type: ignore[no-any-return]
-        finally:
-            await reader.stop()
-            await sender.stop()
-
-    assert asyncio.run(session()) == 2

@@ -70,12 +70,3 @@ def others_leaders(cluster: ClusterProcess, topic: str, paused: int) -> set[int]
     client = AdminClient({"bootstrap.servers": f"127.0.0.1:{port}", "log_level": 0})
     partitions = client.list_topics(topic, timeout=PROGRESS_TIMEOUT_S).topics[topic].partitions
     return {partition.leader for partition in partitions.values()}
-
-
-@pytest.mark.exhaustive
-def test_no_acknowledged_record_is_lost_during_a_rolling_restart(cluster: ClusterProcess) -> None:
-    with loaded(cluster.bootstrap, is_paced=False) as load:
-        for node in cluster.nodes.values():
-            node.restart()
-            wait_until_all_in_sync(cluster, load.topic)
-            load.progress()

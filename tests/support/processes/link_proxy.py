@@ -13,6 +13,9 @@ import struct
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
+
+from support.processes.ports import free_ports
 
 # Apache Kafka uses `broker-1`, `raft-client-1` and the bare number.
 _CLIENT_ID_OF_NODE = re.compile(rb"(?:(?:broker|raft|raft-client|joiner|finder)-)?(\d+)")
@@ -37,7 +40,8 @@ class LinkProxy:
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="link-proxy", daemon=True)
         self._thread.start()
-        self._servers: list[asyncio.Server] = []
+        # By node id, port of the proxy, and port of the node.
+        self._servers: dict[tuple[int, int, int], asyncio.Server] = {}
         self._rules: list[Callable[[Flow], bool]] = []
         self._released = asyncio.Event()
         self._connection_count = 0
@@ -45,18 +49,21 @@ class LinkProxy:
 
     def listen(self, node_id: int, target_port: int) -> int:
         """Returns a port that forwards to `target_port`, a port of `node_id`."""
+        [port] = free_ports(1)
+        self._open(node_id, port, target_port)
+        return port
 
-        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            with contextlib.suppress(asyncio.CancelledError):  # by `close`; asyncio would log it
-                await self._connect(node_id, target_port, reader, writer)
-
-        async def start() -> int:
-            server = await asyncio.start_server(serve, "127.0.0.1", 0)
-            self._servers.append(server)
-            port: int = server.sockets[0].getsockname()[1]
-            return port
-
-        return asyncio.run_coroutine_threadsafe(start(), self._loop).result()
+    @contextlib.contextmanager
+    def refusing(self, node_id: int) -> Iterator[None]:
+        """Refuse new connections to a node until the block ends, as its host does while its process is dead."""
+        routes = [route for route in self._servers if route[0] == node_id]
+        for route in routes:
+            self._loop.call_soon_threadsafe(self._servers.pop(route).close)
+        try:
+            yield
+        finally:
+            for route in routes:
+                self._open(*route)
 
     def cut(self, node_id: int, *others: int) -> contextlib.AbstractContextManager[None]:
         """Hold back all data between `node_id` and the others, in both directions, until the block ends."""
@@ -80,7 +87,7 @@ class LinkProxy:
 
     def close(self) -> None:
         async def stop() -> None:
-            for server in self._servers:
+            for server in self._servers.values():
                 server.close()
             for task in self._tasks:
                 task.cancel()
@@ -90,6 +97,16 @@ class LinkProxy:
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()
+
+    def _open(self, node_id: int, port: int, target_port: int) -> None:
+        start = asyncio.start_server(partial(self._serve, node_id, target_port), "127.0.0.1", port)
+        self._servers[node_id, port, target_port] = asyncio.run_coroutine_threadsafe(start, self._loop).result()
+
+    async def _serve(
+        self, node_id: int, target_port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        with contextlib.suppress(asyncio.CancelledError):  # by `close`; asyncio would log it
+            await self._connect(node_id, target_port, reader, writer)
 
     async def _wait_until_open(self, flow: Flow) -> None:
         while flow.sender != flow.receiver and any(rule(flow) for rule in self._rules):
