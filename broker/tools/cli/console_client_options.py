@@ -128,6 +128,7 @@ def _instead_of(template: str) -> str:
 
 def _with_kafkas_settings(arguments: list[str], used: Collection[str], unused: tuple[str, ...]) -> list[str]:
     """Replace bootstrap.servers with our option, and most -X with --command-property. Raises typer.BadParameter."""
+    first: list[str] = []
     translated: list[str] = []
     rest = iter(arguments)
     for argument in rest:
@@ -140,7 +141,7 @@ def _with_kafkas_settings(arguments: list[str], used: Collection[str], unused: t
         name = _LIBRDKAFKA_NAMES.get(name, name)
         if name == "bootstrap.servers":
             # The last address counts, but Kafka's tools prefer that of --bootstrap-server.
-            translated.insert(0 if current_tool() else len(translated), f"--bootstrap-server={value}")
+            (first if current_tool() and option != "-X" else translated).append(f"--bootstrap-server={value}")
         elif option != "-X":
             translated.append(f"{option}={setting}")
         elif name.startswith(CONNECTION_SETTINGS):
@@ -156,4 +157,4 @@ def _with_kafkas_settings(arguments: list[str], used: Collection[str], unused: t
                 f"{name} is not supported here. The file of --command-config has the settings for TLS and the login",
                 param_hint=option,
             )
-    return translated
+    return first + translated

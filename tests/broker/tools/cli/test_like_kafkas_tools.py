@@ -143,6 +143,14 @@ def test_consumer_applies_the_settings_of_a_pipe(tool, broker, client, topic):
     assert committed_offsets(client, topic) == {(topic, 0): 1}
 
 
+@pytest.mark.parametrize("name", ["produce", "kafka-console-producer"])
+def test_last_property_for_the_brokers_counts(tool, broker, topic, name):
+    option = "--producer-property bootstrap.servers"
+
+    assert tool(f"{name} --topic {topic} {option}=127.0.0.1:no-port {option}={broker.bootstrap}", "a\n")[0] == 0
+    assert tool(f"consume {topic} -b {broker.bootstrap}") == (0, "a\n")
+
+
 both_consumers = pytest.mark.parametrize("name", ["consume", "kafka-console-consumer"])
 
 
