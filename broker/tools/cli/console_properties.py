@@ -82,7 +82,8 @@ def consumer_properties(words: list[str], typed: Sequence[str]) -> list[str]:
     """Replace the properties in `words`, which are the translation of `typed`. Raises typer.BadParameter."""
     settings = _ClientSettings(words, typed, "consumer", CONSUMER_OPTIONS)
     properties = _take_formatter_properties(words)
-    if (registry := properties.pop("schema.registry.url", None)) is not None:
+    registry = properties.pop("schema.registry.url", None)
+    if registry or (registry is not None and not current_tool()):
         words[:0] = ["--schema-registry", registry]
     printed = {name for name, value in properties.items() if name.startswith("print.") and value == "true"}
     if _has(words, "--key-separator", "-K") and printed - {"print.value"}:

@@ -111,7 +111,8 @@ def formatter(
         separator = "\t"
     columns = [printable[name] for name in names]
     if separator == "\t" and (len(columns) > 1 or style is KAFKA_STYLE):
-        separator = properties.text("key.separator", separator)
+        may_be_empty = style is KAFKA_STYLE or names == ["key", "value"]
+        separator = properties.text("key.separator", separator) or ("" if may_be_empty else separator)
     if len(columns) == 1:
         return columns[0]
     between = separator.encode("utf-8", "surrogateescape")

@@ -189,6 +189,14 @@ def test_headers_and_nulls_are_read_alike_and_printed_by_name(tool, broker, topi
     assert tool(f"{name} {common} -o 0 -n 2 --property print.headers=true --property print.key=true") == (0, printed)
 
 
+@pytest.mark.parametrize(("name", "printed"), [("consume", "Offset:0\ta\n"), ("kafka-console-consumer", "Offset:0a\n")])
+def test_empty_separator_joins_further_columns_only_under_kafkas_name(tool, broker, client, topic, name, printed):
+    write(client, topic, b"a")
+    options = "--property print.offset=true --property key.separator="
+
+    assert tool(f"{name} --topic {topic} -o 0 -n 1 {options} -b {broker.bootstrap}") == (0, printed)
+
+
 @both_consumers
 def test_consumer_applies_the_settings_for_commits_under_both_names(tool, broker, client, topic, name):
     write(client, topic, b"a")
