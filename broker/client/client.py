@@ -97,6 +97,7 @@ class Client:
         self.retrying: Failure | None = None
         # Brokers that accepted no connection, and when they are tried again.
         self._unreachable: dict[Address, Failure] = {}
+        self._is_abandoned = False
 
     @property
     def user(self) -> str | None:
@@ -118,9 +119,14 @@ class Client:
         return round(self._bootstrap.timeout_s * 1000)
 
     def interrupt(self) -> None:
-        """End the request that another thread waits for."""
+        """End the request that another thread waits for. That thread may connect again and retry it."""
         for connection in list(self._connections.values()):
             connection.interrupt()
+
+    def abandon(self) -> None:
+        """Like `interrupt`, but every later attempt to connect raises ClientError."""
+        self._is_abandoned = True
+        self.interrupt()
 
     def close(self) -> None:
         for connection in self._connections.values():
@@ -329,6 +335,8 @@ class Client:
         self._leaders.clear()
 
     def _connect(self, address: Address) -> Connection:
+        if self._is_abandoned:
+            raise ClientError("the client was stopped")
         connection = self._connections.get(address)
         if connection is not None and not connection.is_usable:
             self._connections.pop(address).close()

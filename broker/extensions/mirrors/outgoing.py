@@ -81,8 +81,10 @@ class Outgoing:
 
     async def stop(self) -> None:
         self._is_stopped.set()
-        for client in self._clients:
-            client.interrupt()
+        if self._clients:
+            own, target = self._clients
+            own.abandon()
+            target.interrupt()  # it may complete its transaction, which would otherwise hold up the target's consumers
         self._groups.stop()
         threads = (self._thread, self._groups.thread)
         await asyncio.gather(*(asyncio.to_thread(thread.join, STOP_TIMEOUT_S) for thread in threads))

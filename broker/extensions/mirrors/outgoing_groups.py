@@ -66,7 +66,7 @@ class GroupRefresher:
             self._is_stopped = True
             self._changed.notify()
         for client in self._clients:
-            client.interrupt()
+            client.abandon()
 
     def _run(self) -> None:
         run_on_any_core()
@@ -84,6 +84,8 @@ class GroupRefresher:
         try:
             with closing(own_client(services, CLIENT_ID)) as own, closing(Client(settings.bootstrap)) as target:
                 self._clients = own, target
+                if self._is_stopped:  # `stop` may have missed these clients
+                    return
                 if table is None:
                     table = read_current_table(target, self._name, services.metadata.image)
                     table = {one: offsets for one, offsets in table.items() if settings.includes_topic(one[0])}

@@ -50,7 +50,7 @@ class TopicMirror(Mirrored):
                 self.stop("failover", self._topic)
                 wait_until(lambda: self.status().topics[0].state == "STOPPED")
             self.send(DeleteMirror(NAME))
-        # A thread completes its refresh. If its nodes were gone, it would retry during other tests.
+        # The deletion does not wait for the threads. Their last requests must not reach the next test.
         for thread in set(threading.enumerate()) - self._other_threads:
             if thread.name.startswith(f"mirror-{NAME}") and thread.is_alive():
                 thread.join(DEADLINE_S)
