@@ -1,7 +1,10 @@
 """A backup is whole or refused, and neither a restore nor a recovery replaces what exists."""
 
 import json
+import os
 import shutil
+import sys
+from contextlib import contextmanager
 
 import pytest
 from support.faults.directory_tree import tree
@@ -14,7 +17,7 @@ from millstream.broker.extensions.backup.node_backup import NodeBackup
 from millstream.broker.metadata_log import WrongDirectory, read_metadata
 from millstream.broker.platform.data_directory import DirectoryInUse, no_changed_files
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, Record, build_batch
-from millstream.wal import CorruptionError, OsFilesystem, StorageError
+from millstream.wal import CorruptionError, OsFile, OsFilesystem, StorageError
 
 SEGMENT = f"orders-0/{0:020d}.log"
 
@@ -57,6 +60,42 @@ def change_manifest(backup, **fields):
     path.write_text(json.dumps(json.loads(path.read_text()) | fields))
 
 
+def state_of(file):
+    """Of a path or a descriptor: the inode, with the size of a file or the number of names in a directory."""
+    stat = os.stat(file)
+    return stat.st_ino, len(os.listdir(file)) if os.path.isdir(file) else stat.st_size
+
+
+@contextmanager
+def synced_around(marker):
+    """Yields the states that this thread syncs before the path `marker` exists, and those that it syncs afterwards."""
+    before, after, former = set(), set(), sys.getprofile()
+
+    def watch(frame, event, _):
+        if event == "return" and frame.f_code is OsFile.datasync.__code__:
+            (after if marker.exists() else before).add(state_of(frame.f_locals["self"]._fd))
+        elif event == "return" and frame.f_code is OsFilesystem.sync_directory.__code__:
+            (after if marker.exists() else before).add(state_of(frame.f_locals["path"]))
+
+    sys.setprofile(watch)
+    try:
+        yield before, after
+    finally:
+        sys.setprofile(former)
+
+
+@pytest.mark.parametrize(("is_restore", "marker"), [(False, "backup.json"), (True, "metadata")])
+def test_copy_is_synced_before_it_looks_complete(original, data, tmp_path, is_restore, marker):
+    copy, source = (restore_backup, original) if is_restore else (create_backup, data)
+    new = tmp_path / "new"
+
+    with synced_around(new / marker) as (before, after):
+        copy(str(source), str(new))
+
+    assert [path for path in new.rglob("[!.]*") if state_of(path) not in before] == []
+    assert state_of(new) in after
+
+
 # --- backup ---
 
 
@@ -87,6 +126,26 @@ def test_backup_fails_when_the_directory_of_a_partition_is_lost(data, tmp_path):
 
     with pytest.raises(StorageError, match="lacks records of orders-0"):
         create_backup(str(data), str(tmp_path / "new"))
+
+
+@pytest.mark.parametrize("copied", [SEGMENT, "journal"], ids=["full copy", "final copy"])
+def test_backup_fails_when_the_node_gains_a_process_meanwhile(original, data, tmp_path, copied):
+    add_process = once_after(tmp_path / "new" / copied, lambda: shutil.copytree(original, data / "processes/1"))
+
+    with pytest.raises(StorageError, match="number of processes"):
+        create_backup(str(data), str(tmp_path / "new"), add_process)
+
+    assert not (tmp_path / "new/backup.json").exists()
+
+
+def test_backup_has_the_files_of_the_operator_but_not_the_claim_of_a_container(data, tmp_path):
+    names = {".claim", ".env"}
+    for name in names:
+        (data / name).write_text("text")
+
+    create_backup(str(data), str(tmp_path / "new"))
+
+    assert names.intersection(os.listdir(tmp_path / "new")) == {".env"}
 
 
 def test_backup_leaves_out_a_batch_that_is_being_written(data, tmp_path):
@@ -126,12 +185,16 @@ def test_final_copy_holds_the_lock_that_pauses_the_clean_up(data, tmp_path):
 
 
 def test_final_copy_is_repeated_when_the_node_ran_meanwhile(data, tmp_path):
+    written = []
+
     def run_node():
         with ThreadNode(tmp_path) as node:
             node.write("orders", "d")
+            written.append(node.read("orders"))
 
     create_backup(str(data), str(tmp_path / "new"), once_after(tmp_path / "new/meta.properties", run_node))
 
+    assert written == ["abcd"]
     assert (tmp_path / "new" / SEGMENT).read_bytes() == (data / SEGMENT).read_bytes()
 
 

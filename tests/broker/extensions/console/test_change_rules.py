@@ -6,10 +6,12 @@ import zlib
 import pytest
 from support.processes.console_client import ConsoleClient
 from support.processes.ports import free_ports
+from support.processes.share_consumers import configure_group
 from support.thread_node import NOW_MS, ThreadNode
 from support.waiting import wait_until
 
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
+from millstream.broker.client.producer import Producer
 from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.extensions.schemas.record_lines import InputRecord
@@ -146,6 +148,42 @@ def test_nothing_is_sent_when_a_part_of_the_form_is_wrong(node, console, topic):
         assert console.refusal(f"/topics/{topic}/{what}", form)[0] == 400, form
 
     assert node.end_offset(topic) == 0
+
+
+def fail_jobs(node, group, jobs):
+    """Writes a dead letter for each topic and offset. The share group reads the topic with its own name."""
+    node.create(queue := f"dlq.{group}")
+    set_start_offsets(node.client, group, {(group, 0): node.end_offset(group)})
+    configure_group(node.bootstrap, group, errors_deadletterqueue_topic_name=queue)
+    producer = Producer(node.client, queue)
+    for topic, offset in jobs:
+        about = {"topic": topic, "partition": 0, "offset": offset, "group": group, "delivery.count": 5, "message": ""}
+        value = node.read(topic)[offset].encode()
+        producer.add(value, value, [(f"__dlq.errors.{name}", str(each).encode()) for name, each in about.items()])
+    producer.flush()
+
+
+def test_redrive_gives_back_only_the_chosen_jobs_and_each_once(node, console, topic):
+    node.create(topic, "abc")
+    fail_jobs(node, topic, [(topic, offset) for offset in range(3)])
+    path, second = f"/groups/{topic}/redrive", f"dlq.{topic}-0@1"
+
+    console.change(path, letter=second)
+    assert "given back already" in console.refusal(path, {"letter": second})[1]
+    console.change(path)
+
+    assert node.read(topic) == "abc" + "bac"
+
+
+def test_redrive_reports_and_keeps_a_job_that_cannot_go_back(node, console, topic):
+    node.create(topic, "a")
+    node.create(unread := f"{topic}-unread", "x")
+    fail_jobs(node, topic, [(unread, 0), (topic, 0)])
+
+    for returned in (1, 0):
+        assert f"given back: {returned}, refused: 1" in console.refusal(f"/groups/{topic}/redrive", {})[1]
+
+    assert (node.read(topic), node.read(unread)) == ("aa", "x")
 
 
 def duplicate(console, topic):

@@ -1,0 +1,75 @@
+"""While a node is away, the console drops no replica unasked, and reports the part of a change that has failed."""
+
+import json
+
+import pytest
+from support.processes.console_client import ConsoleClient
+from support.processes.ports import free_ports
+from support.thread_node import ThreadNode
+from support.waiting import wait_until
+
+from millstream.broker.client.offsets import commit_offsets
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    """Node 1. Node 2 has stopped, with the only replica of split-1 and with one of shared-0."""
+    admin_port, port = free_ports(2)
+    quorum = {"controller.quorum.voters": f"1@127.0.0.1:{port}", "controller.listener.names": "CONTROLLER"}
+    own = {"admin.port": str(admin_port), "offsets.topic.replication.factor": "1", "min.insync.replicas": "1"}
+    first = ThreadNode(tmp_path_factory.mktemp("first"), quorum | own)
+    first.settings["listeners"] += f",CONTROLLER://127.0.0.1:{port}"
+    with first:
+        with ThreadNode(tmp_path_factory.mktemp("second"), quorum | {"node.id": "2", "process.roles": "broker"}):
+            wait_until(lambda: first.client.brokers() == [1, 2])
+            first.create("split", "ab", assignment=[[1], [2]])
+            first.create("shared", assignment=[[1, 2]])
+        wait_until(lambda: first.client.brokers() == [1])
+        yield first
+
+
+@pytest.fixture
+def console(node):
+    return ConsoleClient(f"http://127.0.0.1:{node.settings['admin.port']}")
+
+
+def replicas(node, topic):
+    return list(node.client.topics([topic])[0].partitions[0].replica_nodes)
+
+
+def test_deletion_names_the_partition_that_it_has_not_reached(node, console):
+    assert not console.view("/topics/split/deletion")["is_everything"]
+
+    refusal = console.refusal("/topics/split/deletion", {"offsets": '{"0": 1, "1": 0}', "confirm": "split"})
+
+    assert (refusal, node.read("split")) == ((400, "Without a leader: partition 1."), "b")
+
+
+def test_deletion_names_the_partition_that_has_refused_it(node, console):
+    internal = "__consumer_offsets"
+    commit_offsets(node.client, "readers", {("split", 0): 1})
+    console.change(f"/topics/{internal}/settings", name="cleanup.policy", value="compact,delete")
+
+    _, reason = console.refusal(f"/topics/{internal}/deletion", {"offsets": '{"0": 1}', "confirm": internal})
+
+    assert "Partition 0 has kept its messages" in reason
+
+
+def test_move_drops_a_replica_only_when_the_number_may_change(node, console):
+    fewer = json.dumps({"shared": {0: [1]}})
+    assert "stays as it is" in console.refusal("/moves", {"replicas": fewer, "keep_number": "true"})[1]
+    assert replicas(node, "shared") == [1, 2]
+
+    console.change("/moves", replicas=fewer, keep_number="false")
+
+    wait_until(lambda: replicas(node, "shared") == [1])
+
+
+def test_preview_keeps_the_number_of_replicas_and_waits_for_running_moves(console):
+    preview = "/moves/plan?topic=split"
+    assert 'name="keep_number"' in console.page(preview)
+
+    _, reason = console.refusal("/moves", {"replicas": json.dumps({"split": {1: [1], 9: [1]}})})
+
+    assert "1 of 2 partitions" in reason
+    assert console.refusal(preview)[0] == 409
