@@ -50,16 +50,25 @@ class TableCluster(ProxiedCluster):
         settings = node.settings | {"advertised.listeners": advertised, "broker.rack": f"rack-{node_id}"}
         return self._new_node(node.directory, settings, port=node.port)
 
+    def wait_until_joined(self) -> None:
+        """Also waits for the advertised ports, which open a little after those of the nodes."""
+        super().wait_until_joined()
+        ports = {self._advertised[node_id] for node_id in self._running()}
+        wait_until(lambda: ports <= self.requests.open_ports, "the ports for clients")
+
     def __exit__(self, *exception: object) -> None:
         super().__exit__(*exception)
         self.requests.close()
 
     def operator(self):
-        return connected(self.nodes[WITNESS].bootstrap)
+        return self._connected(WITNESS)
+
+    def _connected(self, node_id: int):
+        return connected(f"127.0.0.1:{self.client_ports[node_id]}")
 
     def partitions(self, node_id: int = WITNESS) -> dict[TopicPartition, MetadataResponsePartition]:
         """All partitions, according to one node."""
-        with connected(self.nodes[node_id].bootstrap) as client:
+        with self._connected(node_id) as client:
             topics = client.retry(lambda: client.metadata(None)).topics
         return {(topic.name, each.partition_index): each for topic in topics for each in topic.partitions}
 

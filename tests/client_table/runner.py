@@ -6,8 +6,6 @@ import time
 from collections.abc import Sequence
 from contextlib import closing
 
-from support.waiting import wait_until
-
 from client_table.cell import ROLES, Cell, Role
 from client_table.clients import Client
 from client_table.cluster import OFFSETS, TableCluster
@@ -48,7 +46,6 @@ def _print_problems(cell: Cell) -> None:
 
 
 def _place_coordinator(cluster: TableCluster, node_id: int) -> None:
-    wait_until(lambda: len(cluster.requests.open_ports) == len(cluster.nodes), "the ports for clients")
     with cluster.operator() as operator:
         operator.retry(lambda: operator.coordinator("any"))  # creates the topic
     cluster.move({OFFSETS: sorted(cluster.nodes, key=lambda each: each != node_id)})
