@@ -51,10 +51,12 @@ def logs_to_sync(sizes: Mapping[Log, int], unwritten_bytes: Callable[[Log], int]
 
 
 def _pays_for_syncs(commit_bytes: int, log_count: int, disk: DiskEstimate) -> bool:
-    """Whether the logs have enough bytes for a sync each, on a disk with short round trips and enough IOPS."""
+    """Whether the logs have enough bytes for a sync each, on a disk with short round trips and enough IOPS.
+
+    The latency is 0 until a commit has copied records. If that counted as short, no commit might ever measure it."""
     return (
         commit_bytes >= log_count * max(FULL_LOG_BYTES_MIN, disk.sync_s * disk.bytes_per_s)
-        and disk.round_trips_s(log_count) < SHORT_DELAY_S
+        and 0 < disk.round_trips_s(log_count) < SHORT_DELAY_S
     )
 
 

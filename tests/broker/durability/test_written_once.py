@@ -126,6 +126,7 @@ LOCAL_DISK = {"latency_s": 0.0002, "bytes_per_s": 400e6}
         pytest.param(LOCAL_DISK, [40] * 32, False, 0, id="many small logs"),
         pytest.param({**LOCAL_DISK, "latency_s": 0.0007}, [128] * 8, False, 0, id="network volume"),
         pytest.param({**LOCAL_DISK, "sync_s": 0.002}, [128] * 8, False, 0, id="few IOPS"),
+        pytest.param({}, [128] * 8, False, 0, id="not measured yet"),
     ],
 )
 def test_commit_begins_while_records_arrive_only_when_it_is_full(disk, sizes_kb, begins, synced_count):
