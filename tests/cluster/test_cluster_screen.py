@@ -21,7 +21,7 @@ from support.processes.ports import free_run_of_ports
 from support.waiting import is_readable
 
 PATIENCE_S = 90.0
-LINES, COLUMNS = 40, 120
+LINES, COLUMNS = 24, 120
 ESCAPES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 
 

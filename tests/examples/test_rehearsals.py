@@ -602,8 +602,16 @@ def grow_to_three_nodes(site):
         site.add_node(node_id, "broker,controller")
         site.start()
         wait_until(lambda at=node_id: "is a voter" in site.run(f"quorum add {at}", codes=(0, 1)), "a new voter")
+    # The controller adds replicas to the internal topics, and the command refuses to plan meanwhile.
+    with site.client() as client:
+        wait_until(lambda: have_internal_topics_grown(client), "three replicas of the internal topics")
     site.run(f"partitions move {' '.join(TOPICS)} {DEAD_LETTERS[0]} --replicas 3 --execute")
     site.check()
+
+
+def have_internal_topics_grown(client):
+    internal = [topic for topic in client.metadata(None).topics if topic.name.startswith("_")]
+    return all(len(each.isr_nodes) == 3 for topic in internal for each in topic.partitions)
 
 
 def reassign_partitions(site):

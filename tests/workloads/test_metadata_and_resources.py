@@ -129,7 +129,7 @@ def test_api_versions_returns_unsupported_version_and_keeps_the_connection_open(
 def test_every_advertised_api_version_is_supported(broker: BrokerProcess) -> None:
     """D26: ApiVersions contained APIs that were not implemented, and clients used them."""
     with RawClient(broker.bootstrap) as raw:
-        advertised = {api.api_key: api for api in raw.call(ApiVersionsRequest(), version=0).api_keys}
+        advertised = {ApiKey(api.api_key): api for api in raw.call(ApiVersionsRequest(), version=0).api_keys}
     refused = []
     for key, api in sorted(advertised.items()):
         for version in range(api.min_version, api.max_version + 1):
@@ -138,7 +138,7 @@ def test_every_advertised_api_version_is_supported(broker: BrokerProcess) -> Non
                 request = REQUESTS[key](acks=1) if key == ApiKey.PRODUCE else REQUESTS[key]()
                 response = raw.call(request, version=version)
                 if getattr(response, "error_code", None) == ErrorCode.UNSUPPORTED_VERSION:
-                    refused.append((ApiKey(key).name, version))
+                    refused.append((key.name, version))
     assert refused == []
 
 

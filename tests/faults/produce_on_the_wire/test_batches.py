@@ -7,6 +7,7 @@ MILLSTREAM_COMPARE_WITH=host:port.
 from __future__ import annotations
 
 import struct
+import time
 
 import pytest
 from support.faults.produced import GOOD, HOUR_MS, NOW_MS, ours_only, patched, values, with_broken_checksum
@@ -95,7 +96,7 @@ def test_produce_response_lists_the_records_whose_timestamps_are_out_of_bounds(w
     """KIP-467 (record errors, since v8) and KIP-937 (timestamp bounds)."""
     name = new_topic_name()
     wire.create_topic(name, message_timestamp_before_max_ms=str(HOUR_MS), message_timestamp_after_max_ms=str(HOUR_MS))
-    stamps = [NOW_MS, NOW_MS - 2 * HOUR_MS, NOW_MS, NOW_MS + 2 * HOUR_MS]
+    stamps = [int(time.time() * 1000) + hours * HOUR_MS for hours in (0, -2, 0, 2)]
     mixed = build_batch([Record(index, stamp, None, b"v") for index, stamp in enumerate(stamps)])
 
     refused = wire.produce(name, mixed)
@@ -110,7 +111,7 @@ def test_produce_response_lists_the_records_whose_timestamps_are_out_of_bounds(w
 
 
 def test_timestamp_more_than_an_hour_ahead_is_rejected_by_default(wire: Wire, topic: str) -> None:
-    refused = wire.produce(topic, values(b"x", timestamp=NOW_MS + 2 * HOUR_MS))
+    refused = wire.produce(topic, values(b"x", timestamp=int(time.time() * 1000) + 2 * HOUR_MS))
     assert ErrorCode(refused.error_code) is ErrorCode.INVALID_TIMESTAMP
 
 
