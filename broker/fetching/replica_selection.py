@@ -62,13 +62,17 @@ class Referrals:
 
     - A client with another leader epoch gets the error, because it may not know the leader.
     - A client without a leader epoch gets the error if it repeats the fetch that was referred.
-    - While this node is in the ISR, the leader may send the client back. The fetch then waits like an empty one."""
+    - While this node is in the ISR, the leader may send the client back. The fetch then waits like an empty one.
+
+    A client that came to this node as the leader gets the error first, and so looks for the new leader. A referral
+    would tie it to one node for minutes, even while that node restarts."""
 
     def __init__(self, found: Found, image: MetadataImage, node_id: int) -> None:
         self._found = found
         self._image = image
         self._node_id = node_id
         self._leaders: dict[FetchTarget, int] = {}
+        self._has_errors = False
         self.is_response_due = False
 
     def find(self) -> Steps[None]:
@@ -79,6 +83,8 @@ class Referrals:
                 self.is_response_due |= self._node_id not in assigned.isr
             elif data.records or is_urgent(data):
                 target.referred_offset = None
+                if data.error_code:
+                    target.came_to_leader, self._has_errors = False, True
                 self.is_response_due = True
             yield
 
@@ -86,7 +92,8 @@ class Referrals:
         for target, leader in self._leaders.items():
             data = self._found[target]
             data.error_code, data.preferred_read_replica = ErrorCode.NONE, leader
-            target.referred_offset = target.request.fetch_offset
+            # A client may discard the whole response because of another partition's error.
+            target.referred_offset = None if self._has_errors else target.request.fetch_offset
 
     def _assignment(self, target: FetchTarget) -> PartitionImage | None:
         key, index = target.key
@@ -97,5 +104,5 @@ class Referrals:
         if assigned.leader in (NO_LEADER, self._node_id):
             return False
         if target.request.current_leader_epoch < 0:
-            return target.request.fetch_offset != target.referred_offset
+            return not target.came_to_leader and target.request.fetch_offset != target.referred_offset
         return target.request.current_leader_epoch == assigned.leader_epoch

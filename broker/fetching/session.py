@@ -58,6 +58,7 @@ class FetchTarget:
         "_news",
         "_partition",
         "behind",
+        "came_to_leader",
         "counted",
         "encoded",
         "encoded_request",
@@ -90,6 +91,8 @@ class FetchTarget:
         self.behind: Offsets | None = None
         # The offsets that the client knows.
         self.sent_offsets: Offsets | None = None
+        # Whether this node was the leader when the client began to read here. `Referrals` resets it after an error.
+        self.came_to_leader = False
         # The fetch offset at which `Referrals` has sent the client to the leader.
         self.referred_offset: int | None = None
         # For `ConnectionSession`: the bytes of `request`, and those of the response while the partition is quiet.
@@ -109,6 +112,8 @@ class FetchTarget:
 
     def watch(self, partition: Partition) -> None:
         self._partition = weakref.ref(partition)
+        if not self.was_found:
+            self.came_to_leader = partition.leading is not None
         self.was_found, self.has_changed = True, False
         self.counted = self.end = self.behind = None
         partition.readers.watch(self)

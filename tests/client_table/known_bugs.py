@@ -32,6 +32,8 @@ KNOWN_BUGS = (
     # A consumer stays with a follower that is gone, until its choice expires after five minutes or more.
     KnownBug(WITH_STICKY_FOLLOWERS, "killed-leader|cut-off-node", "rack-consumer stalled: during"),
     KnownBug(WITH_STICKY_FOLLOWERS, "removed-node", "rack-consumer stalled: after"),
+    # It forgets a follower that has stopped, and sends it no fetch that could be referred to the leader.
+    KnownBug("kafkajs", "lagging-follower", "early-.*rack-consumer stalled: during"),
     # If their metadata lacks the follower that the leader names, these do not refresh it. Some ask again at once.
     KnownBug("kafka-python|aiokafka|java-2.8|kafkajs", RETURNS, "rack-consumer stalled: after"),
     KnownBug("aiokafka|java-2.8", f"{RETURNS}|rolling-restart", "rack-consumer looped: FETCH"),

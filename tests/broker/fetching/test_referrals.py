@@ -99,6 +99,33 @@ def test_consumer_without_an_epoch_gets_an_error_when_it_ignores_a_referral(orde
     assert [outcome(fetch(orders, client=client)) for _ in range(3)] == [REFERRED, REFUSED, REFERRED]
 
 
+def test_former_leader_refers_its_consumer_only_when_that_stays_after_an_error(scripted_node):
+    orders = scripted_node().create("orders", leader=1)
+    client = orders.node.connect()
+    assert outcome(fetch(orders, client=client)) == SERVED
+
+    orders.change(leader=2, isr=[2, 3])
+
+    assert [outcome(fetch(orders, client=client)) for _ in range(2)] == [REFUSED, REFERRED]
+
+
+def test_referral_is_repeated_when_its_response_had_an_error(orders):
+    led, client = orders.node.create("led", leader=1), orders.node.connect()
+    topics = [FetchTopic(topic=each.topic, partitions=[FetchPartition()]) for each in (orders, led)]
+
+    def outcomes():
+        call = client.send(FetchRequest(rack_id="south", topics=topics), 11)
+        orders.node.run()
+        found = {topic.topic: topic.partitions[0] for topic in call.response.responses}
+        return [(found[name].error_code, found[name].preferred_read_replica) for name in ("orders", "led")]
+
+    assert outcomes() == [SERVED, SERVED]
+    leave_the_isr(orders)
+    led.change(leader=2, isr=[2, 3])
+
+    assert [outcomes(), outcomes()] == [[REFERRED, REFUSED], [REFERRED, REFERRED]]
+
+
 @pytest.mark.parametrize(("leader", "epoch"), [(3, 0), (-1, -1)])
 def test_consumer_is_not_referred_when_it_cannot_know_a_leader(orders, leader, epoch):
     orders.change(replicas=[2, 3], isr=[2, 3], leader=leader)
