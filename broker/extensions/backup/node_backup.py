@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import time
@@ -52,7 +53,7 @@ from millstream.broker.platform.data_directory import (
 from millstream.broker.platform.disk_reserve import RESERVE_FILE
 from millstream.checksum import crc32c
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE
-from millstream.wal import Buffer, CorruptionError, OsFilesystem, StorageError, read_committed, sync_data
+from millstream.wal import Buffer, CorruptionError, OsFilesystem, StorageError, read_committed, sync_data, sync_error
 
 SNAPSHOT = f"{METADATA}/snapshot"
 SKIPPED_FILES = {LOCK_FILE, BACKUP_LOCK_FILE, CLAIM_FILE, PROBE_FILE, RESERVE_FILE}
@@ -64,6 +65,8 @@ COPY_BYTES = 1 << 20
 # A backup file is synced each time this many bytes were written. If the backup is on the node's disk, syncing more at
 # once would hold up the syncs of the node's journal for longer.
 SYNC_BYTES = 1 << 20
+# The errors of a directory that this process may not read, or that its file system cannot sync.
+_CANNOT_SYNC = frozenset({errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP, errno.EROFS})
 
 
 @dataclass(slots=True)
@@ -376,7 +379,7 @@ def copy_files(
 
 
 def sync_files(disk: Disk, directory: str, names: Iterable[str]) -> None:
-    """Make the files and their names durable.
+    """Make the files and their whole paths durable.
 
     `disk.write_new` must have created them. It then reports lost writes, also those of other descriptors."""
     folders = {directory}
@@ -386,3 +389,15 @@ def sync_files(disk: Disk, directory: str, names: Iterable[str]) -> None:
     for folder in sorted(folders, reverse=True):
         disk.sync_directory(folder)
     disk.close()
+    _sync_parents(Path(directory).resolve())
+
+
+def _sync_parents(path: Path) -> None:
+    """Sync the directories above `path` on its file system, as far as they allow it. Any of them may be new."""
+    while path != path.parent and not os.path.ismount(path):
+        path = path.parent
+        try:
+            OsFilesystem().sync_directory(str(path))
+        except OSError as error:
+            if error.errno not in _CANNOT_SYNC:
+                raise sync_error(error, "sync directory", str(path)) from error

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import json
+import os
+import sys
 from collections.abc import Callable
+from contextlib import contextmanager
 from pathlib import Path
+
+from millstream.wal import OsFile, OsFilesystem
 
 
 def as_earlier_release(backup: Path) -> None:
@@ -24,3 +29,27 @@ def once_after(path: Path, action: Callable[[], object]) -> Callable[[int], None
             waiting.pop()()
 
     return on_copied
+
+
+def state_of(file):
+    """Of a path or a descriptor: the inode, with the size of a file or the number of names in a directory."""
+    stat = os.stat(file)
+    return stat.st_ino, len(os.listdir(file)) if os.path.isdir(file) else stat.st_size
+
+
+@contextmanager
+def synced_around(marker):
+    """Yields the states that this thread syncs before the path `marker` exists, and those that it syncs afterwards."""
+    before, after, former = set(), set(), sys.getprofile()
+
+    def watch(frame, event, _):
+        if event == "return" and frame.f_code is OsFile.datasync.__code__:
+            (after if marker.exists() else before).add(state_of(frame.f_locals["self"]._fd))
+        elif event == "return" and frame.f_code is OsFilesystem.sync_directory.__code__:
+            (after if marker.exists() else before).add(state_of(frame.f_locals["path"]))
+
+    sys.setprofile(watch)
+    try:
+        yield before, after
+    finally:
+        sys.setprofile(former)

@@ -1,14 +1,14 @@
 """A backup is whole or refused, and neither a restore nor a recovery replaces what exists."""
 
+import errno
 import json
 import os
 import shutil
-import sys
-from contextlib import contextmanager
+from contextlib import nullcontext
 
 import pytest
 from support.faults.directory_tree import tree
-from support.processes.backups import once_after
+from support.processes.backups import once_after, state_of, synced_around
 from support.thread_node import ThreadNode
 
 from millstream.broker.client.topics import delete_topic
@@ -17,7 +17,7 @@ from millstream.broker.extensions.backup.node_backup import NodeBackup
 from millstream.broker.metadata_log import WrongDirectory, read_metadata
 from millstream.broker.platform.data_directory import DirectoryInUse, no_changed_files
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, Record, build_batch
-from millstream.wal import CorruptionError, OsFile, OsFilesystem, StorageError
+from millstream.wal import CorruptionError, OsFilesystem, StorageError
 
 SEGMENT = f"orders-0/{0:020d}.log"
 
@@ -60,43 +60,34 @@ def change_manifest(backup, **fields):
     path.write_text(json.dumps(json.loads(path.read_text()) | fields))
 
 
-def state_of(file):
-    """Of a path or a descriptor: the inode, with the size of a file or the number of names in a directory."""
-    stat = os.stat(file)
-    return stat.st_ino, len(os.listdir(file)) if os.path.isdir(file) else stat.st_size
-
-
-@contextmanager
-def synced_around(marker):
-    """Yields the states that this thread syncs before the path `marker` exists, and those that it syncs afterwards."""
-    before, after, former = set(), set(), sys.getprofile()
-
-    def watch(frame, event, _):
-        if event == "return" and frame.f_code is OsFile.datasync.__code__:
-            (after if marker.exists() else before).add(state_of(frame.f_locals["self"]._fd))
-        elif event == "return" and frame.f_code is OsFilesystem.sync_directory.__code__:
-            (after if marker.exists() else before).add(state_of(frame.f_locals["path"]))
-
-    sys.setprofile(watch)
-    try:
-        yield before, after
-    finally:
-        sys.setprofile(former)
-
-
 @pytest.mark.parametrize(("is_restore", "marker"), [(False, "backup.json"), (True, "metadata")])
 def test_copy_is_synced_before_it_looks_complete(original, data, tmp_path, is_restore, marker):
     copy, source = (restore_backup, original) if is_restore else (create_backup, data)
-    new = tmp_path / "new"
+    new = tmp_path / "year/month/new"
 
     with synced_around(new / marker) as (before, after):
         copy(str(source), str(new))
 
-    assert [path for path in new.rglob("[!.]*") if state_of(path) not in before] == []
+    assert [path for path in (*new.parents[:3], *new.rglob("[!.]*")) if state_of(path) not in before] == []
     assert state_of(new) in after
 
 
 # --- backup ---
+
+
+@pytest.mark.parametrize(("code", "succeeds"), [(errno.EACCES, True), (errno.EINVAL, True), (errno.EIO, False)])
+def test_parent_of_a_backup_may_refuse_its_sync_but_not_fail_in_it(data, tmp_path, monkeypatch, code, succeeds):
+    def open_others(path, *arguments, real_open=os.open, **options):
+        if path == str(tmp_path):
+            raise OSError(code, os.strerror(code))
+        return real_open(path, *arguments, **options)
+
+    monkeypatch.setattr(os, "open", open_others)
+
+    with nullcontext() if succeeds else pytest.raises(StorageError, match="cannot sync directory"):
+        create_backup(str(data), str(tmp_path / "new"))
+
+    assert (tmp_path / "new/backup.json").exists() is succeeds
 
 
 @pytest.mark.parametrize(("target", "reason"), [("backup", "is not empty"), ("data/new", "is inside")])

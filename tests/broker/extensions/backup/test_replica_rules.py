@@ -1,7 +1,10 @@
 """Which replicas in backups count as complete, and what a new cluster gets from the backups of several nodes."""
 
+import shutil
+
 import msgspec
 import pytest
+from support.processes.backups import state_of, synced_around
 from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
 
@@ -100,3 +103,22 @@ def test_new_cluster_has_its_own_id_the_newest_records_and_no_offset_beyond_them
         assert node.client.metadata([]).cluster_id != checked.manifest.cluster_id
         assert [node.read(topic) for topic in ("first", "second", "both")] == ["ab", "b", "abc"]
         assert committed_offsets(node.client, "billing") == {("first", 0): 2}
+
+
+def test_copies_of_several_processes_are_synced_before_they_look_complete(backups, tmp_path):
+    data, backup, restored, combined = (tmp_path / name for name in ("data", "backup", "restored", "combined"))
+    for source, target in zip(backups, (data, data / "processes/1"), strict=True):
+        shutil.copytree(source, target, ignore=shutil.ignore_patterns("backup.json"))
+
+    for new, marker, copy in [
+        (backup, "backup.json", lambda: create_backup(str(data), str(backup))),
+        (restored, "metadata", lambda: restore_backup(str(backup), str(restored))),
+        (combined, "metadata", lambda: restore_backup(str(backup), str(combined), as_new_cluster=True)),
+    ]:
+        with synced_around(new / marker) as (before, after):
+            copy()
+
+        # A restore appends to journals with durable writes, which need no sync.
+        paths = [path for path in new.rglob("[!.]*") if new == backup or path.suffix != ".wal"]
+        assert [path for path in (tmp_path, *paths) if state_of(path) not in before] == []
+        assert state_of(new) in after
