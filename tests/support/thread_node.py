@@ -62,6 +62,7 @@ class ThreadNode:
             node = Node(BrokerConfig.from_properties(self.settings))
             self._run(node.start())
             running.callback(lambda: self._run(node.stop()))
+            self.services = node._services
             self.client = running.enter_context(connected(self.bootstrap))
             self._running = running.pop_all()
         return self

@@ -5,7 +5,7 @@ import threading
 
 from millstream.broker.client.mirrors import DeleteMirror, SyncMirror, describe_mirrors
 from millstream.broker.extensions.backup import create_backup, restore_backup
-from support.mirrors import NAME, Mirrored
+from support.mirrors import NAME, Mirrored, end_offsets
 from support.waiting import DEADLINE_S, wait_until
 
 
@@ -32,6 +32,16 @@ class TopicMirror(Mirrored):
     def follow(self, **settings):
         self.begin(**settings)
         self.wait_until_readable(self._topic)
+
+    def status(self):
+        """Tests poll it, and a new connection costs more than the request."""
+        [found] = describe_mirrors(self._node.client, NAME)
+        return found
+
+    def wait_until_readable(self, topic):
+        [end] = end_offsets(self.source, topic)
+        wait_until(lambda: [(each.state, each.end_offset) for each in self.partitions(topic)] == [("MIRRORING", end)])
+        wait_until(lambda: self._node.end_offset(topic) == end)
 
     def sync(self):
         return self.send(SyncMirror(NAME))

@@ -2,13 +2,15 @@
 
 import json
 import zlib
+from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 from support.processes.console_client import ConsoleClient
 from support.processes.ports import free_ports
 from support.processes.share_consumers import configure_group
 from support.thread_node import NOW_MS, ThreadNode
-from support.waiting import wait_until
+from support.waiting import DEADLINE_S, wait_until
 
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.producer import Producer
@@ -173,6 +175,21 @@ def test_redrive_gives_back_only_the_chosen_jobs_and_each_once(node, console, to
     console.change(path)
 
     assert node.read(topic) == "abc" + "bac"
+
+
+def test_two_redrives_at_once_give_each_job_back_once(node, console, topic):
+    node.create(topic, "ab")
+    fail_jobs(node, topic, [(topic, 0), (topic, 1)])
+    first, second = (HTTPConnection(console.url.removeprefix("http://"), timeout=DEADLINE_S) for _ in range(2))
+    headers = {"Accept": "application/json", "Content-Type": "application/x-www-form-urlencoded"}
+
+    with closing(first), closing(second):
+        for each in (first, second):
+            each.request("POST", f"/groups/{topic}/redrive", headers=headers)
+        errors = sorted(json.load(each.getresponse()).get("error", "") for each in (first, second))
+
+    assert (errors[0], node.read(topic)) == ("", "abab")
+    assert "given back already" in errors[1]
 
 
 def test_redrive_reports_and_keeps_a_job_that_cannot_go_back(node, console, topic):

@@ -10,12 +10,24 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 from support.processes.console_client import ConsoleClient
+from support.processes.ports import free_ports
+from support.thread_node import ThreadNode
 
-import millstream
 from millstream.broker.client.spreadsheets import harmless, original
 from millstream.broker.tools.cli.app import run
 
 TIMEOUT_S = 60.0
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with ThreadNode(tmp_path_factory.mktemp("node"), {"admin.port": str(free_ports(1)[0])}) as running:
+        yield running
+
+
+@pytest.fixture
+def console(node):
+    return ConsoleClient(f"http://127.0.0.1:{node.settings['admin.port']}")
 
 
 @pytest.mark.parametrize(
@@ -39,19 +51,18 @@ def test_cell_is_not_executed(text: str, cell: str) -> None:
     assert original(cell) == text
 
 
-@pytest.mark.slow
 def test_json_lines_are_those_of_consume_and_are_imported_again(
-    cluster: millstream.Cluster, console: ConsoleClient, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+    node: ThreadNode, console: ConsoleClient, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     topics = ("saved", "saved-by-console", "saved-by-command")
     for topic in topics:
-        cluster.create_topic(topic, partitions=1)
-    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+        node.create(topic, partitions=1)
+    producer = Producer({"bootstrap.servers": node.bootstrap})
     contents = [b"\xff\0", None, b"", b'{"id": 12345678901234567890.10,\r\n "a": "\\n"}', "ü\u2028\x01".encode()]
     for data in contents:
         producer.produce("saved", key=data, value=data, headers=[("a", data), ("a", b"ff 00")])
     assert producer.flush(TIMEOUT_S) == 0
-    server = ["--bootstrap-server", cluster.bootstrap]
+    server = ["--bootstrap-server", node.bootstrap]
 
     def consumed(topic: str) -> list[object]:
         capfd.readouterr()
@@ -70,10 +81,9 @@ def test_json_lines_are_those_of_consume_and_are_imported_again(
     assert [consumed(topic) for topic in topics] == [lines] * 3
 
 
-@pytest.mark.slow
-def test_found_messages_are_downloaded(cluster: millstream.Cluster, console: ConsoleClient) -> None:
-    cluster.create_topic("exported")
-    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+def test_found_messages_are_downloaded(node: ThreadNode, console: ConsoleClient) -> None:
+    node.create("exported")
+    producer = Producer({"bootstrap.servers": node.bootstrap})
     long_value = "x" * 10_000
     # Longer than what the page of a single message shows.
     numbers = list(range(300_000, 430_000))

@@ -9,6 +9,9 @@ from support.thread_node import ThreadNode
 from support.waiting import wait_until
 
 from millstream.broker.client.offsets import commit_offsets
+from millstream.broker.extensions.console.cluster import move_limits
+
+CANCELLED = json.dumps({"split": {1: None}})
 
 
 @pytest.fixture(scope="module")
@@ -73,3 +76,25 @@ def test_preview_keeps_the_number_of_replicas_and_waits_for_running_moves(consol
 
     assert "1 of 2 partitions" in reason
     assert console.refusal(preview)[0] == 409
+    console.change("/moves", replicas=CANCELLED)
+
+
+def throttles(node):
+    """The values of all settings that throttle replication."""
+    settings = node.services.metadata.image.configs.values()
+    return {value for each in settings for name, value in each.items() if "throttled" in name}
+
+
+@pytest.mark.parametrize("is_set_later", [False, True])
+def test_throttle_ends_with_its_move_so_that_replicas_can_catch_up(node, console, monkeypatch, is_set_later):
+    monkeypatch.setattr(move_limits, "INTERVAL_S", 0.001)
+    console.change("/moves", replicas=json.dumps({"split": {1: [1]}}), throttle="" if is_set_later else 1000)
+    if is_set_later:
+        console.change("/moves/limit", throttle=1000)
+    assert console.view("/moves")["throttle"] == 1000
+    assert throttles(node) == {"1000", "1:1", "1:2"}
+
+    console.change("/moves", replicas=CANCELLED)
+
+    wait_until(lambda: not throttles(node))
+    assert "nothing to limit" in console.refusal("/moves/limit", {"throttle": 1000})[1]

@@ -1,9 +1,14 @@
 """Promotions, failbacks and deletions of a mirror when something happens in the middle of them."""
 
+import asyncio
 import threading
-from contextlib import closing, contextmanager
+import time
+from contextlib import closing, contextmanager, suppress
+from dataclasses import replace
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
+from support.mirrors import NAME
 from support.mirrors.on_threads import TopicMirror
 from support.mirrors.proxy import Proxied
 from support.processes.ports import free_ports
@@ -11,10 +16,14 @@ from support.thread_node import ThreadNode
 from support.tiering.offsets import listed_offset
 from support.waiting import DEADLINE_S, wait_until
 
+from millstream.broker.client.mirrors import AlterMirror
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
-from millstream.protocol import ApiKey, ErrorCode
+from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
+from millstream.broker.extensions.mirrors.rewinder import Rewinder
+from millstream.broker.health.node import NodeState
+from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.messages.groups import ListGroupsResponse
-from millstream.protocol.messages.list_offsets import EARLIEST, EARLIEST_LOCAL
+from millstream.protocol.messages.list_offsets import EARLIEST, EARLIEST_LOCAL, LATEST
 
 
 @pytest.fixture(scope="module")
@@ -44,6 +53,8 @@ def other(tmp_path_factory, store):
         "remote.log.manager.task.interval.ms": "100",
         "log.retention.check.interval.ms": "100",
         "rsm.config.url": store.as_uri(),
+        "schema.registry.enable": "true",
+        "schema.registry.port": str(free_ports(1)[0]),
     }
     with ThreadNode(tmp_path_factory.mktemp("other"), settings) as node:
         yield node
@@ -63,7 +74,23 @@ def refuse(request, ask):
     return ListGroupsResponse(error_code=ErrorCode.UNKNOWN_SERVER_ERROR)
 
 
-def test_promotion_is_refused_when_the_source_grows_after_the_comparison(proxied, other, topic):
+@contextmanager
+def registry_that_hides_its_schemas():
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response_only(200 if self.path == "/mode" else 403)
+            self.end_headers()
+            self.wfile.write(b"{}")
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+def test_promotion_is_refused_until_the_source_is_quiet_and_offsets_and_schemas_are_copied(proxied, other, topic):
     source, proxy = proxied
 
     def write(request, ask):
@@ -71,25 +98,44 @@ def test_promotion_is_refused_when_the_source_grows_after_the_comparison(proxied
         return ask()
 
     source.create(topic, "a")
-    with TopicMirror(proxy, other, topic) as mirror:
+    with registry_that_hides_its_schemas() as url, TopicMirror(proxy, other, topic) as mirror:
         mirror.follow()
-
         with answering(proxy, ApiKey.LIST_GROUPS, write):
             assert mirror.change("promote").refusals == [f"{topic}-0 still gets records at the source"]
 
+        mirror.send(AlterMirror(NAME, {"schema.registry.url": url}))
+        mirror.wait_until_readable(topic)
+        with answering(proxy, ApiKey.LIST_GROUPS, refuse):
+            refusals = str(mirror.change("promote").refusals)
+        assert "Not copied: group offsets" in refusals
+        assert "Not copied: schemas" in refusals
+
         assert mirror.status().topics[0].state == "MIRRORING"
 
 
-def test_promotion_is_refused_when_offsets_cannot_be_copied(proxied, other, topic):
+def test_promotion_waits_for_a_slow_producer_before_it_copies_offsets(proxied, other, topic):
     source, proxy = proxied
-    source.create(topic, "a")
+    times = []
+
+    def write_after_the_search_for_pauses(request, ask):
+        times.append(request.topics[0].partitions[0].timestamp)
+        if max(times) > 0 and times[-1] == LATEST:
+            source.write(topic, "b")
+        return ask()
+
+    source.create(topic)
     with TopicMirror(proxy, other, topic) as mirror:
         mirror.follow()
+        now_ms = time.time_ns() // 1_000_000
+        for age_s in (59, 40, 21, 2, -17):  # the last one is ahead, in case this machine is busy
+            source.write(topic, "a", timestamp=now_ms - 1000 * age_s)
+        mirror.wait_until_readable(topic)
 
-        with answering(proxy, ApiKey.LIST_GROUPS, refuse):
-            assert "Not copied: group offsets" in str(mirror.change("promote").refusals)
-
-        assert mirror.status().topics[0].state == "MIRRORING"
+        with (
+            answering(proxy, ApiKey.LIST_OFFSETS, write_after_the_search_for_pauses),
+            answering(proxy, ApiKey.LIST_GROUPS, refuse),
+        ):
+            assert mirror.change("promote").refusals == [f"{topic}-0 still gets records at the source"]
 
 
 def diverge(old, standby, topic, **settings):
@@ -116,23 +162,66 @@ def test_cut_copy_gets_no_records_until_a_failed_rewind_was_repeated(proxied, ot
         assert (old.read(topic), committed_offsets(old.client, topic)) == ("abwxyz", {(topic, 0): 2})
 
 
-def test_failover_completes_the_cut_of_a_tiered_copy_and_keeps_the_shared_records(proxied, other, store, topic):
-    """The remote records are cut first. Only the local cut needs the object store."""
+@pytest.mark.parametrize(
+    ("served", "serves", "gives_up"),
+    [(False, True, False), (True, False, False), (True, True, True)],
+    ids=["starts", "stops", "runs"],
+)
+def test_only_a_running_node_gives_up_a_rewind_when_it_cannot_connect(proxied, topic, caplog, served, serves, gives_up):
+    node, proxy = proxied
+    node.create(topic)
+    commit_offsets(node.client, topic, {(topic, 0): 1})
+    services = replace(node.services, state=NodeState(serves_clients=served))
+    copy = MirroredPartition(services.partitions.find(topic, 0), 0, services.partitions)
+
+    def disconnect(request, ask):
+        services.state.serves_clients = serves
+        raise ConnectionResetError
+
+    with answering(proxy, ApiKey.API_VERSIONS, disconnect), suppress(KafkaError):
+        asyncio.run(Rewinder(services).rewind(copy))
+
+    assert (copy.is_rewound, "groups may skip new records" in caplog.text) == (gives_up, gives_up)
+
+
+@pytest.fixture
+def failback(proxied, other, topic):
+    """The mirror of a tiered topic, before its creation. The object store has "abcd", and the source "abwxyz"."""
     standby, _ = proxied
     tiered = {"remote.storage.enable": "true", "local.retention.bytes": "1", "internal.segment.bytes": "100"}
     other.create(topic, "ab", configs=tiered)
     diverge(other, standby, topic, topic_properties_exclude=".*")
     wait_until(lambda: listed_offset(other, topic, EARLIEST_LOCAL) >= 4)
     with TopicMirror(standby, other, topic) as mirror:
-        away = store.rename(store.with_name(topic))
-        mirror.begin(existing=True, topic_properties_exclude=".*")
-        wait_until(lambda: listed_offset(other, topic, EARLIEST) >= 4, "the remote cut has left a hole")
+        yield mirror
 
-        mirror.change("failover")
-        away.rename(store)
 
-        mirror.wait_for_partitions(topic, "STOPPED")
-        assert (other.read(topic), mirror.wait_for_events(topic)) == ("ab", [("cut", 2, 5)])
+def test_failover_completes_the_cut_of_a_tiered_copy_and_keeps_the_shared_records(failback, other, store, topic):
+    """The remote records are cut first. Only the local cut needs the object store."""
+    away = store.rename(store.with_name(topic))
+    failback.begin(existing=True, topic_properties_exclude=".*")
+    wait_until(lambda: listed_offset(other, topic, EARLIEST) >= 4, "the remote cut has left a hole")
+
+    failback.change("failover")
+    away.rename(store)
+
+    failback.wait_for_partitions(topic, "STOPPED")
+    assert (other.read(topic), failback.wait_for_events(topic)) == ("ab", [("cut", 2, 5)])
+
+
+def test_tiered_copy_reports_its_cut_first_and_then_deletes_like_its_source(failback, proxied, other, topic):
+    """A crash can leave any of these images. Only the report makes the next leader complete the cut."""
+    (source, _), metadata, images = proxied, other.services.metadata, []
+    topic_id = metadata.image.topic(topic).topic_id
+    metadata.subscribe(lambda _, image: images.append(image))
+
+    failback.follow(existing=True, topic_properties_exclude=".*")
+    source.delete_before(topic, 1)
+
+    first_cut = next(image for image in images if image.remote_logs[topic_id, 0].end_offset == 2)
+    assert first_cut.mirror_topics[topic_id].partition(0).has_reported_cut(2, 5)
+    wait_until(lambda: metadata.image.remote_logs[topic_id, 0].start_offset == 1, "later leaders know the start")
+    assert other.read(topic) == "bwxyz"
 
 
 @pytest.mark.parametrize("api", [ApiKey.LIST_GROUPS, ApiKey.FETCH], ids=["groups", "records"])
