@@ -72,7 +72,7 @@ class Referrals:
         self._image = image
         self._node_id = node_id
         self._leaders: dict[FetchTarget, int] = {}
-        self._has_errors = False
+        self._is_former_leader = False
         self.is_response_due = False
 
     def find(self) -> Steps[None]:
@@ -83,8 +83,8 @@ class Referrals:
                 self.is_response_due |= self._node_id not in assigned.isr
             elif data.records or is_urgent(data):
                 target.referred_offset = None
-                if data.error_code:
-                    target.came_to_leader, self._has_errors = False, True
+                if data.error_code and target.came_to_leader:
+                    target.came_to_leader, self._is_former_leader = False, True
                 self.is_response_due = True
             yield
 
@@ -92,8 +92,8 @@ class Referrals:
         for target, leader in self._leaders.items():
             data = self._found[target]
             data.error_code, data.preferred_read_replica = ErrorCode.NONE, leader
-            # A client may discard the whole response because of another partition's error.
-            target.referred_offset = None if self._has_errors else target.request.fetch_offset
+            # A client may discard the whole response because of the former leader's error.
+            target.referred_offset = None if self._is_former_leader else target.request.fetch_offset
 
     def _assignment(self, target: FetchTarget) -> PartitionImage | None:
         key, index = target.key

@@ -6,7 +6,7 @@ import json
 import os
 import sys
 from collections.abc import Callable
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from millstream.wal import OsFile, OsFilesystem
@@ -46,7 +46,8 @@ def synced_around(marker):
         if event == "return" and frame.f_code is OsFile.datasync.__code__:
             (after if marker.exists() else before).add(state_of(frame.f_locals["self"]._fd))
         elif event == "return" and frame.f_code is OsFilesystem.sync_directory.__code__:
-            (after if marker.exists() else before).add(state_of(frame.f_locals["path"]))
+            with suppress(PermissionError):  # a directory above the test's own
+                (after if marker.exists() else before).add(state_of(frame.f_locals["path"]))
 
     sys.setprofile(watch)
     try:
