@@ -15,7 +15,7 @@ from support.processes.settings import change_settings
 from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Batches, Leader, Member
 from support.toolchains.plain_kafka import PlainKafka
-from support.waiting import pause
+from support.waiting import pause, wait_until
 
 from millstream.broker.metadata import SHARE_VERSION, FeatureLevelRecord
 from millstream.broker.metadata.records import FORMAT_VERSION, encode_entry
@@ -230,7 +230,8 @@ def test_record_is_delivered_once_while_its_lock_is_renewed(jobs: Jobs) -> None:
 def test_share_group_begins_where_a_consumer_group_stands(broker: Broker, topic: str) -> None:
     create_topic(broker.bootstrap, topic)
     with RawClient(broker.bootstrap) as client:
-        assert client.produce(topic, keyed_batch([(None, b"%d" % n) for n in range(6)])).error_code == ErrorCode.NONE
+        batch = keyed_batch([(None, b"%d" % n) for n in range(6)])
+        wait_until(lambda: not client.produce(topic, batch).error_code, "the broker leads the new topic")
         old, queue = f"{topic}.old", f"{topic}.queue"
         reset = ["groups", "reset-offsets", "-b", broker.bootstrap, "--execute"]
         assert run([*reset, old, "-t", topic, "--to-offset", "3"]) == 0
