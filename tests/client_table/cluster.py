@@ -51,7 +51,7 @@ class TableCluster(ProxiedCluster):
         return self._new_node(node.directory, settings, port=node.port)
 
     def wait_until_joined(self) -> None:
-        """Also waits for the advertised ports, which open a little after those of the nodes."""
+        """Wait until the running nodes have joined, and the proxy for clients has opened a port for each node."""
         super().wait_until_joined()
         ports = {self._advertised[node_id] for node_id in self._running()}
         wait_until(lambda: ports <= self.requests.open_ports, "the ports for clients")

@@ -32,14 +32,14 @@ KNOWN_BUGS = (
     # A consumer stays with a follower that is gone, until its choice expires after five minutes or more.
     KnownBug(WITH_STICKY_FOLLOWERS, "killed-leader|cut-off-node", "rack-consumer stalled: during"),
     KnownBug(WITH_STICKY_FOLLOWERS, "removed-node", "rack-consumer stalled: after"),
-    # It forgets a follower that has stopped, and sends it no fetch that could be referred to the leader.
+    # KafkaJS forgets a follower that has stopped, and sends it no fetch that could be referred to the leader.
     KnownBug("kafkajs", "lagging-follower", "early-.*rack-consumer stalled: during"),
     # If their metadata lacks the follower that the leader names, these do not refresh it. Some ask again at once.
     KnownBug("kafka-python|aiokafka|java-2.8|kafkajs", RETURNS, "rack-consumer stalled: after"),
     KnownBug("aiokafka|java-2.8", f"{RETURNS}|rolling-restart", "rack-consumer looped: FETCH"),
     # Its choice of a follower expires after 5 s, which is as long as its previous fetch waits at that node.
     KnownBug("platformatic", ANY, "rack-consumer stalled"),
-    # If the leader in their first metadata has been replaced, these keep asking it without a refresh.
+    # These clients keep asking the leader from their first metadata, even after another node has replaced it.
     KnownBug("aiokafka", MOVES_AT_START, "late-.*consumer stalled"),
     KnownBug("rskafka", MOVES_AT_START, "late-.* stalled"),
     # These ask the same bootstrap node for as long as that accepts connections.

@@ -100,7 +100,7 @@ class ThreadNode:
         self.write(topic, letters)
 
     def write(self, topic, letters, partition=0, timestamp=NOW_MS):
-        """Each record is a batch."""
+        """Write each record in a batch of its own."""
 
         def send(batch):
             request = produce_request({(topic, partition): batch}, acks=ACKS_ALL, timeout_ms=self.client.timeout_ms)

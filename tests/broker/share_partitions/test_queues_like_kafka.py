@@ -231,7 +231,10 @@ def test_share_group_begins_where_a_consumer_group_stands(broker: Broker, topic:
     create_topic(broker.bootstrap, topic)
     with RawClient(broker.bootstrap) as client:
         batch = keyed_batch([(None, b"%d" % n) for n in range(6)])
-        wait_until(lambda: not client.produce(topic, batch).error_code, "the broker leads the new topic")
+        if isinstance(broker, PlainKafka):
+            wait_until(lambda: not client.produce(topic, batch).error_code, "Kafka leads the new topic")
+        else:
+            assert client.produce(topic, batch).error_code == ErrorCode.NONE
         old, queue = f"{topic}.old", f"{topic}.queue"
         reset = ["groups", "reset-offsets", "-b", broker.bootstrap, "--execute"]
         assert run([*reset, old, "-t", topic, "--to-offset", "3"]) == 0
