@@ -18,6 +18,7 @@ from support.processes.confluent import DEADLINE_S, create_topic, deliver, produ
 from support.processes.former_version import WITHOUT_OBJECT_OWNERS, former_version
 from support.processes.ports import free_ports
 from support.tiering.offsets import listed_offset
+from support.tiering.replaced_objects import move_replaced_objects
 from support.waiting import wait_until
 
 from millstream.broker.tools.cli.app import run
@@ -205,6 +206,56 @@ def test_recovered_topic_takes_its_remote_records_back(start_broker, topic, tmp_
 
     records = read_partition(broker.bootstrap, topic, isolation_level="read_committed")
     assert [record.value() for record in records] == committed
+
+
+@pytest.mark.exhaustive
+def test_records_uploaded_before_and_after_a_restore_return_when_one_upload_is_moved(
+    start_broker, topic, folder, tmp_path
+):
+    fast = {"remote.log.manager.task.interval.ms": "100", "log.retention.check.interval.ms": "100"}
+    broker = start_broker({"remote.log.storage.system.enable": "true", **folder, **fast})
+    metadata, values = broker.data_directory / "metadata", [bytes([number]) * 5000 for number in range(4)]
+
+    def write(*values):
+        for value in values:
+            deliver(producer(broker.bootstrap), topic, [{"value": value}])
+
+    def alter(setting):
+        assert run(["configs", "alter", "topic", topic, "--set", setting, "-b", broker.bootstrap]) == 0
+
+    def stop_and_lose_metadata():
+        broker.stop()
+        shutil.rmtree(metadata)
+
+    def recover():
+        stop_and_lose_metadata()
+        assert run(["recover", "--data", str(broker.data_directory)]) == 0
+        broker.start()
+        alter("remote.storage.enable=true")
+
+    create_topic(broker.bootstrap, topic, configs={"remote.storage.enable": "true", "internal.segment.bytes": "9000"})
+    write(*values[:2])
+    wait_until(lambda: "copied the offsets 0 to 0" in broker.log_text(), "the backup has an upload")
+    broker.stop()
+    shutil.copytree(metadata, tmp_path / "backup")
+    broker.start()
+    write(*values[2:])
+    wait_until(lambda: "copied the offsets 2 to 2" in broker.log_text(), "the backup lacks uploads")
+    stop_and_lose_metadata()
+    (objects,) = (tmp_path / "store").glob("*/0")
+    before_restore = set(objects.iterdir())
+    (tmp_path / "backup").rename(metadata)
+    broker.start()
+    alter("local.retention.ms=1")
+    wait_until(lambda: earliest_local(broker, topic) == len(values), "all records are only in the store")
+    recover()
+    wait_until(lambda: "several clusters uploaded the same offsets" in broker.log_text(), "the node refuses to guess")
+
+    move_replaced_objects(objects, before_restore, tmp_path / "replaced")
+    recover()
+
+    wait_until(lambda: "back from the object store" in broker.log_text(), "the segments are taken back")
+    assert [record.value() for record in read_partition(broker.bootstrap, topic)] == values
 
 
 @pytest.mark.exhaustive

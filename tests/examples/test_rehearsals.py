@@ -31,6 +31,7 @@ from support.rehearsal.site import (
     Site,
     store_settings,
 )
+from support.tiering.replaced_objects import move_replaced_objects
 from support.waiting import wait_until
 
 from millstream.broker.client.mirrors import describe_mirror
@@ -400,6 +401,8 @@ def take_metadata_from_backup(site):
     site.go_on()
 
     site.kill()
+    store = site.directory.parent / "store"
+    before_restore = set(store.rglob("*"))
     for node in site.nodes.values():
         for path in list(node.data_directory.glob("**/metadata")):
             shutil.rmtree(path)
@@ -409,6 +412,10 @@ def take_metadata_from_backup(site):
     bring_back_missing_topic(site, NEWER)
     site.configure(f"topic {NEWER}", site.model.settings[NEWER])
     site.check()
+    # A segment that was still on a disk at the crash has now been uploaded twice, so `recover` would refuse it.
+    with site.client() as client:
+        for topic in client.topics(["single", "expired"]):
+            move_replaced_objects(store / topic.topic_id.hex() / "0", before_restore, site.directory / "replaced")
 
 
 def bring_back_missing_topic(site, topic):
