@@ -4,7 +4,7 @@ import heapq
 import itertools
 import json
 import random
-import select
+import selectors
 import socket
 import struct
 import subprocess
@@ -27,14 +27,14 @@ class DelayServer(WireServer):
     """One thread serves all producers, without decoding or storing. Each has one small request in flight."""
 
     def __init__(self):
-        self._producers = []
+        self._producers = selectors.DefaultSelector()
         self._delays_s, self._answered_s = array("d"), array("d")
         super().__init__()
 
     def process_request_thread(self, request, client_address):
         is_produce = request.recv(6, socket.MSG_PEEK | socket.MSG_WAITALL)[4:] == bytes(2)
         if is_produce:
-            self._producers.append(request)
+            self._producers.register(request, selectors.EVENT_READ)
         else:
             super().process_request_thread(request, client_address)
 
@@ -43,7 +43,7 @@ class DelayServer(WireServer):
         output = directory / "result.json"
         words = f"bench -b {self.bootstrap} -t bench -p 1 -c 96 -s 32 -w {WARMUP_S}s -d {DURATION_S}s --no-validate"
         arguments = [*command, *words.split(), *options, "--json-output", output]
-        with subprocess.Popen(arguments, stdout=subprocess.DEVNULL) as bench:
+        with self._producers, subprocess.Popen(arguments, stdout=subprocess.DEVNULL) as bench:
             self._serve(bench)
         assert bench.returncode == 0
         result, delays_s = json.loads(output.read_text()), sorted(self._delays_s)
@@ -58,10 +58,10 @@ class DelayServer(WireServer):
         due, rng, measured_from_s = [], random.Random(1), None
         while due or bench.poll() is None:
             wait_s = max(due[0][0] - time.monotonic(), 0) if due else 0.001
-            for producer in select.select(self._producers, (), (), wait_s)[0]:
+            for producer in [key.fileobj for key, _ in self._producers.select(wait_s)]:
                 request, now = producer.recv(4096), time.monotonic()
                 if not request:
-                    self._producers.remove(producer)
+                    self._producers.unregister(producer)
                     producer.close()
                     continue
                 measured_from_s = measured_from_s or now + WARMUP_S
