@@ -209,53 +209,60 @@ def test_recovered_topic_takes_its_remote_records_back(start_broker, topic, tmp_
 
 
 @pytest.mark.exhaustive
-def test_records_uploaded_before_and_after_a_restore_return_when_one_upload_is_moved(
-    start_broker, topic, folder, tmp_path
+@pytest.mark.parametrize("is_whole", [False, True], ids=["only the metadata", "the whole backup"])
+def test_recovery_after_a_restore_takes_records_back_once_outdated_objects_are_moved(
+    start_broker, topic, folder, tmp_path, is_whole
 ):
     fast = {"remote.log.manager.task.interval.ms": "100", "log.retention.check.interval.ms": "100"}
     broker = start_broker({"remote.log.storage.system.enable": "true", **folder, **fast})
-    metadata, values = broker.data_directory / "metadata", [bytes([number]) * 5000 for number in range(4)]
+    metadata = broker.data_directory / "metadata"
+    restored, expected = (broker.data_directory, "abef") if is_whole else (metadata, "abcdef")
 
-    def write(*values):
-        for value in values:
-            deliver(producer(broker.bootstrap), topic, [{"value": value}])
+    def write(letters):
+        for letter in letters:  # each gets its own segment
+            deliver(producer(broker.bootstrap), topic, [{"value": letter * 5000}])
 
     def alter(setting):
         assert run(["configs", "alter", "topic", topic, "--set", setting, "-b", broker.bootstrap]) == 0
 
-    def stop_and_lose_metadata():
+    def stop_after_upload(offset):
+        wait_until(lambda: f"copied the offsets {offset} to {offset}" in broker.log_text(), "the upload")
         broker.stop()
-        shutil.rmtree(metadata)
+        return set((tmp_path / "store").glob("*/0/*"))
 
     def recover():
-        stop_and_lose_metadata()
+        shutil.rmtree(metadata)
         assert run(["recover", "--data", str(broker.data_directory)]) == 0
         broker.start()
         alter("remote.storage.enable=true")
 
     create_topic(broker.bootstrap, topic, configs={"remote.storage.enable": "true", "internal.segment.bytes": "9000"})
-    write(*values[:2])
-    wait_until(lambda: "copied the offsets 0 to 0" in broker.log_text(), "the backup has an upload")
-    broker.stop()
-    shutil.copytree(metadata, tmp_path / "backup")
+    write("ab")
+    before_backup = stop_after_upload(0)
+    shutil.copytree(restored, tmp_path / "backup")
     broker.start()
-    write(*values[2:])
-    wait_until(lambda: "copied the offsets 2 to 2" in broker.log_text(), "the backup lacks uploads")
-    stop_and_lose_metadata()
-    (objects,) = (tmp_path / "store").glob("*/0")
-    before_restore = set(objects.iterdir())
-    (tmp_path / "backup").rename(metadata)
+    write("cd")
+    before_restore = stop_after_upload(2)
+    shutil.rmtree(restored)
+    (tmp_path / "backup").rename(restored)
     broker.start()
+    write("ef")
     alter("local.retention.ms=1")
-    wait_until(lambda: earliest_local(broker, topic) == len(values), "all records are only in the store")
+    wait_until(lambda: earliest_local(broker, topic) == len(expected), "all records are only in the store")
+    broker.stop()
     recover()
     wait_until(lambda: "several clusters uploaded the same offsets" in broker.log_text(), "the node refuses to guess")
+    broker.stop()
 
-    move_replaced_objects(objects, before_restore, tmp_path / "replaced")
+    if is_whole:
+        for path in before_restore - before_backup:
+            path.rename(tmp_path / path.name)
+    else:
+        move_replaced_objects(min(before_restore).parent, before_restore, tmp_path)
     recover()
 
     wait_until(lambda: "back from the object store" in broker.log_text(), "the segments are taken back")
-    assert [record.value() for record in read_partition(broker.bootstrap, topic)] == values
+    assert b"".join(record.value()[:1] for record in read_partition(broker.bootstrap, topic)) == expected.encode()
 
 
 @pytest.mark.exhaustive
