@@ -44,7 +44,7 @@ KNOWN_BUGS = (
     KnownBug("rskafka", MOVES_AT_START, "late-.* stalled"),
     # These ask the same bootstrap node for as long as that accepts connections.
     KnownBug("kafkajs|platformatic", "cut-off-node", "stalled: during"),
-    # These give up after few retries, or none.
+    # By default, these clients retry only a few times, or not at all.
     KnownBug("kafka-python-2.0", ELECTIONS, "producer ended: (NotLeaderForPartition|KafkaConnection|RequestTimedOut)"),
     KnownBug("kafka-python-2.0", ANY, "ended: (NoBrokersAvailable|UnrecognizedBrokerVersion|NodeNotReady)"),
     KnownBug("kafka-python-2.0", OUTAGES, "late-.* ended: ValueError: Invalid file object"),  # a reset at its start

@@ -268,7 +268,7 @@ def test_disaster_recovery_keeps_what_is_left(site):
 
 
 def accept_the_loss(site):
-    """Nodes 3 and 4 lose their disks while node 2 is behind. The groups have processed the records that it lacks."""
+    """Nodes 3 and 4 lose their disks while node 2 is behind. The groups have processed records that node 2 lacks."""
     behind, *failing = site.others
     failing_ids = [node.broker_ids[-1] for node in failing]
     site.move({("remote", 0): failing_ids} | dict.fromkeys([ORDERS, JOBS], (*failing_ids, behind.broker_ids[-1])))
@@ -389,7 +389,7 @@ def take_metadata_from_another_process(site):
 
 
 def take_metadata_from_backup(site):
-    """The metadata is then older than the store, the leader epochs and one topic."""
+    """The restored metadata lacks the latest uploads, the latest leader epochs and one topic."""
     for _ in range(2):  # segments do not come back if the neighbour has uploaded the same offsets
         site.upload()
     back_up(site, *site.nodes.values())
@@ -412,7 +412,7 @@ def take_metadata_from_backup(site):
     bring_back_missing_topic(site, NEWER)
     site.configure(f"topic {NEWER}", site.model.settings[NEWER])
     site.check()
-    # A segment that was still on a disk at the crash has now been uploaded twice, so `recover` would refuse it.
+    # Segments that were still on a disk at the crash are now in the store twice. `recover` would bring none back.
     with site.client() as client:
         for topic in client.topics(["single", "expired"]):
             move_replaced_objects(store / topic.topic_id.hex() / "0", before_restore, site.directory / "replaced")
@@ -609,7 +609,7 @@ def grow_to_three_nodes(site):
         site.add_node(node_id, "broker,controller")
         site.start()
         wait_until(lambda at=node_id: "is a voter" in site.run(f"quorum add {at}", codes=(0, 1)), "a new voter")
-    # The controller adds replicas to the internal topics, and the command refuses to plan meanwhile.
+    # The controller adds replicas to the internal topics, and `partitions move` is refused until it has finished.
     with site.client() as client:
         wait_until(lambda: have_internal_topics_grown(client), "three replicas of the internal topics")
     site.run(f"partitions move {' '.join(TOPICS)} {DEAD_LETTERS[0]} --replicas 3 --execute")
