@@ -42,6 +42,8 @@ KNOWN_BUGS = (
     # These clients keep asking the leader from their first metadata, even after another node has replaced it.
     KnownBug("aiokafka", MOVES_AT_START, "late-.*consumer stalled"),
     KnownBug("rskafka", MOVES_AT_START, "late-.* stalled"),
+    # These repeat FindCoordinator without a pause while the node in the response refuses connections.
+    KnownBug("kafka-python|kafka-python-2.0", "killed-coordinator", "consumer looped: FIND_COORDINATOR"),
     # These ask the same bootstrap node for as long as that accepts connections.
     KnownBug("kafkajs|platformatic", "cut-off-node", "stalled: during"),
     # By default, these clients retry only a few times, or not at all.
