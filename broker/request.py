@@ -75,7 +75,7 @@ class Session:
     # The `ConsumerFetch` that the next request may repeat. It refers to this session, so the connection
     # removes it when the session ends.
     last_fetch: Any = None
-    # When the client first and last asked for leaders while this node was cut off.
+    # When the client first and last asked for leaders or a producer id while this node was cut off.
     search_ms: tuple[int, int] | None = None
     # Until this time of the event loop, responses do not wait for probes of the leaders that they name.
     next_confirmation_s: float = 0.0

@@ -29,6 +29,9 @@ logger = logging.getLogger(__name__)
 
 # After a partition's leader changes, a waiting fetch waits this long for more changes, to report them together.
 LEADERS_GATHERED_S = 0.005
+# A cut-off node knows no new leader, and many clients repeat a refused fetch at once. So a response with
+# NOT_LEADER_OR_FOLLOWER and without records waits this long there, which is the usual `retry.backoff.ms`.
+ERRORS_HELD_S = 0.1
 # A fetch that needs more steps continues in slices. A partition with news takes up to three.
 STEPS_AT_ONCE = 300
 
@@ -73,6 +76,8 @@ class Fetch(Protocol):
 
     session: FetchSession
     version: int
+    # Whether the last read has found errors that wait for ERRORS_HELD_S.
+    holds_errors: bool
 
     def answer(self, may_wait: bool) -> Any:
         """Read again. Returns the response, None if there is still too little, or `Steps` with one of these results."""
@@ -102,10 +107,12 @@ class FetchWait(Deferred[FetchResponse | EncodedFetch]):
         if first_read is not None:
             self.resume(first_read)
         elif session.news:
-            self._check_missed_news()
+            self._check_remaining_news()
 
-    def _check_missed_news(self) -> None:
-        """Partitions may have changed during a read that paused."""
+    def _check_remaining_news(self) -> None:
+        """Partitions may have errors, or may have changed during a read that paused."""
+        if self._fetch.holds_errors:
+            self._expire_within(ERRORS_HELD_S)
         for target in self._fetch.session.news:
             if target.has_changed:
                 self._on_news(target)
@@ -117,10 +124,13 @@ class FetchWait(Deferred[FetchResponse | EncodedFetch]):
         if partition is None or not partition.has_role:
             # A metadata update often moves several partitions. Wait briefly, so that one response reports all new
             # leaders.
-            self._alarm.set(min(LEADERS_GATHERED_S, self._alarm.left_s), self._expire)
+            self._expire_within(LEADERS_GATHERED_S)
         elif self._fetch.may_have_enough(target, partition):
             self._is_woken = True
             self._fetches.wake(self)
+
+    def _expire_within(self, delay_s: float) -> None:
+        self._alarm.set(min(delay_s, self._alarm.left_s), self._expire)
 
     def _expire(self) -> None:
         self._may_wait = False
@@ -153,7 +163,7 @@ class FetchWait(Deferred[FetchResponse | EncodedFetch]):
             self._end(response)
         elif self._may_wait:
             self._is_woken = self._is_first_read = False
-            self._check_missed_news()
+            self._check_remaining_news()
         else:
             self.resume()
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from millstream.broker.handler_support import Services
 from millstream.broker.request import CloseConnection, Session
 
-# A connection is closed when its client has kept asking for this long.
+# A connection is closed when its client has kept asking for leaders for this long.
 SEARCH_MS_MAX = 900
 # Clients that lack a leader ask every second or two. After this pause, a client has found it elsewhere.
 PAUSE_MS_MAX = 4000
@@ -19,20 +19,22 @@ def require_current_leaders(services: Services, session: Session, *, is_search: 
     """Raises CloseConnection. `is_search`: the client asks for leaders or coordinators, not only for the brokers."""
     if services.state.status.has_old_metadata:
         raise CloseConnection("the disk of this node hangs or is full, and its metadata is outdated")
-    if not services.state.is_cut_off or not is_search or session.is_internal:
+    if is_search:
+        turn_away_if_cut_off(services, session, wanted="leaders", after_ms=SEARCH_MS_MAX)
+
+
+def turn_away_if_cut_off(services: Services, session: Session, *, wanted: str, after_ms: int = 0) -> None:
+    """Raises CloseConnection if this node is cut off, and other nodes may have what the client keeps asking for.
+
+    The first request gets its response. Otherwise franz-go concludes that it must log in, and fails its records."""
+    if not services.state.is_cut_off or session.is_internal:
         return
-    now_ms = services.clock.monotonic_ms()
+    now_ms, is_repeated = services.clock.monotonic_ms(), session.search_ms is not None
     first_ms, last_ms = session.search_ms or (now_ms, now_ms)
     if now_ms - last_ms > PAUSE_MS_MAX:
         first_ms = now_ms
     session.search_ms = (first_ms, now_ms)
-    if now_ms - first_ms >= SEARCH_MS_MAX:
-        turn_away_if_cut_off(services, session, wanted="leaders")
-
-
-def turn_away_if_cut_off(services: Services, session: Session, *, wanted: str) -> None:
-    """Raises CloseConnection if this node is cut off, and other nodes may have what the client wants."""
-    if services.state.is_cut_off and not session.is_internal and _others_may_have_controller(services):
+    if is_repeated and now_ms - first_ms >= after_ms and _others_may_have_controller(services):
         raise CloseConnection(f"this node is cut off, so the client must ask another one for {wanted}")
 
 

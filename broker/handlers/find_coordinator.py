@@ -132,7 +132,13 @@ def _coordinator_ids(services: Services, key_type: int, keys: Sequence[str]) -> 
 
 def _coordinator_id(services: Services, key_type: int, key: str) -> int:
     topic = services.metadata.image.topics_by_name.get(TOPICS[key_type])
-    return NO_LEADER if topic is None else topic.partitions[partition_for(key, len(topic.partitions))].leader
+    if topic is None:
+        return NO_LEADER
+    index = partition_for(key, len(topic.partitions))
+    leader = topic.partitions[index].leader
+    # As in Metadata, a node whose lease has ended does not name itself: it would refuse the client's requests.
+    is_cut_off = leader == services.node_id and services.state.is_cut_off
+    return NO_LEADER if is_cut_off and services.partitions.has_given_up(topic.topic_id, index) else leader
 
 
 def _reachable(services: Services, context: RequestContext, node_id: int) -> tuple[int, str, int]:

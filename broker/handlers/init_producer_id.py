@@ -9,7 +9,7 @@ stores epochs for transactional ids.
 Unlike Kafka:
 - a producer that was replaced cannot abort the open transaction of its successor.
 - a producer that repeats its request after a failover of the coordinator is not fenced.
-- a node that is cut off from the cluster closes the connection if it has no producer id left.
+- a node that is cut off from the cluster, and has no producer id left, disconnects a client that asks again.
 """
 
 from __future__ import annotations

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-from itertools import permutations
+from functools import partial
+from itertools import permutations, product
 
 import pytest
 
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -17,9 +20,10 @@ from simulation.clients import Connection
 from simulation.clients.connection import Disconnected
 from simulation.cluster import CLIENT_PORT, CONTROLLER_PORT
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
-from simulation.test_transaction_scenarios import address_of, commit, create_topic, run, start_cluster
+from simulation.test_transaction_scenarios import address_of, commit, create_topic, find_coordinator, run, start_cluster
 
 SESSION_S = 4
+NOT_LEADER = ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 async def call(cluster, broker, request, version=9):
@@ -42,6 +46,12 @@ def lose_controller(cluster):
         cluster.world.network.close_port(source.machine.name, target.machine.name, CONTROLLER_PORT)
     cluster.world.run_for(3 * SESSION_S)
     assert not any(broker.quorum.is_leader for broker in cluster.running)
+
+
+def cut_off(cluster, broker):
+    for other in others(cluster, broker):
+        cluster.world.network.cut(broker.machine.name, other.machine.name)
+    cluster.world.run_for(SESSION_S + 0.01)
 
 
 def others(cluster, broker):
@@ -87,9 +97,7 @@ def test_leader_that_is_cut_off_keeps_only_partitions_with_one_replica(cluster, 
     create_topic(cluster, "three", [leader.node_id, successor.node_id, third.node_id])
     create_topic(cluster, "one", [leader.node_id])
 
-    for other in (successor, third):
-        cluster.world.network.cut(leader.machine.name, other.machine.name)
-    cluster.world.run_for(SESSION_S + 0.01)
+    cut_off(cluster, leader)
 
     assert produce(cluster, leader, acks=1, topic="three") is ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert produce(cluster, leader, topic="one") is ErrorCode.NONE
@@ -169,8 +177,11 @@ def test_cut_off_node_does_not_keep_new_clients_waiting(cluster):
         cluster.world.network.cut(lonely.machine.name, other.machine.name)
 
     for within_s in (SESSION_S + 1, 0.5):  # before and after the node notices the cut
+        connection = run(cluster, Connection.open(address_of(cluster, lonely), "client", 0))
+        ask = partial(connection.call, InitProducerIdRequest(transactional_id=None), version=4, within_s=20)
+        assert run(cluster, ask(), within_s=within_s).error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         with pytest.raises(Disconnected):
-            run(cluster, call(cluster, lonely, InitProducerIdRequest(transactional_id=None), 4), within_s=within_s)
+            run(cluster, ask(), within_s=0.5)
     assert run(cluster, call(cluster, lonely, new_topic), within_s=0.5).topics[0].error_code
     found = run(cluster, call(cluster, lonely, FindCoordinatorRequest(key="group"), 3), within_s=0.5)
     assert found.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
@@ -184,7 +195,69 @@ def test_new_producer_keeps_its_connection_when_no_other_node_runs(cluster):
     last = others(cluster, controller_of(cluster))[0]
     for other in others(cluster, last):
         other.kill()
+    connection = run(cluster, Connection.open(address_of(cluster, last), "client", 0))
 
-    response = run(cluster, call(cluster, last, InitProducerIdRequest(transactional_id=None), 4))
+    for _ in range(2):
+        response = run(cluster, connection.call(InitProducerIdRequest(transactional_id=None), version=4, within_s=20))
+        assert response.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
 
-    assert response.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+
+@pytest.mark.parametrize(("replicas", "error"), [(3, ErrorCode.COORDINATOR_NOT_AVAILABLE), (1, ErrorCode.NONE)])
+def test_cut_off_coordinator_names_itself_only_if_it_keeps_its_lease(replicas, error):
+    cluster, coordinator = start_cluster({"transaction.state.log.replication.factor": str(replicas)})
+
+    cut_off(cluster, coordinator)
+
+    assert coordinator.node._state.is_cut_off
+    assert run(cluster, find_coordinator(address_of(cluster, coordinator))) is error
+    cluster.world.close()
+
+
+def fetch_for_a_second(cluster, broker, offsets, *, max_wait_ms=5000, rack=""):
+    """Repeats a fetch without a pause, at most 30 times. Returns the first error code of each response."""
+    topics = [
+        FetchTopic(topic=topic, partitions=[FetchPartition(fetch_offset=offset, partition_max_bytes=1000)])
+        for topic, offset in offsets.items()
+    ]
+    request, errors = FetchRequest(max_wait_ms=max_wait_ms, min_bytes=1, rack_id=rack, topics=topics), []
+
+    async def repeat():
+        connection = await Connection.open(address_of(cluster, broker), "client", 0)
+        with contextlib.closing(connection), contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(1):
+                while len(errors) < 30:
+                    response = await connection.call(request, version=11, within_s=20)
+                    errors.append(response.responses[0].partitions[0].error_code)
+
+    run(cluster, repeat())
+    return errors
+
+
+@pytest.fixture
+def cut_off_leader(cluster):
+    """It has lost the lease of TOPIC. It still leads the topic `one`, which has one record."""
+    leader = leader_of(cluster)
+    create_topic(cluster, "one", [leader.node_id])
+    assert produce(cluster, leader, topic="one") is ErrorCode.NONE
+    cut_off(cluster, leader)
+    return leader
+
+
+def test_cut_off_node_slows_a_consumer_that_repeats_a_refused_fetch(cluster, cut_off_leader):
+    for offsets, rack in product(({TOPIC: 0}, {TOPIC: 0, "one": 1}), ("", "south")):
+        assert fetch_for_a_second(cluster, cut_off_leader, offsets, rack=rack) == [NOT_LEADER] * 9
+
+
+def test_cut_off_node_keeps_the_pace_of_other_fetches(cluster, cut_off_leader):
+    fetch = partial(fetch_for_a_second, cluster, cut_off_leader)
+
+    assert fetch({TOPIC: 0, "one": 0}) == [NOT_LEADER] * 30, "records do not wait"
+    assert fetch({TOPIC: 0}, max_wait_ms=10) == [NOT_LEADER] * 30
+    assert fetch({"one": 2}) == [ErrorCode.OFFSET_OUT_OF_RANGE] * 30
+    assert fetch({"one": 1}) == []
+
+
+def test_connected_node_refuses_a_fetch_at_once(cluster):
+    create_topic(cluster, "one", [1])
+
+    assert fetch_for_a_second(cluster, cluster.brokers[2], {"one": 0}) == [NOT_LEADER] * 30
