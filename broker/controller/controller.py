@@ -14,6 +14,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 from millstream.broker.config import BrokerConfig, validate_topic_configs
 from millstream.broker.controller.acls import decide_create_acls, decide_delete_acls
@@ -102,7 +103,8 @@ class Controller:
             slices,
             complete=lambda image, records: complete_records(image, records, older_minimums()),
         )
-        self._creating: dict[str, asyncio.Future[None]] = {}
+        # Running creations by topic name: proposals of this node, and forwarded requests, which have results.
+        self._creating: dict[str, asyncio.Future[list[TopicResult] | None]] = {}
         self._producer_ids = ProducerIdDispenser(self._allocate_producer_ids)
 
     @property
@@ -152,8 +154,11 @@ class Controller:
     # --- topics ------------------------------------------------------------------------------------------------
 
     async def create_topics(self, topics: Sequence[NewTopic], *, validate_only: bool = False) -> list[TopicResult]:
+        check_total_partitions(topics, self._topic_defaults())
+        return await self._commit_topics(topics, validate_only=validate_only)
+
+    async def _commit_topics(self, topics: Sequence[NewTopic], *, validate_only: bool = False) -> list[TopicResult]:
         defaults = self._topic_defaults()
-        check_total_partitions(topics, defaults)
         results: list[TopicResult] = []
         once = unique_topics(topics, results)
         results += await self.proposals.commit_each(
@@ -165,41 +170,48 @@ class Controller:
         )
         return results
 
-    async def auto_create_topic(self, name: str, client: Session | None = None) -> TopicImage:
-        """Returns the topic, and creates it with default settings if it does not exist.
-
-        Concurrent callers share one proposal. The caller checks auto.create.topics.enable.
-        Raises KafkaError: INVALID_TOPIC_EXCEPTION, INVALID_REPLICATION_FACTOR, …
-        """
-        if is_internal(name):
-            return await self.ensure_internal_topic(name)
-        return await self._ensure(name, lambda: self._with_own_defaults(NewTopic(name)), client)
-
-    async def auto_create_topics(self, names: Sequence[str], client: Session) -> dict[str, KafkaError]:
-        """Like `auto_create_topic` for many names, in few proposals. Returns the errors by name.
-
-        If another node is the controller, it counts the topics against the controller mutation quota of `client`.
-        Raises KafkaError for too many names."""
+    async def auto_create_topics(self, names: Sequence[str], client: Session | None) -> dict[str, KafkaError]:
+        """`create_missing_topics` with default settings. The caller checks auto.create.topics.enable."""
         check_topic_count(len(names))
-        refused: dict[str, KafkaError] = {}
-        together = [NewTopic(name) for name in names if not is_internal(name)]
-        if len(together) > 1:
-            refused = await self.create_missing_topics(together, client)
-            names = [name for name in names if is_internal(name)]
-        for name in names:
+        refused = await self.create_missing_topics([NewTopic(name) for name in names if not is_internal(name)], client)
+        for name in filter(is_internal, names):
             try:
-                await self.auto_create_topic(name, client)
+                await self.ensure_internal_topic(name)
             except KafkaError as error:
                 refused[name] = error.with_traceback(None)
         return refused
 
-    async def create_missing_topics(self, topics: Sequence[NewTopic], client: Session) -> dict[str, KafkaError]:
-        """Create topics that `client` needs. They may exist already. Returns the errors by name. Raises KafkaError."""
-        topics = [self._with_own_defaults(topic) for topic in topics]
-        if self.is_active:
-            results = await self.create_topics(topics)
-        else:
-            results = await self._remote_controller.create_topics(topics, client)
+    async def ensure_internal_topic(self, name: str) -> TopicImage:
+        """Returns the internal topic, and creates it with its own settings if it does not exist."""
+        if name in self._creating or name not in self._publisher.image.topics_by_name:
+            wanted = internal_topic(name, self._config(), self.image)
+            if wanted is None:
+                raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"internal topic '{name}' is not supported yet")
+            if refused := await self.create_missing_topics([wanted], None):
+                raise refused[name].copy()
+        topic = self._publisher.image.topics_by_name.get(name)
+        if topic is None:
+            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic '{name}' was deleted after its creation")
+        return topic
+
+    async def create_missing_topics(self, topics: Sequence[NewTopic], client: Session | None) -> dict[str, KafkaError]:
+        """Create the topics that do not exist, and wait until this node can use them. Returns the errors by name.
+
+        Every automatic creation takes this path. Concurrent callers share the creation of a topic.
+        Another node that is the controller counts the topics against the controller mutation quota of `client`.
+        `client` is None if this broker itself needs the topics."""
+        # Wait for a running creation even if the image already has the topic, because this node may not have created
+        # its local replicas yet.
+        running = {topic.name: self._creating[topic.name] for topic in topics if topic.name in self._creating}
+        known = self._publisher.image.topics_by_name
+        new = [self._with_own_defaults(each) for each in topics if each.name not in running and each.name not in known]
+        if len(new) > 1:  # the limit is for requests, and does not restrict num.partitions
+            check_total_partitions(new, self._topic_defaults())
+        results: list[TopicResult] = []
+        if new:
+            results += await (self._commit_topics(new) if self.is_active else self._forward_topics(new, client))
+        for creation in dict.fromkeys(running.values()):
+            results += [result for result in await shared(creation) or () if result.name in running]
         refused: dict[str, KafkaError] = {}
         for result in results:
             if result.error is not None and result.error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
@@ -216,54 +228,13 @@ class Controller:
             topic = replace(topic, replication_factor=min(config.default_replication_factor, REPLICATION_FACTOR_MAX))
         return topic
 
-    async def ensure_internal_topic(self, name: str) -> TopicImage:
-        """Returns the internal topic, and creates it with its own settings if it does not exist."""
-        return await self._ensure(name, lambda: self._internal_topic(name))
-
-    def _internal_topic(self, name: str) -> NewTopic:
-        topic = internal_topic(name, self._config(), self.image)
-        if topic is None:
-            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"internal topic '{name}' is not supported yet")
-        return topic
-
-    async def _ensure(self, name: str, describe: Callable[[], NewTopic], client: Session | None = None) -> TopicImage:
-        topic = self._publisher.image.topics_by_name.get(name)
-        creating = self._creating.get(name)
-        if topic is not None and creating is None:
-            return topic
-        # Wait for a running creation even if the image already has the topic, because this node may not have created
-        # its local replicas yet.
-        if creating is None:
-            creating = self._begin_creation(describe()) if self.is_active else self._create_remotely(describe(), client)
-        await shared(creating)
-        topic = self._publisher.image.topics_by_name.get(name)
-        if topic is None:
-            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic '{name}' was deleted after its creation")
-        return topic
-
-    def _begin_creation(self, topic: NewTopic) -> asyncio.Future[None]:
-        records, results = self._decide_create({}, self.image, [topic])
-        error = results[0].error
-        if error is not None and error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
-            raise error.copy()
-        # If an earlier, uncommitted proposal already creates the topic, `records` is empty. `submit` then returns the
-        # future of the latest proposal, so the caller still waits until the topic is committed.
-        future = self.proposals.submit(records)
-        self._remember_creation(results, future)
-        return future
-
-    def _create_remotely(self, topic: NewTopic, client: Session | None) -> asyncio.Future[None]:
-        """Create the topic through the active controller. Concurrent callers share the task."""
-        creation = self._remote_controller.create_topic(topic, client)
-        task = asyncio.get_running_loop().create_task(creation, name=f"create-{topic.name}")
-        self._remember([topic.name], task)
-        return task
-
-    @property
-    def _remote_controller(self) -> RemoteController:
+    async def _forward_topics(self, topics: Sequence[NewTopic], client: Session | None) -> list[TopicResult]:
+        """Create topics through the active controller. A task does it, because other callers may wait for it, too."""
         if self._remote is None:
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "this node is not the controller")
-        return self._remote
+        task = asyncio.create_task(self._remote.create_topics(topics, client), name="create-topics")
+        self._remember([topic.name for topic in topics], task)
+        return await shared(task)
 
     def _topic_defaults(self) -> TopicDefaults:
         config = self._config()
@@ -287,11 +258,11 @@ class Controller:
     def _remember_creation(self, results: Sequence[TopicResult], future: asyncio.Future[None]) -> None:
         self._remember([r.name for r in results if r.error is None and r.name is not None], future)
 
-    def _remember(self, names: Sequence[str], future: asyncio.Future[None]) -> None:
+    def _remember(self, names: Sequence[str], future: asyncio.Future[Any]) -> None:
         for name in names:
             self._creating[name] = future
 
-        def forget(_: asyncio.Future[None]) -> None:
+        def forget(_: object) -> None:
             for name in names:
                 if self._creating.get(name) is future:
                     del self._creating[name]

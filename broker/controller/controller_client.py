@@ -29,16 +29,12 @@ _ISOLATED = "this node cannot reach a controller"
 
 
 class RemoteController(Protocol):
-    async def create_topic(self, topic: NewTopic, client: Session | None) -> None:
-        """Return when the topic is in this broker's image. It may exist already. Raises KafkaError.
+    async def create_topics(self, topics: Sequence[NewTopic], client: Session | None) -> list[TopicResult]:
+        """Returns the controller's result for each topic, once they are in this broker's image. Raises KafkaError.
 
         The controller counts the creation against the controller_mutation_rate quota of `client`. `client` is None if
-        this broker itself needs the topic.
+        this broker itself needs the topics.
         """
-        ...
-
-    async def create_topics(self, topics: Sequence[NewTopic], client: Session | None) -> list[TopicResult]:
-        """Returns the controller's result for each topic, once they are in this broker's image. Raises KafkaError."""
         ...
 
     async def allocate_producer_ids(self) -> tuple[int, int]:
@@ -68,11 +64,6 @@ class ForwardingController:
         while is_isolated and self._waits:
             wait, _ = self._waits.popitem()
             wait.reschedule(0)
-
-    async def create_topic(self, topic: NewTopic, client: Session | None) -> None:
-        (result,) = await self.create_topics([topic], client)
-        if result.error is not None and result.error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
-            raise result.error.copy()
 
     async def create_topics(self, topics: Sequence[NewTopic], client: Session | None) -> list[TopicResult]:
         session = client or internal_session(self._node_id)

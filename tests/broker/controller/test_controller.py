@@ -47,7 +47,7 @@ def test_concurrent_auto_creations_of_a_topic_share_one_proposal() -> None:
         before = entries(node)
 
         async def create_together() -> list[TopicImage]:
-            return await asyncio.gather(*(node.controller.auto_create_topic("orders") for _ in range(128)))
+            return await asyncio.gather(*(node.auto_create_topic("orders") for _ in range(128)))
 
         topics = node.run(create_together())
         assert entries(node) == before + 1
@@ -59,7 +59,7 @@ def test_concurrent_auto_creations_of_different_topics_share_commits() -> None:
         batches_before = len(node.applied_offsets)
 
         async def create_together() -> None:
-            await asyncio.gather(*(node.controller.auto_create_topic(f"t{i}") for i in range(128)))
+            await asyncio.gather(*(node.auto_create_topic(f"t{i}") for i in range(128)))
 
         node.run(create_together())
         assert len(node.image.topics_by_name) == 128
@@ -70,8 +70,8 @@ def test_auto_creation_succeeds_when_a_concurrent_one_is_cancelled() -> None:
     with MetadataNode() as node:
 
         async def cancel_one() -> TopicImage:
-            first = asyncio.ensure_future(node.controller.auto_create_topic("orders"))
-            second = asyncio.ensure_future(node.controller.auto_create_topic("orders"))
+            first = asyncio.ensure_future(node.auto_create_topic("orders"))
+            second = asyncio.ensure_future(node.auto_create_topic("orders"))
             await asyncio.sleep(0)
             first.cancel()
             return await second
@@ -85,7 +85,7 @@ def test_auto_creation_waits_when_the_topic_is_being_created_explicitly() -> Non
         async def together() -> TopicImage:
             explicit = asyncio.ensure_future(node.controller.create_topics([NewTopic("a", 7, 1)]))
             await asyncio.sleep(0)
-            topic = await node.controller.auto_create_topic("a")
+            topic = await node.auto_create_topic("a")
             await explicit
             return topic
 
@@ -109,21 +109,21 @@ def test_second_creation_is_refused_only_after_the_first_is_applied() -> None:
 
 def test_auto_created_topic_has_the_default_settings_of_the_broker() -> None:
     with MetadataNode(settings={"num.partitions": "3"}) as node:
-        assert len(node.run(node.controller.auto_create_topic("a")).partitions) == 3
+        assert len(node.run(node.auto_create_topic("a")).partitions) == 3
 
 
 def test_auto_creation_is_refused_when_the_name_is_invalid() -> None:
     with MetadataNode() as node:
         before = entries(node)
         with pytest.raises(KafkaError) as refused:
-            node.run(node.controller.auto_create_topic("b/ad"))
+            node.run(node.auto_create_topic("b/ad"))
         assert refused.value.code is ErrorCode.INVALID_TOPIC_EXCEPTION
         assert entries(node) == before
 
 
 def test_offsets_topic_is_compacted_and_has_its_own_settings() -> None:
     with MetadataNode(settings={"offsets.topic.num.partitions": "5", "num.partitions": "2"}) as node:
-        topic = node.run(node.controller.auto_create_topic(CONSUMER_OFFSETS))
+        topic = node.run(node.auto_create_topic(CONSUMER_OFFSETS))
         assert topic.internal
         assert len(topic.partitions) == 5
         assert node.image.topic_configs(CONSUMER_OFFSETS) == {
@@ -135,7 +135,7 @@ def test_offsets_topic_is_compacted_and_has_its_own_settings() -> None:
 
 def test_transaction_topic_is_compacted_and_never_elects_an_out_of_sync_leader() -> None:
     with MetadataNode(settings={"transaction.state.log.num.partitions": "5", "num.partitions": "2"}) as node:
-        topic = node.run(node.controller.auto_create_topic(TRANSACTION_STATE))
+        topic = node.run(node.auto_create_topic(TRANSACTION_STATE))
         assert topic.internal
         assert len(topic.partitions) == 5
         assert node.image.topic_configs(TRANSACTION_STATE) == {
@@ -174,7 +174,7 @@ def test_deletion_finds_a_topic_whose_creation_is_not_committed_yet() -> None:
 
 def test_configs_are_set_and_reset() -> None:
     with MetadataNode() as node:
-        node.run(node.controller.auto_create_topic("a"))
+        node.run(node.auto_create_topic("a"))
         alter(node, [(RESOURCE_TOPIC, "a", {"retention.ms": "5", "segment.ms": "6"})])
         alter(node, [(RESOURCE_TOPIC, "a", {"retention.ms": None})])
         alter(node, [(RESOURCE_BROKER, "", {"log.retention.ms": "7"})])
@@ -228,11 +228,11 @@ def test_next_producer_id_is_assigned_when_the_caller_before_was_cancelled() -> 
 def test_pending_and_later_requests_fail_when_a_sync_fails() -> None:
     disk = SimulatedFilesystem()
     node = MetadataNode(disk)
-    node.run(node.controller.auto_create_topic("before"))
+    node.run(node.auto_create_topic("before"))
     disk.fail("datasync", errno.EIO, path_part="metadata")
 
     async def together() -> list[object]:
-        creations = (node.controller.auto_create_topic(f"t{i}") for i in range(5))
+        creations = (node.auto_create_topic(f"t{i}") for i in range(5))
         return await asyncio.gather(*creations, return_exceptions=True)
 
     outcomes = node.run(together())
@@ -285,20 +285,20 @@ def test_topics_get_three_replicas_by_default_when_three_voters_are_brokers() ->
     with MetadataNode(settings=THREE_VOTERS) as node:
         node.propose(registration(2))
         with pytest.raises(KafkaError) as refused:
-            node.run(node.controller.auto_create_topic("early"))
+            node.run(node.auto_create_topic("early"))
         assert refused.value.code is ErrorCode.INVALID_REPLICATION_FACTOR
 
         node.propose(registration(3), registration(4))
-        assert replicas_of(node.run(node.controller.auto_create_topic("orders"))) == {3}
-        assert replicas_of(node.run(node.controller.auto_create_topic(CONSUMER_OFFSETS))) == {3}
+        assert replicas_of(node.run(node.auto_create_topic("orders"))) == {3}
+        assert replicas_of(node.run(node.auto_create_topic(CONSUMER_OFFSETS))) == {3}
         assert node.image.topic_configs(CONSUMER_OFFSETS)["min.insync.replicas"] == "2"
 
 
 def test_topics_get_two_replicas_by_default_when_two_brokers_are_registered() -> None:
     with MetadataNode() as node:
         node.propose(registration(2))
-        assert replicas_of(node.run(node.controller.auto_create_topic("orders"))) == {2}
-        assert replicas_of(node.run(node.controller.auto_create_topic(CONSUMER_OFFSETS))) == {2}
+        assert replicas_of(node.run(node.auto_create_topic("orders"))) == {2}
+        assert replicas_of(node.run(node.auto_create_topic(CONSUMER_OFFSETS))) == {2}
         assert "min.insync.replicas" not in node.image.topic_configs(CONSUMER_OFFSETS)
 
 
@@ -306,5 +306,5 @@ def test_configured_replication_factor_applies_to_new_topics() -> None:
     factors = {"default.replication.factor": "1", "offsets.topic.replication.factor": "2"}
     with MetadataNode(settings=factors) as node:
         node.propose(registration(2), registration(3))
-        assert replicas_of(node.run(node.controller.auto_create_topic("orders"))) == {1}
-        assert replicas_of(node.run(node.controller.auto_create_topic(CONSUMER_OFFSETS))) == {2}
+        assert replicas_of(node.run(node.auto_create_topic("orders"))) == {1}
+        assert replicas_of(node.run(node.auto_create_topic(CONSUMER_OFFSETS))) == {2}

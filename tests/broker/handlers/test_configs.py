@@ -32,7 +32,7 @@ SET, DELETE, APPEND = 0, 1, 2
 def node() -> Iterator[MetadataNode]:
     with MetadataNode(settings={"log.retention.hours": "1"}) as running:
         running.propose(registration(1))
-        running.run(running.controller.auto_create_topic("orders"))
+        running.run(running.auto_create_topic("orders"))
         yield running
 
 

@@ -196,7 +196,7 @@ def test_record_is_refused_when_it_is_too_large() -> None:
         with pytest.raises(KafkaError) as refused:
             node.controller.proposals.submit([ConfigRecord(RESOURCE_GROUP, "g", "k", "v" * ENTRY_BYTES_MAX)])
         assert refused.value.code is ErrorCode.RECORD_LIST_TOO_LARGE
-        node.run(node.controller.auto_create_topic("a"))
+        node.run(node.auto_create_topic("a"))
         assert not node.image.configs
 
 
@@ -205,7 +205,7 @@ def test_record_is_not_written_when_it_does_not_fit_the_image() -> None:
         before = node.image.metadata_offset
         with pytest.raises(AssertionError):
             node.controller.proposals.submit([RemoveTopicRecord(b"x" * 16)])
-        node.run(node.controller.auto_create_topic("a"))
+        node.run(node.auto_create_topic("a"))
         assert node.image.metadata_offset == before + 1
 
 

@@ -57,7 +57,7 @@ def test_restart_is_requested_when_a_partial_write_cannot_be_removed(
 def test_new_partition_is_retried_when_the_disk_is_full(node: DataNode, caplog: pytest.LogCaptureFixture) -> None:
     node.disk.fail("write", errno.ENOSPC, path_part="logs/orders-0", times=-1)
 
-    node.metadata.run(node.metadata.controller.auto_create_topic("orders"))
+    node.metadata.run(node.metadata.auto_create_topic("orders"))
 
     assert "orders-0 is offline; retrying until it can be opened: cannot" in caplog.text
     assert "restart" not in caplog.text

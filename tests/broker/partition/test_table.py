@@ -56,7 +56,7 @@ def test_partition_is_found_by_name_id_and_their_encoded_bytes() -> None:
     """Without the encoded bytes, every produce request would take the slow path."""
     with MetadataNode() as node:
         table = table_of(node)
-        node.run(node.controller.auto_create_topic("orders"))
+        node.run(node.auto_create_topic("orders"))
         topic_id = node.image.topics_by_name["orders"].topic_id
 
         partition = table.find("orders", 0)
@@ -105,7 +105,7 @@ def test_leader_refuses_writes_when_its_in_sync_replicas_turn_out_to_be_on_one_m
 def test_deleted_topic_is_not_found() -> None:
     with MetadataNode() as node:
         table = table_of(node)
-        node.run(node.controller.auto_create_topic("orders"))
+        node.run(node.auto_create_topic("orders"))
         topic_id = node.image.topics_by_name["orders"].topic_id
 
         node.run(node.controller.delete_topics(topic_ids=[topic_id]))
@@ -120,7 +120,7 @@ def test_partition_is_offline_when_its_epoch_file_cannot_be_opened() -> None:
     """The error concerns one partition. As a failure of the metadata log, it would stop all writes of the node."""
     with data_node() as node:
         node.disk.fail("open", errno.EIO, path_part="broken-0/leader-epoch", times=-1)
-        node.metadata.run(node.metadata.controller.auto_create_topic("broken"))
+        node.metadata.run(node.metadata.auto_create_topic("broken"))
 
         assert node.partitions.find("broken", 0) is None
         assert node.partitions.absence("broken", 0) is ErrorCode.KAFKA_STORAGE_ERROR
@@ -132,7 +132,7 @@ def test_partition_is_opened_when_the_disk_has_space_again(caplog: pytest.LogCap
     """It needs no restart."""
     with data_node() as node:
         node.disk.fail("write", errno.ENOSPC, path_part="logs/orders-0", times=-1)
-        node.metadata.run(node.metadata.controller.auto_create_topic("orders"))
+        node.metadata.run(node.metadata.auto_create_topic("orders"))
         node.partitions.reopen_offline()
         assert node.partitions.absence("orders", 0) is ErrorCode.KAFKA_STORAGE_ERROR
         assert caplog.text.count("partition orders-0 is offline") == 1
@@ -170,7 +170,7 @@ def test_lost_log_continues_after_its_copies_although_the_disk_was_full() -> Non
 def test_offline_partition_is_not_opened_when_its_topic_was_deleted() -> None:
     with data_node() as node:
         node.disk.fail("write", errno.ENOSPC, path_part="logs/orders-0", times=-1)
-        node.metadata.run(node.metadata.controller.auto_create_topic("orders"))
+        node.metadata.run(node.metadata.auto_create_topic("orders"))
         topic_id = node.metadata.image.topics_by_name["orders"].topic_id
         node.metadata.run(node.metadata.controller.delete_topics(topic_ids=[topic_id]))
         node.disk.forget_faults()
@@ -240,7 +240,7 @@ def test_waiting_request_learns_whether_its_replica_was_deleted_or_moved(is_dele
     """Other brokers have the records of a moved replica, so the producer must retry there instead of failing."""
     with MetadataNode() as node:
         table = table_of(node)
-        node.run(node.controller.auto_create_topic("orders"))
+        node.run(node.auto_create_topic("orders"))
         partition, image = table.find("orders", 0), node.image
         assert partition is not None
         errors: list[ErrorCode] = []

@@ -89,7 +89,7 @@ class DataNode:
         self.partitions.refuse_writes(str(error))
 
     def create(self, topic: str) -> Partition:
-        self.metadata.run(self.metadata.controller.auto_create_topic(topic))
+        self.metadata.run(self.metadata.auto_create_topic(topic))
         self.metadata.run(self.partitions.directory_sync.settled())
         partition = self.partitions.find(topic, 0)
         assert partition is not None

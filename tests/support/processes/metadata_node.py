@@ -1,7 +1,7 @@
 """A node's metadata log, image and controller, on a simulated disk, with its own event loop.
 
 with MetadataNode() as node:
-    node.run(node.controller.auto_create_topic("orders"))
+    node.run(node.auto_create_topic("orders"))
     node.restart()
     assert "orders" in node.image.topics_by_name
 """
@@ -28,6 +28,7 @@ from millstream.broker.metadata import (
     MetadataImage,
     MetadataPublisher,
     MetadataRecord,
+    TopicImage,
 )
 from millstream.broker.metadata_log import QuorumSettings, RaftQuorum, load_or_create_meta_properties
 from millstream.broker.platform.clock import SystemClock
@@ -137,6 +138,11 @@ class MetadataNode:
 
     def run(self, work: Awaitable[T]) -> T:
         return self.loop.run_until_complete(work)
+
+    async def auto_create_topic(self, name: str) -> TopicImage:
+        if refused := await self.controller.auto_create_topics([name], None):
+            raise refused[name]
+        return self.image.topics_by_name[name]
 
     def propose(self, *records: MetadataRecord) -> None:
         """Commit records without a controller decision, for example to add other brokers."""

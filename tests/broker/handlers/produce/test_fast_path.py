@@ -377,7 +377,7 @@ def is_deleted(broker: Broker, partition: Partition) -> None:
 
 def is_recreated(broker: Broker, partition: Partition) -> None:
     is_deleted(broker, partition)
-    broker.node.metadata.run(broker.node.metadata.controller.auto_create_topic(partition.topic))
+    broker.node.metadata.run(broker.node.metadata.auto_create_topic(partition.topic))
     broker.partitions[partition.topic] = broker.node.partitions.find(partition.topic, 0)
 
 

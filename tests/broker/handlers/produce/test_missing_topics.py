@@ -34,7 +34,7 @@ def produce_to(node, *topics):
 
 
 def create_and_delete(metadata, name):
-    topic = metadata.run(metadata.controller.auto_create_topic(name))
+    topic = metadata.run(metadata.auto_create_topic(name))
     metadata.propose(RemoveTopicRecord(topic.topic_id))
 
 
