@@ -385,9 +385,11 @@ class ShareStateShard:
     ) -> ShareRecord:
         """The next record: an update, or a snapshot if there were many updates. The start offset never moves back."""
         if start_offset <= state.start_offset:
-            is_newer = start_offset == state.start_offset and delivery_complete_count > state.delivery_complete_count
+            # A leader counts from the end of its log if the stored start is beyond it. At least `finished_count` of its
+            # finished records are at or after the stored start.
+            finished_count = delivery_complete_count - (state.start_offset - start_offset)
             start_offset = state.start_offset
-            delivery_complete_count = delivery_complete_count if is_newer else state.delivery_complete_count
+            delivery_complete_count = max(finished_count, state.delivery_complete_count)
         update = ShareUpdate(
             partition,
             snapshot_epoch=state.snapshot_epoch,

@@ -38,6 +38,26 @@ FULL_MEMBER_WAIT_MS = 50
 # clients would fetch again at once.
 DAMAGE = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.KAFKA_STORAGE_ERROR)
 DAMAGE_WAIT_MS = 1000
+# The errors of a partition that Java's client and librdkafka expect. Their `poll` fails with any other code, even a
+# retriable one, so those are sent as REPLICA_NOT_AVAILABLE. The result of an acknowledgement may have any code.
+EXPECTED_BY_CLIENTS = frozenset(
+    {
+        # Clients fetch again.
+        ErrorCode.FENCED_LEADER_EPOCH,
+        ErrorCode.INCONSISTENT_TOPIC_ID,
+        ErrorCode.KAFKA_STORAGE_ERROR,
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.OFFSET_NOT_AVAILABLE,
+        ErrorCode.REPLICA_NOT_AVAILABLE,
+        ErrorCode.UNKNOWN_LEADER_EPOCH,
+        ErrorCode.UNKNOWN_SERVER_ERROR,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        # Clients report these to the application.
+        ErrorCode.CORRUPT_MESSAGE,
+        ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    }
+)
 
 
 class FetchSender(Sender, Protocol):
@@ -211,6 +231,8 @@ class FetchCall:
         )
         if error is not None:
             data.error_code, data.error_message = error.code, error.message
+            if error.code not in EXPECTED_BY_CLIENTS:
+                data.error_code, data.error_message = ErrorCode.REPLICA_NOT_AVAILABLE, str(error)
         outcome = self._acknowledged.get(topic_partition)
         if outcome is not None:
             data.acknowledge_error_code, data.acknowledge_error_message = outcome.code, outcome.message

@@ -65,3 +65,25 @@ def test_waiting_fetch_ends_when_the_state_of_a_quiet_partition_is_replaced():
     member = Member()
     member.shared.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
     assert member.result() == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])
+
+
+def test_fetch_gets_a_code_that_clients_retry_until_the_share_coordinator_is_back():
+    member = Member()
+    world = member.world
+    world.coordinator.on_resigned(0)
+    member.shared.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    world.append(member.partition)
+
+    member.responses[:] = [member.fetch(60_000)]
+    assert member.result() == (ErrorCode.REPLICA_NOT_AVAILABLE, [])
+    assert "COORDINATOR_NOT_AVAILABLE" in member.responses[0].responses[0].partitions[0].error_message
+
+    world.coordinator.on_elected(world.partition, 1)
+    member.responses[:] = [member.fetch(60_000)]
+    assert member.result() == (ErrorCode.NONE, [(0, RECORDS - 1)])
+
+
+def test_fetch_gets_a_code_that_clients_retry_when_remote_records_have_just_expired():
+    member = Member()
+    member.shared.close(ErrorCode.OFFSET_OUT_OF_RANGE)
+    assert member.result() == (ErrorCode.REPLICA_NOT_AVAILABLE, [])

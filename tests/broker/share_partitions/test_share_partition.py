@@ -195,3 +195,18 @@ def test_records_of_many_partitions_are_released_at_once_and_stored_in_turn(monk
     assert len(world.partition.log.records()) == stored + 2
     world.share_partitions.close()
     world.close()
+
+
+@pytest.mark.parametrize(("accepted", "lag"), [(RECORDS, 0), (RECORDS - 2, 2), (3, 5)])
+def test_lag_counts_only_unfinished_jobs_after_a_reset_beyond_the_end(world, accepted, lag):
+    assert world.initialize(start_offset=5) is ErrorCode.NONE
+    partition = world.lead()
+    [opened] = world.share_partitions.open(GROUP, [partition]).result()
+    world.loop.settle()
+    world.append(partition)
+    assert fetch(opened) == [(0, RECORDS - 1, 1)]
+
+    world.run(opened.acknowledge("m1", [Acknowledgement(0, accepted - 1, [ACCEPT])]))
+
+    summary = world.run(world.client.summarize(GROUP, [PARTITION]))[PARTITION]
+    assert RECORDS - summary.start_offset - summary.delivery_complete_count == lag
