@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import chain
+from itertools import accumulate, chain
 from typing import NamedTuple
 
 from millstream.broker.client.client import Client
@@ -32,6 +32,7 @@ NO_TOPIC_ID = bytes(16)
 # Must stay below the broker's message.max.bytes, which is 1 MiB by default.
 BATCH_BYTES = 512 * 1024
 RECORD_OVERHEAD_BYTES = 32
+HEADER_OVERHEAD_BYTES = 10
 # The next codec to try for a record that the broker refuses as too large. gzip comes first, because all consumers read
 # it. zstd also finds repetitions that are far apart.
 STRONGER_COMPRESSION = {Compression.NONE: Compression.GZIP, Compression.GZIP: Compression.ZSTD}
@@ -54,6 +55,16 @@ class RecordsRefused(Exception):
 class _Collected(NamedTuple):
     number: int
     record: Record
+
+
+class _BatchLimit(NamedTuple):
+    """The size of a partition's batches, after the broker has refused one of `refused_bytes` as too large.
+
+    `record_bytes` counts the records before compression. A limit of their number would not do: one large record would
+    keep all later batches small."""
+
+    record_bytes: int
+    refused_bytes: int
 
 
 class Producer:
@@ -90,8 +101,8 @@ class Producer:
         self._sticky_partition = 0
         self._collected: dict[int, list[_Collected]] = {}
         self._collected_bytes = 0
-        # How many records of a partition fit in a batch, after the broker has refused a larger one.
-        self._batch_sizes: dict[int, int] = {}
+        # A limit changes only with a response for its partition, because a retry must send the same batch.
+        self._batch_limits: dict[int, _BatchLimit] = {}
         self._refused: dict[int, str] = {}
         # Idempotence needs acks=all and a broker that supports InitProducerId.
         self._producer_id, self._producer_epoch = -1, -1
@@ -192,7 +203,11 @@ class Producer:
 
     def _next_batch(self, partition: int) -> list[_Collected]:
         collected = self._collected[partition]
-        return collected[: self._batch_sizes.get(partition, len(collected))]
+        if (limit := self._batch_limits.get(partition)) is not None:
+            for count, size in enumerate(accumulate(size_of(each.record) for each in collected)):
+                if count and size > limit.record_bytes:
+                    return collected[:count]
+        return collected
 
     def _encoded(self, partition: int) -> bytes:
         records = [each.record for each in self._next_batch(partition)]
@@ -211,8 +226,9 @@ class Producer:
         partitions = [(self._topic, partition) for partition in self._collected]
         failure: KafkaError | None = None
         for connection, led in self._client.by_leader(partitions):
+            batches = {one: self._encoded(one[1]) for one in led}
             request = produce_request(
-                {one: self._encoded(one[1]) for one in led},
+                batches,
                 acks=self._acks,
                 timeout_ms=self._client.timeout_ms,
                 topic_ids={self._topic: self._topic_id},
@@ -226,16 +242,18 @@ class Producer:
             response = connection.send(request, ProduceResponse, max_version=self._max_version)
             for result in response.responses[0].partition_responses:
                 try:
-                    self._handle(result)
+                    self._handle(result, len(batches[self._topic, result.index]))
                 except KafkaError as error:
                     failure = error
         if failure is not None:
             raise failure
 
-    def _handle(self, result: PartitionProduceResponse) -> None:
+    def _handle(self, result: PartitionProduceResponse, sent_bytes: int) -> None:
         """Remove the written and the refused records, so that the rest is sent next."""
         batch = self._next_batch(result.index)
         if result.error_code == ErrorCode.NONE:
+            if len(batch) < len(self._collected[result.index]):
+                self._raise_limit(result.index, batch, sent_bytes)
             self._remove(result.index, len(batch))
             self.last_offsets[result.index] = result.base_offset
         elif result.record_errors:
@@ -244,12 +262,18 @@ class Producer:
         elif result.error_code != ErrorCode.MESSAGE_TOO_LARGE:
             check(result.error_code, result.error_message, about=f"{self._topic}-{result.index}")
         elif len(batch) > 1:
-            self._batch_sizes[result.index] = len(batch) // 2
+            self._batch_limits[result.index] = _BatchLimit(_record_bytes(batch) // 2, sent_bytes)
         elif self._compresses_too_large and self._compression in STRONGER_COMPRESSION:
             self._compression = STRONGER_COMPRESSION[self._compression]
         else:
-            self._batch_sizes.pop(result.index, None)
+            self._batch_limits.pop(result.index, None)
             self._refuse(result, {0: None})
+
+    def _raise_limit(self, partition: int, batch: list[_Collected], sent_bytes: int) -> None:
+        """Allow twice the size of a written batch, if that is still far from refused, as after good compression."""
+        record_bytes, refused_bytes = self._batch_limits[partition]
+        if 2 * sent_bytes <= refused_bytes // 2:
+            self._batch_limits[partition] = _BatchLimit(max(record_bytes, 2 * _record_bytes(batch)), refused_bytes)
 
     def _remove(self, partition: int, count: int) -> None:
         """Forget the first `count` records, which the broker has written."""
@@ -273,6 +297,16 @@ class Producer:
             self._collected[partition] = collected
         else:
             del self._collected[partition]
+
+
+def size_of(record: Record) -> int:
+    """An upper bound of the record's size in a batch without compression."""
+    headers = sum(len(name) * 4 + len(value or b"") + HEADER_OVERHEAD_BYTES for name, value in record.headers)
+    return len(record.key or b"") + len(record.value or b"") + headers + RECORD_OVERHEAD_BYTES
+
+
+def _record_bytes(batch: list[_Collected]) -> int:
+    return sum(size_of(each.record) for each in batch)
 
 
 def _producer_id_for(client: Client, topic: str) -> tuple[int, int]:

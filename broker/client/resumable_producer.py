@@ -14,7 +14,7 @@ from typing import Protocol
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import check
-from millstream.broker.client.producer import PRODUCE_BY_NAME_MAX_VERSION, RECORD_OVERHEAD_BYTES
+from millstream.broker.client.producer import PRODUCE_BY_NAME_MAX_VERSION, size_of
 from millstream.broker.client.requests import produce_request
 from millstream.broker.client.transactions import describe_producers
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
@@ -27,7 +27,6 @@ IN_FLIGHT_BYTES_MAX = 4 * BATCH_BYTES_MAX
 # The fraction of a batch's size limit that records may fill. The rest is a margin for the batch header, and for growth
 # of the batch if the broker compresses it.
 BATCH_FILL = 0.9
-HEADER_OVERHEAD_BYTES = 10
 
 _OTHER_SEQUENCE = (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.DUPLICATE_SEQUENCE_NUMBER)
 
@@ -66,12 +65,6 @@ def write_once(
         client.retry(partial(_send, client, topic, producer_id, batches, counts))
         has_sent = True
     return has_sent
-
-
-def size_of(record: Record) -> int:
-    """An upper bound of the record's size in a batch without compression."""
-    headers = sum(len(name) * 4 + len(value or b"") + HEADER_OVERHEAD_BYTES for name, value in record.headers)
-    return len(record.key or b"") + len(record.value or b"") + headers + RECORD_OVERHEAD_BYTES
 
 
 def next_batch(records: RecordList, start: int, bytes_max: int) -> list[Record]:
