@@ -26,6 +26,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cache
 from itertools import chain, islice, repeat
 
 from millstream.broker.client.errors import ClientError, InvalidArgument
@@ -33,8 +34,7 @@ from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.text import count_text, marked_encoding
 
 CHUNK_BYTES = 256 * 1024
-# Lines up to this length are always accepted. Only for a longer one does `read_lines` call `bytes_max` to get the real
-# limit.
+# Lines up to this length are always accepted. Only for a longer one does `read_lines` ask for the real limit.
 USUAL_LINE_BYTES_MAX = 1024 * 1024
 LINE_BYTES_MAX = 1 << 30
 # More blank lines in a row than these are not an editor's leftovers.
@@ -111,20 +111,33 @@ class LineChecks:
         return f"{sentence}. If each line is meant as a record, {self.escape}"
 
 
+@dataclass(frozen=True, slots=True)
+class LineLimit:
+    """The length above which a line is refused. If it is derived from a `setting`, the refusal names that instead."""
+
+    bytes_max: int = LINE_BYTES_MAX
+    setting: str = ""
+
+    def check(self, name: str, size: int) -> None:
+        """Raises InvalidRecord."""
+        if size > self.bytes_max:
+            raise InvalidRecord(f"{name} is longer than {self.setting or f'{self.bytes_max} bytes'}")
+
+
 def read_lines(
-    file: str | None, checks: LineChecks | None, bytes_max: Callable[[], int] = lambda: LINE_BYTES_MAX
+    file: str | None, checks: LineChecks | None, limit: Callable[[], LineLimit] = LineLimit
 ) -> Iterator[Chunk]:
     """Read a file or standard input. Yields lines as soon as they are complete.
 
-    The last line does not need a newline. `bytes_max` is called for the limit when a line is unusually long.
+    The last line does not need a newline. `limit` is called at the first line that is unusually long.
     Raises InvalidRecord, which is about the next line, or ClientError if the file cannot be read."""
-    return _lines_of(_blocks(file), file, checks, bytes_max)
+    return _lines_of(_blocks(file), file, checks, limit)
 
 
 def _lines_of(
-    blocks: Iterator[bytes], file: str | None, checks: LineChecks | None, bytes_max: Callable[[], int]
+    blocks: Iterator[bytes], file: str | None, checks: LineChecks | None, limit: Callable[[], LineLimit]
 ) -> Iterator[Chunk]:
-    chunks = _split(blocks, file, bytes_max, checks)
+    chunks = _split(blocks, file, cache(limit), checks)
     if checks is None:
         return chunks
     records = chunks if file is None else _records_of_file(_with_next_line(chunks), file, checks)
@@ -139,12 +152,12 @@ def _lines_of(
 
 def read_numbered_lines(file: str, checks: LineChecks | None, bytes_max: int) -> Iterator[tuple[int, bytes]]:
     """The lines of a file that are records, with their numbers. Raises InvalidLine or another ClientError."""
-    return _numbered(read_lines(file, checks, lambda: bytes_max))
+    return _numbered(read_lines(file, checks, lambda: LineLimit(bytes_max)))
 
 
 def numbered_lines_of(content: bytes, file: str, checks: LineChecks | None) -> Iterator[tuple[int, bytes]]:
     """`read_numbered_lines` for a file whose content is in memory."""
-    return _numbered(_lines_of(iter([content]), file, checks, lambda: LINE_BYTES_MAX))
+    return _numbered(_lines_of(iter([content]), file, checks, LineLimit))
 
 
 def _numbered(chunks: Iterator[Chunk]) -> Iterator[tuple[int, bytes]]:
@@ -462,18 +475,18 @@ def _blocks(file: str | None) -> Iterator[bytes]:
 
 
 def _split(
-    blocks: Iterator[bytes], file: str | None, bytes_max: Callable[[], int], checks: LineChecks | None
+    blocks: Iterator[bytes], file: str | None, limit: Callable[[], LineLimit], checks: LineChecks | None
 ) -> Iterator[tuple[list[bytes], int]]:
     # The parts of a line that is not complete.
     parts: list[bytes] = []
     size = 0
     has_one_line = True
-    for data, read_bytes in _without_mark(blocks, checks):
+    for data, read_bytes in _without_mark(blocks, file, checks):
         end, *others = data.split(b"\n")
         parts.append(end)
         size += len(end)
-        if size > USUAL_LINE_BYTES_MAX and size > (limit := bytes_max()):
-            raise InvalidRecord(f"it is longer than {limit} bytes")
+        if size > USUAL_LINE_BYTES_MAX:
+            limit().check("it", size)
         if others:
             lines = [b"".join(parts), *others[:-1]]
             parts, size = others[-1:], len(others[-1])
@@ -490,18 +503,21 @@ def _split(
         yield [last.removesuffix(b"\r")], 0
 
 
-def _without_mark(blocks: Iterator[bytes], checks: LineChecks | None) -> Iterator[tuple[bytes, int]]:
+def _without_mark(blocks: Iterator[bytes], file: str | None, checks: LineChecks | None) -> Iterator[tuple[bytes, int]]:
     """Yield (chunk, bytes read) for a file, without its byte order mark. UTF-16 is converted to UTF-8."""
     data = next(blocks, b"")
     for beginning, kind in _NO_TEXT.items():
         if checks and re.match(beginning, data):
             raise InvalidRecord(checks.with_escape(f"the input is {kind}"))
     encoding, mark = marked_encoding(data)
-    decoder = None if encoding == "utf-8" else codecs.getincrementaldecoder(encoding)("replace")
-    yield _as_utf8(data[len(mark) :], decoder), len(data)
-    for data in blocks:
-        yield _as_utf8(data, decoder), len(data)
-
-
-def _as_utf8(data: bytes, decoder: codecs.IncrementalDecoder | None) -> bytes:
-    return data if decoder is None else decoder.decode(data).encode("utf-8", "replace")
+    chunks = chain([(data[len(mark) :], len(data))], ((each, len(each)) for each in blocks))
+    if encoding == "utf-8":
+        yield from chunks
+        return
+    decoder, is_damaged = codecs.getincrementaldecoder(encoding)("replace"), False
+    for data, size in chunks:
+        text = decoder.decode(data)
+        is_damaged |= "\N{REPLACEMENT CHARACTER}" in text
+        yield text.encode("utf-8", "replace"), size
+    if checks and (is_damaged or decoder.decode(b"", final=True)):
+        checks.warn(f"{file or 'standard input'} has damaged characters in its {encoding.upper()}: save it as UTF-8")

@@ -13,6 +13,7 @@ import codecs
 import json
 from collections import Counter
 from collections.abc import Callable
+from functools import cache
 from typing import Any
 
 from millstream.broker.text import marked_encoding
@@ -55,9 +56,15 @@ def decode_text(data: bytes) -> str:
 def parse_json(text: str, parse_float: Callable[[str], float] | None = None) -> Any:
     """Like `json.loads`, but an object with two values for one key is an error. Raises ValueError."""
     try:
-        return json.loads(text, object_pairs_hook=_object, parse_float=parse_float)
+        return _decoder(parse_float).decode(text)
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
+
+
+@cache
+def _decoder(parse_float: Callable[[str], float] | None) -> json.JSONDecoder:
+    """Building a decoder takes as long as parsing a short line."""
+    return json.JSONDecoder(object_pairs_hook=_object, parse_float=parse_float)
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

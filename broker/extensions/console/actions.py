@@ -47,6 +47,7 @@ from millstream.broker.extensions.console.groups.queue_page import pause_queue
 from millstream.broker.extensions.console.messages.sending import copy_message, line_encoders, send_message
 from millstream.broker.extensions.console.mirror_pages import change_mirror
 from millstream.broker.extensions.console.pages import Pages
+from millstream.broker.extensions.console.parameters import form_warnings
 from millstream.broker.extensions.console.rendering.html import address
 from millstream.broker.extensions.console.schemas.subject_page import change_subject, register
 from millstream.broker.extensions.console.topics.record_deletion import delete_records
@@ -62,6 +63,14 @@ ACCESS = {
     ("acls", "delete"): delete_acl,
     ("permissions",): change_permission,
     ("quotas",): change_quota,
+}
+_FORMATS = ("format", "key_format", "value_format")
+# The fields and the check boxes of the forms that write messages. Most have a default, which hides a misspelled name.
+_MESSAGE_FORMS = {
+    "messages": (("key", "value", "headers", "partition", *_FORMATS), ("is_null", "keeps_empty_key")),
+    "lines": (("lines", "file_name", "key_separator", *_FORMATS), ("as_written",)),
+    "copies": (("partition", "offset", "to"), ()),
+    "duplicate": (("to",), ("messages",)),
 }
 
 
@@ -131,6 +140,9 @@ async def _change_topic(
     name: str, what: str, form: Mapping[str, str], visitor: Visitor, pages: Pages, warn: Callable[[str], None]
 ) -> str:
     topic = pages.topic_image(name, visitor)
+    if what in _MESSAGE_FORMS:
+        for warning in form_warnings(form, *_MESSAGE_FORMS[what]):
+            warn(warning)
     match what:
         case "partitions":
             await add_partitions(visitor, topic, form)
@@ -139,7 +151,7 @@ async def _change_topic(
             await change_setting(visitor, ResourceType.TOPIC, topic.name, form)
             return address("topics", name) + "#settings"
         case "messages":
-            partition, offset = await send_message(visitor, topic, form)
+            partition, offset = await send_message(visitor, topic, form, warn)
             return address("topics", name, partition=partition, offset=offset, count=1) + "#messages"
         case "lines":
             encoders = await line_encoders(visitor, form)

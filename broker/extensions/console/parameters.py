@@ -5,7 +5,7 @@ The functions that read them raise HttpError if a parameter is wrong."""
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import TypeVar
 
@@ -19,6 +19,9 @@ from millstream.broker.times import check_milliseconds, iso_milliseconds
 
 OFFSET_MAX = 2**63 - 1
 _OFF = ("", "false", "0", "no", "off")
+_ON = ("true", "1", "yes", "on")
+# A warning names so many unknown fields, each with so many characters.
+UNKNOWN_FIELDS_MAX, NAME_LENGTH_MAX = 10, 50
 
 Parameters = Mapping[str, str]
 Choice = TypeVar("Choice", bound=str)
@@ -32,7 +35,7 @@ def topic_query(parameters: Parameters) -> TopicQuery:
         parameters.get("filter", ""),
         sort,
         parameters.get("order") == "desc",
-        parameters.get("internal") == "true",
+        is_true(parameters, "internal"),
         whole_number(parameters, "skip") or 0,
     )
 
@@ -49,13 +52,28 @@ def message_query(parameters: Parameters) -> MessageQuery:
         count=min(max(whole_number(parameters, "count") or 25, 1), MESSAGES_MAX),
         format=Format(_one_of(parameters, "as", list(CHOICES))),
         condition=Condition(text, Place(place)) if text else None,
-        is_committed_only=parameters.get("committed") == "true",
+        is_committed_only=is_true(parameters, "committed"),
     )
 
 
 def is_checked(parameters: Parameters, name: str) -> bool:
     """Whether a check box is on. A browser omits one that is off, but a script may send a word such as `false`."""
     return parameters.get(name, "").lower() not in _OFF
+
+
+def is_true(parameters: Parameters, name: str) -> bool:
+    """Like `is_checked`, but an unknown word means off."""
+    return parameters.get(name, "").lower() in _ON
+
+
+def form_warnings(form: Parameters, fields: Sequence[str], check_boxes: Sequence[str]) -> Iterator[str]:
+    """Sentences about what a script has probably misspelled in a form with these fields and check boxes."""
+    known = (*fields, *check_boxes)
+    if unknown := [name[:NAME_LENGTH_MAX] for name in form if name and name not in known]:
+        yield f"unknown fields are ignored: {', '.join(unknown[:UNKNOWN_FIELDS_MAX])}. Use {', '.join(known)}"
+    for name in check_boxes:
+        if is_checked(form, name) and not is_true(form, name):
+            yield f"the field {name} is neither true nor false, so check the result"
 
 
 def whole_number(parameters: Parameters, name: str, most: int = OFFSET_MAX) -> int | None:

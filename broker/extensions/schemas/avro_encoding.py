@@ -5,7 +5,8 @@ The value of a union can be written in three ways:
 - With the name of its type, as in Avro's own JSON: `{"string": "a@b.c"}`.
 - As `{"@type": "string", "value": "a@b.c"}`, where the second way could also mean a map or record of the union.
 
-Dates, times and decimal numbers are text, or the numbers that Avro stores.
+Dates, times and decimal numbers are text, or the numbers that Avro stores. avro_doubts.py finds the values that
+fit only by accident.
 
 fastavro decodes values, but does not encode them. It chooses other branches of unions, such as a float that rounds the
 number, and writes some wrong values without an error, such as "false" for a boolean. So this module would still have to
@@ -22,7 +23,9 @@ from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal, InvalidOpera
 from typing import Any
 from uuid import UUID
 
+from millstream.broker.extensions.schemas.avro_doubts import is_last_resort, logical_doubt
 from millstream.broker.extensions.schemas.avro_schema import NOT_FINITE, AvroType
+from millstream.broker.extensions.schemas.value_doubts import Doubt, rounding_doubt
 from millstream.protocol.records.varint import encode_varint
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -64,12 +67,19 @@ _TIME_FORMS = {
     "local-timestamp-micros": 'a time such as "2026-01-31T12:00:00", or the number of microseconds since 1970',
     "local-timestamp-nanos": "the number of nanoseconds since 1970",
 }
+_NO_UNICODE = Doubt("has half of a surrogate pair, so consumers may fail to read it: write whole characters")
+_NAME_AS_KEY = Doubt(
+    'is stored as a map or record, but its key also names a branch of the union: write {"@type": NAME, "value": VALUE}'
+)
+
+# Collects the doubts about a value. None turns the search off, as for the defaults of a schema.
+Doubts = list[Doubt] | None
 
 
-def encode_avro(schema: AvroType, value: Any) -> bytes:
+def encode_avro(schema: AvroType, value: Any, doubts: Doubts = None) -> bytes:
     """Encode a JSON value as Avro. Raises ValueError, which names the wrong field and says what it accepts."""
     out = bytearray()
-    _write(out, schema, value, "")
+    _write(out, schema, value, "", doubts)
     return bytes(out)
 
 
@@ -78,8 +88,8 @@ def keeps_type(schema: AvroType, former: AvroType, value: Any) -> bool:
 
     Its records, enums and fixed types must keep their names, and its numbers must not lose more precision than with
     `former`. `value` must be valid for both schemas."""
-    former, content = _write_union(bytearray(), former, value, "") if former.branches else (former, value)
-    schema, value = _write_union(bytearray(), schema, value, "") if schema.branches else (schema, value)
+    former, content = _write_union(bytearray(), former, value, "", []) if former.branches else (former, value)
+    schema, value = _write_union(bytearray(), schema, value, "", []) if schema.branches else (schema, value)
     # As for Avro's readers, the namespace does not count.
     has_name = schema.name.rpartition(".")[2] == former.name.rpartition(".")[2] or former.name in schema.aliases
     if value is not content or not has_name:
@@ -94,7 +104,7 @@ def keeps_type(schema: AvroType, former: AvroType, value: Any) -> bool:
     return all(keeps_type(types[field.name], field.type, value[field.name]) for field in given)
 
 
-def _write(out: bytearray, schema: AvroType, value: Any, place: str) -> None:
+def _write(out: bytearray, schema: AvroType, value: Any, place: str, doubts: Doubts) -> None:
     match schema.kind:
         case "null" if value is None:
             pass
@@ -111,6 +121,7 @@ def _write(out: bytearray, schema: AvroType, value: Any, place: str) -> None:
                 out += struct.pack("<f" if schema.kind == "float" else "<d", float(value))
             except OverflowError:
                 raise _unfit(schema, value, place) from None
+            _note(doubts, rounding_doubt(value, schema.kind))
         case "bytes" | "fixed":
             data = _stored_bytes(schema, value)
             if data is None or (schema.kind == "fixed" and len(data) != schema.size):
@@ -119,7 +130,7 @@ def _write(out: bytearray, schema: AvroType, value: Any, place: str) -> None:
                 out += encode_varint(len(data))
             out += data
         case "string" if isinstance(value, str):
-            data = value.encode("utf-8", "surrogatepass")
+            data = _utf_8(value, doubts)
             out += encode_varint(len(data))
             out += data
         case "enum" if value in schema.symbols:
@@ -129,61 +140,94 @@ def _write(out: bytearray, schema: AvroType, value: Any, place: str) -> None:
             if value:
                 out += encode_varint(len(value))
             for index, item in enumerate(value):
-                _write(out, schema.items, item, f"{place}[{index}]")
+                _write(out, schema.items, item, f"{place}[{index}]", doubts)
             out.append(0)
         case "map" if isinstance(value, dict):
             assert schema.items is not None
             if value:
                 out += encode_varint(len(value))
             for key, item in value.items():
-                _write(out, AvroType("string"), key, place)
-                _write(out, schema.items, item, _inside(place, key))
+                _write(out, AvroType("string"), key, place, doubts)
+                _write(out, schema.items, item, _inside(place, key), doubts)
             out.append(0)
         case "record" | "error" if isinstance(value, dict):
-            _write_record(out, schema, value, place)
+            _write_record(out, schema, value, place, doubts)
         case "union":
-            _write_union(out, schema, value, place)
+            _write_union(out, schema, value, place, doubts)
         case _:
             raise _unfit(schema, value, place)
+    if schema.properties and doubts is not None:
+        _note(doubts, logical_doubt(schema, value))
 
 
-def _write_record(out: bytearray, schema: AvroType, value: dict[str, Any], place: str) -> None:
+def _note(doubts: Doubts, doubt: Doubt | None) -> None:
+    if doubts is not None and doubt is not None:
+        doubts.append(doubt)
+
+
+def _utf_8(text: str, doubts: Doubts) -> bytes:
+    try:
+        return text.encode()
+    except UnicodeEncodeError:
+        _note(doubts, _NO_UNICODE)
+        return text.encode("utf-8", "surrogatepass")
+
+
+def _write_record(out: bytearray, schema: AvroType, value: dict[str, Any], place: str, doubts: Doubts) -> None:
     names = {field.name for field in schema.fields}
-    if unknown := [name for name in value if name not in names]:
+    if not value.keys() <= names:
+        unknown = [name for name in value if name not in names]
         raise ValueError(f"{schema.name} has no field {_inside(place, unknown[0])!r}, only {', '.join(sorted(names))}")
     for field in schema.fields:
         if field.name not in value and not field.has_default:
             raise ValueError(f"the field {_inside(place, field.name)!r} is missing")
-        _write(out, field.type, value.get(field.name, field.default), _inside(place, field.name))
+        found: Doubts = [] if doubts is not None and field.name in value else None
+        _write(out, field.type, value.get(field.name, field.default), _inside(place, field.name), found)
+        for doubt in found or ():
+            _note(doubts, doubt.inside(field.name))
 
 
-def _write_union(out: bytearray, schema: AvroType, value: Any, place: str) -> tuple[AvroType, Any]:
+def _write_union(out: bytearray, schema: AvroType, value: Any, place: str, doubts: Doubts) -> tuple[AvroType, Any]:
     """Append the value of a union to `out`. Returns the chosen branch, and the value without the branch's name."""
+    branches = schema.branches
     if (typed := _typed_branch(schema, value)) is not None:
         out += encode_varint(typed)
-        _write(out, schema.branches[typed], value["value"], place)
-        return schema.branches[typed], value["value"]
+        _write(out, branches[typed], value["value"], place, doubts)
+        return branches[typed], value["value"]
+    named = content = None
+    if isinstance(value, dict) and len(value) == 1:
+        [(name, content)] = value.items()
+        named = _branch_named(schema, name)
     failures = []
     indexes = _branches_to_try(schema, value)
+    if len(indexes) > 1 and isinstance(value, str) and doubts is not None:
+        indexes.sort(key=lambda index: _fits_by_accident(branches[index], value))
     for index in indexes:
-        if len(indexes) > 1 and isinstance(value, dict | list) and not _may_fit(schema.branches[index], value):
+        if len(indexes) > 1 and isinstance(value, dict | list) and not _may_fit(branches[index], value):
             continue
         part = bytearray()
+        found: Doubts = None if doubts is None else []
         try:
-            _write(part, schema.branches[index], value, place)
+            _write(part, branches[index], value, place, found)
         except ValueError as error:
             failures.append(error)
             continue
+        for doubt in found or ():
+            _note(doubts, doubt)
+        if named is not None and _may_fit(branches[named], content):
+            _note(doubts, _NAME_AS_KEY)
         out += encode_varint(index)
         out += part
-        return schema.branches[index], value
-    if isinstance(value, dict) and len(value) == 1:
-        [(name, content)] = value.items()
-        if (named := _branch_named(schema, name)) is not None:
-            out += encode_varint(named)
-            _write(out, schema.branches[named], content, place)
-            return schema.branches[named], content
+        return branches[index], value
+    if named is not None:
+        out += encode_varint(named)
+        _write(out, branches[named], content, place, doubts)
+        return branches[named], content
     raise failures[0] if len(indexes) == 1 else _unfit(schema, value, place)
+
+
+def _fits_by_accident(branch: AvroType, text: str) -> bool:
+    return bool(branch.properties) and _may_fit(branch, text) and is_last_resort(branch, text)
 
 
 def in_union(schema: AvroType, index: int, value: Any) -> Any:
@@ -261,7 +305,7 @@ def _may_fit(schema: AvroType, value: Any, levels: int = COMPARED_LEVELS_MAX) ->
     if isinstance(value, dict | list):
         return is_duration(schema)
     try:
-        _write(bytearray(), schema, value, "")
+        _write(bytearray(), schema, value, "", None)
     except ValueError:
         return False
     return True

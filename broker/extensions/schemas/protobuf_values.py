@@ -26,8 +26,10 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, EncodeError
 from google.protobuf.message_factory import GetMessageClass
 
+from millstream.broker.extensions.schemas.protobuf_doubts import MessageChecks
 from millstream.broker.extensions.schemas.protobuf_layout import quoted
 from millstream.broker.extensions.schemas.protobuf_schema import decode_descriptor, parse_protobuf
+from millstream.broker.extensions.schemas.value_doubts import Doubt
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records.varint import encode_varint, read_varint
 
@@ -73,6 +75,8 @@ class ProtobufValues:
     def __init__(self, text: str, references: Mapping[str, str]) -> None:
         self._files, main = _files_of(text, references)
         self._pools: dict[frozenset[str], Any] = {}
+        self._classes: dict[tuple[str, frozenset[str]], Any] = {}
+        self._checks = MessageChecks()
         try:
             pool = self._pool(_FORMS[0])
         except TypeError as error:
@@ -108,8 +112,8 @@ class ProtobufValues:
             return value, _is_complete(parsed)
         raise ValueError("have a field that Protobuf cannot print as JSON, such as NaN in a google.protobuf.Value")
 
-    def write(self, value: Any) -> tuple[bytes, bytes]:
-        """Encode a JSON value. Raises ValueError.
+    def write(self, value: Any, doubts: list[Doubt] | None = None) -> tuple[bytes, bytes]:
+        """Encode a JSON value, and add what may be a mistake to `doubts`. Raises ValueError.
 
         Returns the encoded indexes that locate its message type in the schema, and the bytes of the message."""
         if not isinstance(value, dict):
@@ -124,7 +128,7 @@ class ProtobufValues:
         for form in _FORMS:
             try:
                 parsed = json_format.ParseDict(fields, self._class(message, form)(), descriptor_pool=self._pool(form))
-                return _place_bytes(message.place), bytes(parsed.SerializeToString(deterministic=True))
+                data = bytes(parsed.SerializeToString(deterministic=True))
             except (*_JSON_ERRORS, EncodeError) as error:
                 failures.append(str(error))
             # `json_format` raises these instead of its own error for a malformed Any or name.
@@ -132,6 +136,10 @@ class ProtobufValues:
                 failures.append(f'an Any needs a text in "{TYPE}", and "value" for a type of google.protobuf')
             except SystemError:
                 failures.append("a name is not UTF-8 text")
+            else:
+                if doubts is not None:
+                    doubts += self._checks.doubts(parsed.DESCRIPTOR, value)
+                return _place_bytes(message.place), data
         raise ValueError(f"{failures[0]}{advice}")
 
     def keeps_type(self, former: ProtobufValues, value: Mapping[str, Any]) -> bool:
@@ -193,7 +201,9 @@ class ProtobufValues:
         raise ValueError(f'"{TYPE}" must be one of its messages: {names}')
 
     def _class(self, message: _Message, form: frozenset[str]) -> Any:
-        return GetMessageClass(self._pool(form).FindMessageTypeByName(_renamed(message.name, form)))
+        if (key := (message.name, form)) not in self._classes:
+            self._classes[key] = GetMessageClass(self._pool(form).FindMessageTypeByName(_renamed(message.name, form)))
+        return self._classes[key]
 
     def _pool(self, form: frozenset[str]) -> Any:
         if form not in self._pools:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import codecs
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -15,6 +15,7 @@ from millstream.broker.client.line_files import ONE_LINE_EACH
 from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.client.record_objects import plain_field
 from millstream.broker.config.text_files import parse_json
+from millstream.broker.extensions.schemas.value_doubts import Doubt, DoubtReport, raise_refusal
 from millstream.broker.extensions.schemas.value_framing import Side, framed, schema_header, with_schema_header
 from millstream.broker.text import unescaped
 from millstream.broker.times import looks_like_seconds
@@ -69,6 +70,18 @@ class Encoders(NamedTuple):
 # Parses one line into a record. Returns None for a line that is skipped, such as a blank one. Raises InvalidRecord.
 LineParser = Callable[[bytes], InputRecord | None]
 NO_SCHEMAS = Encoders()
+_SCHEMA_OPTIONS: Mapping[Side, str] = {
+    "key": "use --schema-registry, with --key-schema-id or a subject TOPIC-key",
+    "value": "use --schema-registry, with --schema-id or a subject TOPIC-value",
+}
+
+
+class _Writing(NamedTuple):
+    """How the keys or the values of an import are written. `advice` tells the user how to choose their schema."""
+
+    encoder: Encoder | None
+    report: DoubtReport
+    advice: str
 
 
 def line_parser(
@@ -79,13 +92,19 @@ def line_parser(
     encoders: Encoders = NO_SCHEMAS,
     key: str | None = None,
     warn: Callable[[str], None] = lambda sentence: None,
+    refuse: Callable[[str], None] = raise_refusal,
+    schema_advice: Mapping[Side, str] = _SCHEMA_OPTIONS,
 ) -> LineParser:
     """Return a function that parses one line into a record.
 
     With `tombstones`, an empty value becomes null. Without `key_separator`, every record gets `key` as its key. These
-    three arguments do not apply to JSON input. `warn` gets a sentence about what the records lose."""
+    three arguments do not apply to JSON input. `warn` gets a sentence about what the records lose.
+
+    `refuse` gets the reason why a schema would store a wrong value. If it returns, the record has that value."""
+    keys = _Writing(encoders.key, DoubtReport("key", warn, refuse), schema_advice["key"])
+    values = _Writing(encoders.value, DoubtReport("value", warn, refuse), schema_advice["value"])
     if kind is InputFormat.JSON:
-        return partial(_parse_record, encoders, partial(_warn_of_unknown, warn, FIELDS | OTHER_FIELDS))
+        return partial(_parse_record, keys, values, partial(_warn_of_unknown, warn, FIELDS | OTHER_FIELDS))
     typed, meant = (None, None) if key_separator is None else separator_forms(key_separator)
     warn_once = cache(warn)
     fixed_key = None if key is None else key.encode("utf-8", "surrogateescape")
@@ -107,8 +126,10 @@ def line_parser(
         if separator is None and not line.strip() and not is_tombstone and not _has_text_values(encoders):
             return None
         own_key, value = _split(line, separator)
-        key_bytes = _encoded(encoders.key, fixed_key if separator is None else own_key)
-        return InputRecord(key_bytes, None if tombstones and not value else _encoded(encoders.value, value))
+        if own_key and own_key[0] in b'{"' and _is_cut(own_key):
+            warn_once("a key ends inside JSON or quotation marks, at the first separator: choose another separator")
+        key_bytes = _encoded(keys, fixed_key if separator is None else own_key)
+        return InputRecord(key_bytes, None if tombstones and not value else _encoded(values, value))
 
     return parse
 
@@ -163,22 +184,27 @@ def _split(line: bytes, separator: bytes | None) -> tuple[bytes | None, bytes]:
     return key, value
 
 
-def _encoded(encoder: Encoder | None, data: bytes | None) -> bytes | None:
+def _is_cut(key: bytes) -> bool:
+    """Whether a key that begins with a brace or a quotation mark lacks the closing one."""
+    return (b"}" if key.startswith(b"{") else b'"') not in key[1:]
+
+
+def _encoded(writing: _Writing, data: bytes | None) -> bytes | None:
     """Encode a key or value with its schema, if it has one. `data` is JSON, or a text without quotation marks."""
-    if encoder is None or data is None:
+    if writing.encoder is None or data is None:
         return data
     try:
         text = data.decode()
     except UnicodeDecodeError:
         raise InvalidRecord("it is not UTF-8 text, which a value with a schema needs") from None
     try:
-        return encoder.encode_text(text).with_prefix()
+        return writing.encoder.encode_text(text, writing.report).with_prefix()
     except ValueError as error:
         raise InvalidRecord(str(error)) from None
 
 
 def _parse_record(
-    encoders: Encoders, check_unknown: Callable[[dict[str, Any]], None], line: bytes
+    keys: _Writing, values: _Writing, check_unknown: Callable[[dict[str, Any]], None], line: bytes
 ) -> InputRecord | None:
     line = line.removeprefix(codecs.BOM_UTF8)  # concatenated files can have a byte order mark in any line
     if not line.strip():
@@ -194,8 +220,8 @@ def _parse_record(
         _check_names(fields)
         check_unknown(fields)
         headers = _headers(fields.get("headers") or [])
-        key, headers = _side(fields, "key", encoders.key, headers)
-        value, headers = _side(fields, "value", encoders.value, headers)
+        key, headers = _side(fields, keys, headers)
+        value, headers = _side(fields, values, headers)
         return InputRecord(key, value, headers, _integer(fields, "partition"), _time(fields))
     except json.JSONDecodeError as error:
         from millstream.broker.extensions.schemas.value_encoding import json_problem
@@ -256,12 +282,11 @@ def _check_names(fields: dict[str, Any]) -> None:
             raise ValueError(f'"{name}" must be written "{name.lower()}"')
 
 
-def _side(
-    fields: dict[str, Any], side: Side, encoder: Encoder | None, headers: list[Header]
-) -> tuple[bytes | None, list[Header]]:
-    """Encode the key or the value of a JSON line, as `side` says. Returns its bytes and the record's headers.
+def _side(fields: dict[str, Any], writing: _Writing, headers: list[Header]) -> tuple[bytes | None, list[Header]]:
+    """Encode the key or the value of a JSON line. Returns its bytes and the record's headers.
 
     If a header names the schema, it is updated to the schema that was used."""
+    encoder, side = writing.encoder, writing.report.side
     value, read_with = fields.get(side), fields.get(f"{side}_schema")
     # A null is encoded with the schema only if the line says so. Its schema id is not enough, because
     # `jq '.value = null'` leaves the id in a line that is meant as a tombstone.
@@ -270,14 +295,20 @@ def _side(
         return _bytes(fields, side), headers
     if encoder is None:
         if value is None:
-            raise InvalidRecord(f'its {side} is the null of a schema: choose one, or remove "{side}_is_encoded_null"')
+            advice = f'{writing.advice}, or remove "{side}_is_encoded_null"'
+            raise InvalidRecord(f"its {side} is the null of a schema: {advice}")
+        if type(read_with) is int and read_with > 0:
+            decoded = f"was decoded with the schema {read_with}"
+            if not isinstance(value, str):
+                raise InvalidRecord(f"its {side} {decoded}, and needs a schema again: {writing.advice}")
+            writing.report.add(Doubt(f"{decoded}, but is written as plain text: {writing.advice}"))
         return _bytes(fields, side), headers
     if type(read_with) is not int:
         read_with = None
         if "offset" in fields and _is_undecoded(value, headers, side):
             return _bytes(fields, side), headers
     try:
-        encoded = encoder.encode(value, read_with)
+        encoded = encoder.encode(value, read_with, writing.report)
     except ValueError as error:
         raise InvalidRecord(str(error)) from None
     if schema_header(headers, side) is None:

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
 from millstream.broker.client.exact_json import read_number, write_exactly
 from millstream.broker.config.text_files import parse_json
+from millstream.broker.extensions.schemas.value_doubts import Doubt, DoubtReport
 from millstream.broker.extensions.schemas.value_framing import name_bytes
 from millstream.broker.extensions.schemas.value_schemas import ValueSchema, require_packages
 
@@ -21,6 +22,8 @@ from millstream.broker.extensions.schemas.value_schemas import ValueSchema, requ
 VERSIONS_MAX = 1000
 ID_MAX = 2**31 - 1
 _MODULES = {"JSON": ("jsonschema",), "PROTOBUF": ("google.protobuf", "grpc_tools")}
+_ONLY_REFUSALS = DoubtReport("value", lambda sentence: None)
+_NO_OBJECT = Doubt('is no JSON object, and is accepted only because the schema has no "type": write an object in { }')
 
 
 class Encoded(NamedTuple):
@@ -29,6 +32,7 @@ class Encoded(NamedTuple):
     schema: ValueSchema
     place: bytes
     data: bytes
+    doubts: Sequence[Doubt] = ()
 
     def with_prefix(self) -> bytes:
         return name_bytes(self.schema.id) + self.place + self.data
@@ -44,12 +48,12 @@ class _Format(NamedTuple):
     """How the values of one schema are written.
 
     `write` returns the indexes of the Protobuf message type, which are empty for other formats, and the encoded value.
-    It raises ValueError. `is_for_text`: the schema accepts a plain string as a value.
+    It adds to a list of doubts, and raises ValueError. `is_for_text`: the schema accepts a plain string as a value.
 
     `keeps_type` gets another parsed schema, and a value that fits both schemas. It returns whether both write the value
     as the same type."""
 
-    write: Callable[[Any], tuple[bytes, bytes]]
+    write: Callable[[Any, list[Doubt]], tuple[bytes, bytes]]
     is_for_text: bool = False
     parsed: Any = None
     keeps_type: Callable[[Any, Any], bool] = lambda other, value: True
@@ -72,28 +76,33 @@ class Encoder:
         self._find_version = find_version
         self._versions: dict[int, Encoder | None] = {schema.id: None}
 
-    def encode(self, value: Any, read_with: int | None = None) -> Encoded:
+    def encode(self, value: Any, read_with: int | None = None, report: DoubtReport = _ONLY_REFUSALS) -> Encoded:
         """Encode one value.
 
         `read_with` is the id of the schema that the value had. If `find_version` finds that schema, it is used
-        when this one refuses the value or would change its type.
+        when this one refuses the value or would change its type. `report` gets the doubts about the value.
 
         Raises ValueError, which says what does not match."""
+        return _reported(self._encode(value, read_with), report)
+
+    def encode_text(self, text: str, report: DoubtReport = _ONLY_REFUSALS) -> Encoded:
+        """Like `encode`, for a value that is given as JSON, or as a text without quotation marks."""
+        return _reported(self._encode_text(text), report)
+
+    def _encode(self, value: Any, read_with: int | None = None) -> Encoded:
         if read_with is not None and 0 < read_with <= ID_MAX:
             with suppress(ValueError):
                 if (version := self._version(read_with)) is not None:
-                    encoded = version.encode(value)
+                    encoded = version._encode(value)
                     if not self._keeps_type(version, value):
                         return encoded
+        doubts: list[Doubt] = []
         try:
-            return Encoded(self._schema, *self._format.write(value))
+            return Encoded(self._schema, *self._format.write(value, doubts), doubts)
         except (ValueError, RecursionError) as error:
             raise ValueError(f"it does not match the schema {self._schema.id}: {error}") from None
 
-    def encode_text(self, text: str) -> Encoded:
-        """Encode a value that is given as text.
-
-        `text` is JSON, or a text without quotation marks. Raises ValueError."""
+    def _encode_text(self, text: str) -> Encoded:
         try:
             value = parse_json(text, read_number)
         except ValueError as error:
@@ -101,18 +110,19 @@ class Encoder:
                 raise ValueError(json_problem(error)) from None
             value = text
         try:
-            return self.encode(value)
+            return self._encode(value)
         except ValueError:
             if isinstance(value, str | list | dict):
                 raise
-            return self.encode(text)  # try it as a string: `7` is valid JSON, but the schema may want "7"
+            return self._encode(text)  # try it as a string: `7` is valid JSON, but the schema may want "7"
 
     def _keeps_type(self, version: Encoder, value: Any) -> bool:
         """Whether this schema accepts `value`, and writes it as the same type as the encoder `version` does.
 
         `value` must be valid for `version`."""
         try:
-            self._format.write(value)
+            if any(doubt.is_wrong for doubt in self._encode(value).doubts):
+                return False
             return self._schema.type == version._schema.type and self._format.keeps_type(version._format.parsed, value)
         except (ValueError, RecursionError):
             return False
@@ -123,6 +133,12 @@ class Encoder:
             if (schema := self._find_version(number)) is not None:
                 self._versions[number] = Encoder(schema)
         return self._versions.get(number)
+
+
+def _reported(encoded: Encoded, report: DoubtReport) -> Encoded:
+    for doubt in encoded.doubts:
+        report.add(doubt)
+    return encoded
 
 
 def json_problem(error: ValueError) -> str:
@@ -140,7 +156,11 @@ def _avro(text: str, references: Mapping[str, str]) -> _Format:
 
     schema = parse_avro(text, references.values(), is_new=False, normalize=False).root
     is_for_text = any(each.kind in ("string", "bytes") for each in schema.branches or [schema])
-    return _Format(lambda value: (b"", encode_avro(schema, value)), is_for_text, schema, partial(keeps_type, schema))
+
+    def write(value: Any, doubts: list[Doubt]) -> tuple[bytes, bytes]:
+        return b"", encode_avro(schema, value, doubts)
+
+    return _Format(write, is_for_text, schema, partial(keeps_type, schema))
 
 
 def _json(text: str, references: Mapping[str, str]) -> _Format:
@@ -165,8 +185,10 @@ def _json(text: str, references: Mapping[str, str]) -> _Format:
         validator = validator_for(schema, default=Draft7Validator)(schema, registry=listed)
     except (TypeError, AttributeError):  # an imported schema was never checked
         raise ValueError("its $schema or $id is not a string") from None
+    # "properties" and "required" do not apply to other values than objects.
+    lacks_type = isinstance(schema, dict) and "type" not in schema and schema.keys() & {"properties", "required"}
 
-    def write(value: Any) -> tuple[bytes, bytes]:
+    def write(value: Any, doubts: list[Doubt]) -> tuple[bytes, bytes]:
         try:
             data = write_exactly(value, (",", ":")).encode()
         except ValueError:
@@ -183,6 +205,8 @@ def _json(text: str, references: Mapping[str, str]) -> _Format:
             raise ValueError("a keyword of the schema has a value of the wrong kind") from None
         except re.error as error:
             raise ValueError(f"Python cannot read its pattern {error.pattern!r}: {error}") from None
+        if lacks_type and not isinstance(value, dict | None):
+            doubts.append(_NO_OBJECT)
         return b"", data
 
     return _Format(write, isinstance(schema, dict) and "string" in str(schema.get("type")))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from difflib import get_close_matches
 
 from millstream.broker.extensions.acl_mistakes import (
     WorkingAcls,
@@ -16,12 +17,14 @@ from millstream.broker.extensions.acl_mistakes import (
     name_mistake,
     principal_mistake,
 )
-from millstream.broker.extensions.setup.description import AS_WRITTEN
+from millstream.broker.extensions.setup.description import AS_WRITTEN, Setup
 from millstream.broker.extensions.setup.yaml_tree import Node
 from millstream.broker.security import Acl, AclEffect
 from millstream.broker.text import with_full_stop
 
 WARNINGS_MAX = 100
+# The subjects of a file that are compared with the names of its topics, and how similar a misspelled name is.
+COMPARED_SUBJECTS_MAX, SIMILARITY_MIN = 100, 0.88
 
 # ${NAME}, or Kubernetes' $(NAME).
 _VARIABLE = re.compile(r"\$[{(][^$})]*[})]")
@@ -54,6 +57,17 @@ class LikelyMistakes:
             if is_set or not is_literal:
                 reason = f"the variable {name} is set, but {_NO_VARIABLES}" if is_set else _NO_VARIABLES
                 self.report(node, reason, is_harmful=is_set and not is_literal)
+
+    def check_subjects(self, setup: Setup, nodes: Mapping[str, Node]) -> None:
+        """Warn of a subject that nearly has the name with which it would encode a topic's seed data."""
+        topics = {f"{name}-{side}": topic for name, topic in setup.topics.items() for side in ("key", "value")}
+        missing = {name.lower(): name for name, topic in topics.items() if topic.records and name not in nodes}
+        used = {*topics, *(name for each in setup.schemas.values() for name in each.references.values())}
+        for name in [each for each in nodes if each not in used][:COMPARED_SUBJECTS_MAX]:
+            full_name = f"{name}-value" if name in setup.topics else name
+            for similar in get_close_matches(full_name.lower(), missing, 1, SIMILARITY_MIN):
+                mistake = f"no seed data is encoded with the subject {name}; did you mean {missing[similar]}?"
+                self.report(nodes[name].key(), mistake, is_harmful=False)
 
     def check_acl(self, acl: Acl, working: WorkingAcls, principal: Node, name: Node, host: Node) -> None:
         """`working` has the other ACLs of the file. The nodes are those from which `acl` was made."""

@@ -6,6 +6,7 @@ import math
 import os
 import re
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from graphlib import CycleError, TopologicalSorter
 from itertools import product
 
@@ -85,15 +86,16 @@ def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os
     given = Node(root.place, root.name, own).fields(_SECTIONS)
     topics, groups, schemas, users, acls, quotas = (given.get(key, Node(root.place, key, None)) for key in _SECTIONS)
     likely = LikelyMistakes(environment)
-    return Setup(
+    setup = Setup(
         topics={node.name: _topic(node, likely) for node in _named(topics, likely)},
         groups={node.name: _group(node, likely) for node in _named(groups, likely)},
         schemas=_subjects(schemas, likely),
         users={node.name: _user(node, environment) for node in _named(users, likely)},
         acls=_acls(acls, likely),
         quotas=_quotas(quotas, likely),
-        warnings=tuple(likely.warnings),
     )
+    likely.check_subjects(setup, schemas.entries())
+    return replace(setup, warnings=tuple(likely.warnings))
 
 
 def _named(section: Node, likely: LikelyMistakes) -> Iterator[Node]:

@@ -14,6 +14,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.line_files import InvalidLine, LineChecks, read_numbered_lines
 from millstream.broker.client.producer import BATCH_BYTES, InvalidRecord, size_of
 from millstream.broker.extensions.schemas.record_lines import Encoders, InputFormat, InputRecord, line_parser
+from millstream.broker.extensions.schemas.value_framing import SIDES
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
 from millstream.protocol.partitioner import partition_of
@@ -26,6 +27,7 @@ RECORDS_MAX = 1_000_000
 MESSAGE_BYTES_DEFAULT = 1024 * 1024
 # A record gets a warning if its timestamp has used up this part of the topic's retention.
 RETENTION_USED_MAX = 0.9
+_SCHEMA_ADVICE = {side: f"add the subject TOPIC-{side} to `schemas`" for side in SIDES}
 
 Settings = Mapping[str, str | None]
 
@@ -35,7 +37,8 @@ class FileSummary:
     """What a plan must know about the records of a file.
 
     `counts` has their number for each partition. `digest` is a hash of the lines and their partitions.
-    `refusal` is for the first record that the topic would refuse."""
+    `refusal` is for the first record that the topic would refuse, or that its schema would store as a wrong value.
+    It only counts while records are missing, so that a node whose topic is filled still starts."""
 
     path: str
     counts: Mapping[int, int]
@@ -118,7 +121,8 @@ def read_records(
     now_ms, size_bytes = time.time_ns() // 1_000_000, 0
     rules, refusal, has_old_record = _TopicRules(settings, now_ms), None, False
     warnings: list[str] = []
-    for number, line, given in _parsed(file, encoders, partitions, warnings.append):
+    wrong_values: list[str] = []
+    for number, line, given in _parsed(file, encoders, partitions, warnings.append, wrong_values.append):
         partition = given.partition
         if partition is None:
             partition = (
@@ -126,8 +130,9 @@ def read_records(
             )
         timestamp = now_ms if given.timestamp is None else given.timestamp
         record = Record(0, timestamp, given.key, given.value, list(given.headers))
-        if refusal is None and (problem := rules.problem(record)):
+        if refusal is None and (problem := wrong_values[0] if wrong_values else rules.problem(record)):
             refusal = SetupError(Place(file.path, number), problem)
+        wrong_values.clear()
         if not has_old_record and timestamp < rules.kept_from_ms:
             has_old_record = True
             warnings.append(
@@ -144,12 +149,12 @@ def read_records(
 
 def check_lines(file: RecordsFile, encoders: Encoders, partitions: int) -> None:
     """Raises SetupError for a line that no topic with so many partitions accepts."""
-    for _ in _parsed(file, encoders, partitions, lambda warning: None):
+    for _ in _parsed(file, encoders, partitions, lambda warning: None, lambda reason: None):
         pass
 
 
 def _parsed(
-    file: RecordsFile, encoders: Encoders, partitions: int, warn: Callable[[str], None]
+    file: RecordsFile, encoders: Encoders, partitions: int, warn: Callable[[str], None], refuse: Callable[[str], None]
 ) -> Iterator[tuple[int, bytes, InputRecord]]:
     """Yield (line number, line, record) for each record of the file."""
     number, line, count, size_bytes = 0, b"", 0, 0
@@ -159,6 +164,8 @@ def _parsed(
         tombstones=False,
         encoders=encoders,
         warn=lambda sentence: warn(f"{Place(file.path, number)}: {sentence}"),
+        refuse=refuse,
+        schema_advice=_SCHEMA_ADVICE,
     )
     checks = (
         None

@@ -33,8 +33,7 @@ class Subjects:
         if subjects and registry is None:
             raise SetupError(
                 next(iter(subjects.values())).place,
-                "schemas need a schema registry: name it with --schema-registry, or start a node with "
-                "schema.registry.enable=true",
+                "schemas need a schema registry: start the cluster with schema.registry.enable=true",
             )
         self._subjects = subjects
         self._registry = registry

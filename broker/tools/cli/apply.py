@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.setup import Change, Outcome, apply_setup, plan_setup, read_setup
+from millstream.broker.extensions.setup import Change, Outcome, SetupError, apply_setup, plan_setup, read_setup
 from millstream.broker.text import with_full_stop
 from millstream.broker.tools.cli.options import Json, SchemaRegistry
 from millstream.broker.tools.cli.output import counted, say, show, show_json, warn
@@ -43,6 +43,9 @@ def apply(
       millstream apply setup.yaml --dry-run --json
     """
     setup = read_setup(file)
+    if setup.schemas and not schema_registry:
+        reason = "schemas need the address of the registry: add --schema-registry URL, such as http://127.0.0.1:8081"
+        raise SetupError(next(iter(setup.schemas.values())).place, reason)
     made: list[Change] = []
 
     def report(change: Change) -> None:

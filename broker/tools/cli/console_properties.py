@@ -142,7 +142,9 @@ def _reader_arguments(properties: dict[str, str]) -> list[str]:
                 f"or name a registered one with --property {part}.schema.id=ID",
                 param_hint="--property",
             )
-        elif name != "key.separator" and not (name == "parse.key" and value.lower() in ("true", "false")):
+        elif name == "parse.key" and value.lower() not in ("true", "false"):
+            raise typer.BadParameter(f"parse.key must be true or false, not {value!r}", param_hint="--property")
+        elif name not in ("parse.key", "key.separator"):
             reason = f"{name}={value} is not supported; --help shows the available options"
             raise typer.BadParameter(reason, param_hint="--property")
     if properties.get("parse.key", "").lower() == "true":

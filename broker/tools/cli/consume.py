@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from enum import StrEnum
+from functools import cache
 from typing import Annotated
 
 import typer
@@ -17,6 +18,7 @@ from millstream.broker.client.consumer import Batches, Progress
 from millstream.broker.client.errors import Unreachable
 from millstream.broker.client.group_consumer import GroupConsumer
 from millstream.broker.client.record_objects import Decode, no_schema
+from millstream.broker.extensions.schemas.value_framing import Side, framed
 from millstream.broker.text import unescaped
 from millstream.broker.tools.cli.console_properties import KEEPS_OWN_STYLE, Properties
 from millstream.broker.tools.cli.consume_positions import BEGINNING, checked_start
@@ -43,6 +45,7 @@ from millstream.broker.tools.cli.record_formats import (
 )
 from millstream.broker.tools.cli.subscription import Subscription, Wanted
 from millstream.broker.tools.cli.topic_patterns import chosen_topics, pattern_of
+from millstream.protocol.records import Record
 
 
 class IsolationLevel(StrEnum):
@@ -150,7 +153,7 @@ def consume_topic(
         kind,
         unescaped(key_separator),
         properties=properties,
-        decode=_decoder(client, schema_registry),
+        decode=_decoder(client, schema_registry, properties),
         for_terminal=sys.stdout.isatty(),
         style=KCAT_STYLE if shows_null else KAFKA_STYLE if like_kafka else OWN_STYLE,
     )
@@ -183,7 +186,9 @@ def _read(client: Client, wanted: Wanted, properties: Properties, printer: _Prin
         say(f"Processed a total of {printer.count} messages")
 
 
-def _decoder(client: Client, schema_registry: str | None) -> Decode:
+def _decoder(client: Client, schema_registry: str | None, properties: Properties) -> Decode:
+    if schema_registry is None and sys.stdout.isatty() and "value.deserializer" not in properties:
+        return _hinting_at_registry()
     if not schema_registry:
         return no_schema
     # Imported late: most topics have no schema.
@@ -191,6 +196,17 @@ def _decoder(client: Client, schema_registry: str | None) -> Decode:
     from millstream.broker.tools.cli.schema_values import ValueDecoder
 
     return ValueDecoder(registry_of(client, schema_registry))
+
+
+def _hinting_at_registry() -> Decode:
+    """Decodes nothing, but names the option at the first value that seems to have a schema."""
+    say_once = cache(say)
+
+    def hint(record: Record, side: Side) -> None:
+        if side == "value" and framed(record.value, record.headers, side) is not None:
+            say_once("Note: some values seem to have a schema. To see them as JSON, add --schema-registry URL.")
+
+    return hint
 
 
 @contextmanager

@@ -15,7 +15,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.client.line_files import LINE_BYTES_MAX, LineChecks, read_lines
+from millstream.broker.client.line_files import LineChecks, LineLimit, read_lines
 from millstream.broker.client.producer import Producer
 from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat
 from millstream.broker.tools.cli.console_properties import Properties
@@ -168,7 +168,7 @@ def produce(
       millstream produce users --key-separator : --file users.txt --compression zstd
       echo '{"id": 7}' | millstream produce orders --schema-registry http://127.0.0.1:8081
       millstream produce orders -H source=import --acks 1 --json < orders.ndjson
-      millstream consume orders --json | millstream produce copy-of-orders --format json
+      millstream consume orders --json --isolation-level read_committed | millstream produce copy --format json
 
     These options of kafka-console-producer work too: --topic, --property parse.key=true, --property key.separator=:
     """
@@ -212,11 +212,11 @@ def produce(
         lines = LineImport(producer, parse, headers=headers, skip=skip_lines)
         size = os.path.getsize(file) if file else None
         with progress_bar("Producing", total=size) as advance:
-            bytes_max = partial(_line_bytes_max, client, topic, compression)
+            limit = partial(_line_limit, client, topic, compression)
             chunks = (
-                whole_files(value_file, min(bytes_max(), LINE_BYTES_MAX))
+                whole_files(value_file, limit())
                 if value_file
-                else read_lines(file, None if as_written else checks, bytes_max)
+                else read_lines(file, None if as_written else checks, limit)
             )
             lines.write(chunks, advance)
         is_confirmed = producer.confirm()
@@ -269,11 +269,13 @@ def _encoders(client: Client, topic: str, schemas: Schemas) -> Encoders:
     return Encoders(value_encoder(registry, f"{topic}-key", schemas.key_id), value)
 
 
-def _line_bytes_max(client: Client, topic: str, compression: Codec) -> int:
+def _line_limit(client: Client, topic: str, compression: Codec) -> LineLimit:
     """The length above which a line cannot fit into the topic's max.message.bytes."""
     try:
         (setting,) = describe_configs(client, ResourceType.TOPIC, topic, keys=["max.message.bytes"])
         record_bytes_max = int(setting.value or MESSAGE_BYTES_DEFAULT)
+        name = f"the topic's max.message.bytes={record_bytes_max}"
     except (KafkaError, ClientError, ValueError):  # for example, the user may not read the topic's settings
         record_bytes_max = MESSAGE_BYTES_DEFAULT
-    return record_bytes_max * (LINE_FACTOR if compression is Codec.NONE else COMPRESSED_LINE_FACTOR)
+        name = "the default max.message.bytes, and the topic's own setting cannot be read"
+    return LineLimit(record_bytes_max * (LINE_FACTOR if compression is Codec.NONE else COMPRESSED_LINE_FACTOR), name)

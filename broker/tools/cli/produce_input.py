@@ -8,7 +8,7 @@ from functools import cache, partial
 
 import typer
 
-from millstream.broker.client.line_files import Chunk
+from millstream.broker.client.line_files import LINE_BYTES_MAX, Chunk, LineLimit
 from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.extensions.schemas.record_lines import (
     Encoders,
@@ -93,11 +93,11 @@ class ConsoleReader:
         return None if data == self._null else data
 
 
-def whole_files(files: Sequence[str], bytes_max: int) -> Iterator[Chunk]:
+def whole_files(files: Sequence[str], limit: LineLimit) -> Iterator[Chunk]:
     """Each file as if it were one line. Raises InvalidRecord or OSError."""
+    limit = limit if limit.bytes_max <= LINE_BYTES_MAX else LineLimit()
     for name in files:
         with open(name, "rb") as file:
-            content = file.read(bytes_max + 1)
-        if len(content) > bytes_max:
-            raise InvalidRecord(f"{name} is longer than {bytes_max} bytes")
+            content = file.read(limit.bytes_max + 1)
+        limit.check(name, len(content))
         yield [content], len(content)

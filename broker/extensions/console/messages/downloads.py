@@ -17,6 +17,7 @@ from millstream.broker.extensions.console.messages.contents import Content, Form
 from millstream.broker.extensions.console.messages.message_section import time_text
 from millstream.broker.extensions.console.messages.messages import CompleteMessage, Message
 from millstream.broker.extensions.schemas.record_lines import CSV_COLUMNS
+from millstream.broker.text import plain_text
 
 # Excel reads a CSV file as UTF-8 only if it begins with this mark.
 BYTE_ORDER_MARK = "\ufeff"
@@ -52,7 +53,7 @@ def spreadsheet(topic: str, messages: Sequence[Message]) -> bytes:
     writer = csv.writer(text, quoting=csv.QUOTE_ALL)
     writer.writerow(CSV_COLUMNS)
     for each in messages:
-        headers = "\n".join([f"{name}: {content.text or ''}" for name, content in each.headers])
+        headers = "\n".join([f"{plain_text(name)}: {content.text or ''}" for name, content in each.headers])
         time = time_text(each.timestamp_ms)
         writer.writerow([each.partition, each.offset, time, _cell(each.key), _cell(each.value), harmless(headers)])
     return (BYTE_ORDER_MARK + text.getvalue()).encode("utf-8", "replace")

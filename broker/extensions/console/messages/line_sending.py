@@ -17,6 +17,7 @@ from millstream.broker.client.producer import InvalidRecord, Producer
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.extensions.console.own_thread import on_own_thread
+from millstream.broker.extensions.console.parameters import is_true
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import action, labelled, select, text_field
 from millstream.broker.extensions.schemas.record_lines import (
@@ -27,6 +28,7 @@ from millstream.broker.extensions.schemas.record_lines import (
     is_exported,
     line_parser,
 )
+from millstream.broker.extensions.schemas.value_framing import SIDES
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_TOPIC, WRITE_TOPIC
@@ -45,6 +47,7 @@ FORMATS = {
     InputFormat.VALUE: "A value",
     InputFormat.JSON: 'JSON: {"key": "7", "value": "paid"}',
 }
+_SCHEMA_ADVICE = {side: f'choose a schema in "{side.capitalize()} written as" ({side}_format)' for side in SIDES}
 
 Warn = Callable[[str], None]
 Lines = list[tuple[int, bytes]]
@@ -107,24 +110,28 @@ def _records(
     text: bytes, form: Mapping[str, str], encoders: Encoders, partitions: int, warn: Warn
 ) -> tuple[Records, str | None]:
     """The messages. If they are imported as a download, also the name of the topic that they come from."""
-    is_as_written, separator = form.get("as_written") == "true", form.get("key_separator") or None
+    is_as_written, separator = is_true(form, "as_written"), form.get("key_separator") or None
     if text.isspace():
         lines = []
     elif is_as_written:
         lines = list(numbered_lines_of(text, "", None))
     else:
         lines = [each for each in _checked_lines(text, form, encoders, warn) if each[1]]
-    parser = partial(line_parser, key_separator=separator, tombstones=False, encoders=encoders, warn=warn)
+    parser = partial(
+        line_parser, key_separator=separator, tombstones=False, encoders=encoders, schema_advice=_SCHEMA_ADVICE
+    )
     source = _source_of(lines)
     if source is not None and not (form.get("format") or separator or is_as_written):
         # A download that needs a schema, and got none, becomes values with a warning. Only the form sends an empty
         # format, and its user can still choose the schema.
         with nullcontext() if "format" in form else suppress(HttpError):
-            records = _read(lines, parser(InputFormat.JSON), PARTITIONS_MAX)
-            warn("the lines are a download, so the messages have its keys, headers and times")
+            warnings: list[str] = []
+            records = _read(lines, parser(InputFormat.JSON, warn=warnings.append), PARTITIONS_MAX)
+            for each in [*warnings, "the lines are a download, so the messages have its keys, headers and times"]:
+                warn(each)
             return records, source
     kind = InputFormat(form.get("format") or InputFormat.VALUE)
-    return _read(lines, parser(kind), partitions), source if kind is InputFormat.JSON else None
+    return _read(lines, parser(kind, warn=warn), partitions), source if kind is InputFormat.JSON else None
 
 
 def _source_of(lines: Lines) -> str | None:

@@ -26,7 +26,7 @@ from uuid import UUID
 from millstream.broker.client.exact_json import read_exactly
 from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOUT_S, Visitor
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_content, read_side
-from millstream.broker.extensions.console.messages.line_sending import lines_form
+from millstream.broker.extensions.console.messages.line_sending import Warn, lines_form
 from millstream.broker.extensions.console.messages.messages import CHARACTERS_MAX, read_record
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.parameters import headers_of, is_checked, whole_number
@@ -34,6 +34,7 @@ from millstream.broker.extensions.console.rendering.html import Html, address, e
 from millstream.broker.extensions.console.rendering.layout import form, labelled, page, partition_field, select
 from millstream.broker.extensions.schemas.record_lines import Encoders
 from millstream.broker.extensions.schemas.value_decoding import Decoder, Schemas
+from millstream.broker.extensions.schemas.value_doubts import DoubtReport
 from millstream.broker.extensions.schemas.value_encoding import Encoder
 from millstream.broker.extensions.schemas.value_framing import (
     HEADERS,
@@ -245,7 +246,7 @@ def sending_page(view: NewMessage) -> Html:
     )
 
 
-async def send_message(visitor: Visitor, topic: TopicImage, form: Form) -> tuple[int, int]:
+async def send_message(visitor: Visitor, topic: TopicImage, form: Form, warn: Warn) -> tuple[int, int]:
     """Returns the partition and offset of the new message."""
     # Refuse a value together with `is_null`, but only from the console's own form, which always has `value_format`. A
     # script that leaves out that field may send both, and its value is ignored.
@@ -255,15 +256,17 @@ async def send_message(visitor: Visitor, topic: TopicImage, form: Form) -> tuple
     headers: list[Header] = [(name, text.encode("utf-8", "surrogateescape")) for name, text in headers_of(form)]
     key: bytes | None
     value = None
-    key, key_header = await _content(visitor, form, "key")
+    key, key_header = await _content(visitor, form, "key", warn)
     if key_header is not None:
         headers = with_schema_header(headers, "key", key_header)
     elif not key and not is_checked(form, "keeps_empty_key"):
         key = None
     if not is_checked(form, "is_null"):
-        value, value_header = await _content(visitor, form, "value")
+        value, value_header = await _content(visitor, form, "value", warn)
         if value_header is not None:
             headers = with_schema_header(headers, "value", value_header)
+    elif form.get("value"):
+        warn("the value is left out, because is_null is set")
     return await _produce(visitor, topic, key, value, headers, whole_number(form, "partition"))
 
 
@@ -314,7 +317,7 @@ async def _produce(
     return partition, offset
 
 
-async def _content(visitor: Visitor, form: Form, name: Side) -> tuple[bytes, bytes | None]:
+async def _content(visitor: Visitor, form: Form, name: Side, warn: Warn) -> tuple[bytes, bytes | None]:
     """The bytes of the key or value in the form, and the value of the header that names its schema, or None."""
     # Browsers send line breaks as CR LF.
     text = form.get(name, "").replace("\r\n", "\n")
@@ -333,7 +336,7 @@ async def _content(visitor: Visitor, form: Form, name: Side) -> tuple[bytes, byt
     try:
         encoder = await _find_encoder(visitor, written_as)
         text.encode()  # raises a ValueError if the form had bytes that are not UTF-8
-        encoded = await asyncio.to_thread(encoder.encode_text, text)
+        encoded = await asyncio.to_thread(encoder.encode_text, text, DoubtReport(name, warn))
     except ValueError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"the {name} was not sent: {error}") from None
     return (encoded.data, encoded.header()) if written_as.startswith(GUID) else (encoded.with_prefix(), None)

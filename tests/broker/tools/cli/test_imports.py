@@ -95,7 +95,7 @@ def test_line_without_an_end_is_refused_soon(command, tmp_path):
 
     error = command("produce", "endless", "-f", str(file), code=1)
 
-    assert "line 2: it is longer than" in error
+    assert "line 2: it is longer than the topic's max.message.bytes=1048588" in error
     assert "--skip-lines 1" in error
 
 

@@ -57,7 +57,7 @@ def test_json_line_of_kcat_keeps_all_bytes():
     ("kind", "line", "expected"),
     [
         ("json", b'{"sensor": "t1", "value": "21.5", "unit": "C"}', ['"sensor", "unit"']),
-        ("json", b'{"topic": "t", "offset": 1, "value": "a", "value_schema": 1}', []),
+        ("json", b'{"topic": "t", "offset": 1, "value": "a", "value_schema": 1}', ["written as plain text"]),
         ("json", KCAT_LINE[:-1] + b',"note":1}', ['"note"']),
         ("value", KCAT_LINE, ["The format json keeps their keys"]),
         ("value", b'"partition","offset","time","key","value","headers"', ["download JSON lines"]),

@@ -1,0 +1,133 @@
+"""Finds the values of Avro's logical types that fit only by a reading which their author probably did not mean.
+
+Each logical type also accepts the form of its underlying type, as Avro's own JSON has it. So a mistyped decimal is
+valid as raw bytes, and a time in the wrong unit is a valid number.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import date, datetime, time
+from decimal import Decimal, InvalidOperation
+from typing import Any
+
+from millstream.broker.extensions.schemas.avro_schema import AvroType
+from millstream.broker.extensions.schemas.value_doubts import Doubt
+
+# Shorter texts that look like an amount, such as "1,5", are too often the raw bytes of a real number.
+REFUSED_AMOUNT_LENGTH_MIN = 5
+_AMOUNT = re.compile(r"-?(?:[$£¥] ?-?)?[0-9]++(?:[.,' \xa0][0-9]++)*+(?: ?[$£¥%]| [A-Z]{3})?")
+# What a person or a spreadsheet writes. Most raw numbers have a control character.
+_TYPED = re.compile(r"[ -~\xa0-\xff]*+|[\t\r\n]*+[ -~]{3,}+[\t\r\n]*+")
+_UUID = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
+
+# By the suffix of a logical type: the name of the unit, and its digits in the fraction of a second.
+_UNITS = {"millis": ("milliseconds", 3), "micros": ("microseconds", 6), "nanos": ("nanoseconds", 9)}
+# A time from 1973 to the year 33658, in seconds. With a unit that is wrong by 1,000, today is outside.
+_USUAL_SECONDS = range(10**8, 10**12)
+_SECONDS_PER_DAY = 86_400
+_DAYS_MAX = (date.max - date(1970, 1, 1)).days
+# The largest int and long often stand for "never".
+_NEVER = (2**31 - 1, 2**63 - 1)
+# Python reads some of these as a date before 1900.
+_QUOTED_TIMESTAMP = re.compile(r"1[0-8][0-9]{8,}(?:\.[0-9]+)?")
+_DAY = re.compile(r"[0-9]{4}-?(?:[0-9]{2}-?[0-9]{2}|W[0-9]{2}(?:-?[0-9])?)")
+_USUAL_TIMESTAMP = re.compile(r"....-..-..T..:..:..(?:\.[0-9]{1,3}0*)?(?:Z|[+-]..:..)?")
+_FRACTION = re.compile(r"([0-9:]+)[.,]([0-9]+)")
+
+_DECIMAL_FORM = 'write only digits and a point, such as "12.50"'
+_RAW_DECIMAL = Doubt(f"is no number, so its characters are stored as the raw bytes of a decimal: {_DECIMAL_FORM}")
+_UUID_FORM = 'write a UUID such as "123e4567-e89b-12d3-a456-426614174000"'
+_RAW_FORMS = {
+    "uuid": _UUID_FORM,
+    "duration": 'write an object such as {"months": 0, "days": 1, "milliseconds": 0}',
+    "big-decimal": "write the bytes of a big-decimal as in Avro's own JSON",
+}
+
+
+def logical_doubt(schema: AvroType, value: Any) -> Doubt | None:
+    """The doubt about a value that `schema` accepts, or None."""
+    logical = str(schema.properties.get("logicalType"))
+    if schema.kind in ("int", "long"):
+        return _time_text_doubt(logical, value) if isinstance(value, str) else _time_number_doubt(logical, value)
+    if schema.kind == "string" and logical == "uuid" and not _UUID.fullmatch(value):
+        return Doubt(f"is stored as it is, but consumers may fail to read it: {_UUID_FORM}")
+    if schema.kind not in ("bytes", "fixed") or not isinstance(value, str):
+        return None
+    if logical == "decimal":
+        return _decimal_doubt(value)
+    is_raw = logical == "big-decimal" or (schema.kind == "fixed" and len(value) == schema.size)
+    if logical in _RAW_FORMS and is_raw and value.isascii() and value.isprintable():
+        return Doubt(f"is stored as raw bytes, one for each character: {_RAW_FORMS[logical]}")
+    return None
+
+
+def is_last_resort(schema: AvroType, text: str) -> bool:
+    """Whether another branch of a union should get a text that the branch `schema` accepts."""
+    doubt = logical_doubt(schema, text)
+    return doubt is not None and (doubt.is_wrong or doubt is _RAW_DECIMAL)
+
+
+def _decimal_doubt(text: str) -> Doubt | None:
+    try:
+        Decimal(text)
+    except InvalidOperation:
+        if len(text) >= REFUSED_AMOUNT_LENGTH_MIN and _AMOUNT.fullmatch(text):
+            return Doubt(f"is no decimal number: {_DECIMAL_FORM}", is_wrong=True)
+        return _RAW_DECIMAL if _TYPED.fullmatch(text) else None
+    # Python ignores underscores, and control characters that are white space.
+    if "_" in text or not text.isprintable():
+        return Doubt(f"is read as a number, although it may be the raw bytes of a decimal: {_DECIMAL_FORM}")
+    return None
+
+
+def _time_number_doubt(logical: str, number: int) -> Doubt | None:
+    kind, _, suffix = logical.removeprefix("local-").partition("-")
+    if number in _NEVER:
+        return None
+    if logical == "date" and number > _DAYS_MAX:
+        return Doubt('counts days since 1970, so it is after the year 9999: write a date such as "2026-01-31"')
+    if suffix not in _UNITS:
+        return None
+    unit, digits = _UNITS[suffix]
+    seconds = number // 10**digits
+    if kind == "time" and not 0 <= seconds < _SECONDS_PER_DAY:
+        return Doubt(f'counts {unit} since midnight, so it is outside the day: write a time such as "12:00:00"')
+    if kind == "timestamp" and number >= _USUAL_SECONDS.start and seconds not in _USUAL_SECONDS:
+        when = "before 1974" if seconds < _USUAL_SECONDS.start else "after the year 9999"
+        return Doubt(f"is stored as a time {when}: check that it counts {unit} since 1970")
+    return None
+
+
+def _time_text_doubt(logical: str, text: str) -> Doubt | None:
+    """Python's parser accepts more than ISO 8601, such as any character between date and time."""
+    if logical.startswith("timestamp-") and _USUAL_TIMESTAMP.fullmatch(text):
+        return None
+    if "time-" in logical:
+        if text.isdecimal():
+            return Doubt('is read as hours, minutes and seconds: write "12:00:00", or a number without quotation marks')
+        if time.fromisoformat(text).utcoffset():
+            return Doubt(f"loses its time zone, because a {logical} has none: leave out the zone")
+        return _fraction_doubt(logical, text)
+    if _QUOTED_TIMESTAMP.fullmatch(text):
+        return Doubt("is a number in quotation marks: remove them, or write it in ISO 8601", is_wrong=True)
+    rest = _DAY.sub("", text, count=1)
+    if logical == "date":
+        return Doubt('loses its last characters: write a date such as "2026-01-31"') if rest else None
+    if rest and rest[0] in "+-0123456789":
+        return Doubt('has no T after its date, so its time of day may be misread: write "2026-01-31T12:00:00"')
+    if logical.startswith("local-") and datetime.fromisoformat(text).utcoffset():
+        return Doubt(f"is converted to UTC, because a {logical} has no time zone: leave out the zone")
+    return _fraction_doubt(logical, rest[1:])
+
+
+def _fraction_doubt(logical: str, time_of_day: str) -> Doubt | None:
+    found = _FRACTION.search(time_of_day)
+    if found is None or not (fraction := found[2].rstrip("0")):
+        return None
+    if len(found[1]) < len("120000"):
+        return Doubt('has a point before its seconds, but what follows is read as a part of a second: write "12:30:00"')
+    unit, digits = _UNITS[logical.rpartition("-")[2]]
+    if len(fraction) > digits:
+        return Doubt(f"is cut to whole {unit}: write at most {digits} digits after the point")
+    return None

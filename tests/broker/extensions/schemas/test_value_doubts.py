@@ -1,0 +1,276 @@
+"""A value that fits only by a second reading gets its author's meaning, a refusal, or a warning."""
+
+import json
+from decimal import Decimal
+from functools import cache
+from random import Random
+
+import pytest
+
+from millstream.broker.extensions.schemas.value_decoding import Decoder
+from millstream.broker.extensions.schemas.value_doubts import WARNINGS_MAX, DoubtReport
+from millstream.broker.extensions.schemas.value_encoding import Encoder
+from millstream.broker.extensions.schemas.value_schemas import ValueSchema
+
+
+def logical(kind, name, /, **more):
+    return {"type": kind, "logicalType": name, **more}
+
+
+def record(name="R", /, **fields):
+    return {"type": "record", "name": name, "fields": [{"name": key, "type": kind} for key, kind in fields.items()]}
+
+
+MONEY = logical("bytes", "decimal", precision=18, scale=2)
+DATE, TIME, MOMENT = logical("int", "date"), logical("int", "time-millis"), logical("long", "timestamp-millis")
+LOCAL = logical("long", "local-timestamp-millis")
+DURATION, RAW_UUID = logical("fixed", "duration", name="D", size=12), logical("fixed", "uuid", name="U", size=16)
+STATE = {"type": "enum", "name": "State", "symbols": ["NEW"], "default": "NEW"}
+TEXTS = {"type": "map", "values": "string"}
+UUID = "123e4567-e89b-12d3-a456-426614174000"
+IMPORTS = " ".join([f'import "google/protobuf/{name}.proto";' for name in ("any", "struct", "timestamp", "wrappers")])
+PROTO = f"""syntax = "proto3"; {IMPORTS} enum State {{ NEW = 0; PAID = 1; }}
+    message M {{
+        bytes data = 1; float size = 2; int64 order_id = 3; State state = 4; M next = 5; repeated M parts = 6;
+        map<int32, bytes> files = 7; google.protobuf.Timestamp at = 8; google.protobuf.Struct extra = 9;
+        google.protobuf.BytesValue wrapped = 10; google.protobuf.Any any = 11; bool ok = 12;
+    }}"""
+
+
+@cache
+def codec(kind, text):
+    schema = ValueSchema(1, None, kind, text, {})
+    return Encoder(schema), Decoder(schema)
+
+
+def written(schema, text, kind="AVRO"):
+    """What a consumer reads, and the warnings."""
+    encoder, decoder = codec(kind, schema if kind == "PROTOBUF" else json.dumps(schema))
+    warnings = []
+    encoded = encoder.encode_text(text, DoubtReport("value", warnings.append))
+    return json.loads(decoder.read(encoded.place + encoded.data).text), warnings
+
+
+@pytest.mark.parametrize(
+    ("schema", "value", "advice"),
+    [
+        *[(MONEY, each, '"12.50"') for each in ("12,50", "$5.00", "-£5.00", "1 000", "1,234.5", "5 EUR", "12.5%")],
+        (["null", MONEY], "12,50", '"12.50"'),
+        (["string", MONEY], {"bytes": "12,50"}, '"12.50"'),
+        ({**MONEY, "type": "fixed", "name": "F", "size": 5}, "12,50", '"12.50"'),
+        (MONEY, "€5", "before the point"),
+        (MOMENT, "1701011200000", "quotation marks|milliseconds since"),
+        (STATE, "new", "NEW"),
+        ("boolean", "false", "true or false"),
+        ("long", 1.5, "whole number"),
+        (record("Part", a="long"), {"b": 1}, "only a"),
+    ],
+)
+def test_wrong_avro_is_refused_with_its_field_and_form(schema, value, advice):
+    with pytest.raises(ValueError, match=f"field 'n.*({advice})"):
+        written(record(n=schema), json.dumps({"n": value}))
+
+
+@pytest.mark.parametrize(
+    ("schema", "value", "read", "warning"),
+    [
+        (MONEY, "N/A", "51239.05", "raw bytes"),
+        (MONEY, "1,5", "32225.81", "raw bytes"),
+        (MONEY, "N/A\r", "13117196.93", "raw bytes"),
+        (MONEY, "", "0.00", "raw bytes"),
+        (["null", MONEY], "d", "1.00", "raw bytes"),
+        (MONEY, "\t1", "1.00", "read as a number"),
+        (logical("bytes", "big-decimal"), "12.50", "12.50", "raw bytes"),
+        (DURATION, "P1Y2M3DT4H5M", None, '"months"'),
+        (RAW_UUID, UUID[:16], UUID[:16], "write a UUID"),
+        (logical("string", "uuid"), "7", "7", "write a UUID"),
+        (DATE, 20260131, 20260131, "counts days"),
+        (TIME, 86_400_000, 86_400_000, "outside the day"),
+        (TIME, -1, -1, "outside the day"),
+        (TIME, "1200", "12:00:00", "read as hours"),
+        (TIME, "12:00:00+02:00", "12:00:00", "loses its time zone"),
+        (TIME, "12:00:00.0001", "12:00:00", "whole milliseconds"),
+        (MOMENT, 1_700_000_000, "1970-01-20T16:13:20+00:00", "counts milliseconds"),
+        (MOMENT, 17 * 10**14, 17 * 10**14, "after the year 9999"),
+        (logical("long", "timestamp-nanos"), 17 * 10**14, 17 * 10**14, "counts nanoseconds"),
+        (MOMENT, "2026-01-31+01:00", "2026-01-31T01:00:00+00:00", "no T"),
+        (MOMENT, "2026-01-31T12:00:00.0009Z", "2026-01-31T12:00:00+00:00", "whole milliseconds"),
+        (LOCAL, "2026-01-31T12:00:00+02:00", "2026-01-31T10:00:00", "converted to UTC"),
+        ("float", 2**24 + 1, 2**24, "rounded"),
+        ("double", 2**53 + 1, 2**53, "rounded"),
+        ("float", 1e-60, 0, "stored as 0"),
+        (["string", TEXTS], {"string": "a"}, {"string": "a"}, '"@type"'),
+    ],
+)
+def test_doubtful_avro_is_stored_with_a_warning(schema, value, read, warning):
+    found, [said] = written(record(n=schema), json.dumps({"n": value}))
+
+    assert read is None or found["n"] == read
+    assert said.startswith("the field 'n' of the value")
+    assert warning in said
+
+
+@pytest.mark.parametrize(("schema", "text"), [(TIME, "12.30"), (MOMENT, "2026-01-31T12.30"), (DATE, "2026013112")])
+def test_time_that_only_some_pythons_accept_is_never_stored_silently(schema, text):
+    try:
+        _, [said] = written(schema, json.dumps(text))
+    except ValueError as error:
+        said = str(error)
+
+    assert "12:" in said or "2026-01-31" in said
+
+
+@pytest.mark.parametrize(
+    ("schema", "text", "warning"),
+    [("double", "1e999", "Infinity"), ("string", r'"\ud83d"', "surrogate"), (MONEY, "null", "raw bytes")],
+)
+def test_whole_value_gets_a_warning(schema, text, warning):
+    [doubt] = codec("AVRO", json.dumps(schema))[0].encode_text(text).doubts
+
+    assert warning in doubt.problem
+
+
+@pytest.mark.parametrize(
+    ("schema", "text", "read"),
+    [
+        *[(MONEY, each, "12.50") for each in ("12.5", '"12.50"', '" 12.5"', r'"\u0004\u00e2"')],
+        (MONEY, '"12"', "12.00"),
+        ([MONEY, "string"], '"N/A"', {"string": "N/A"}),
+        ([MONEY, "string"], '"12,50"', {"string": "12,50"}),
+        ([MONEY, "string"], '"12.5"', "12.50"),
+        ([STATE, "string"], '"new"', "new"),
+        ([record(a="string"), TEXTS], '{"b": "x"}', {"b": "x"}),
+        (["float", "long"], "16777217", 16777217),
+        (MOMENT, '"2026-01-31 12:00:00.120000"', "2026-01-31T12:00:00.120000+00:00"),
+        (MOMENT, "1700000000000", "2023-11-14T22:13:20+00:00"),
+        (MOMENT, "0", "1970-01-01T00:00:00+00:00"),
+        (MOMENT, str(2**63 - 1), 2**63 - 1),
+        (LOCAL, '"2026-01-31T12:00:00Z"', "2026-01-31T12:00:00"),
+        (DATE, '"20260131"', "2026-01-31"),
+        (TIME, "86399000", "23:59:59"),
+        (logical("string", "uuid"), UUID, UUID),
+        ("float", "0.1", pytest.approx(0.1)),
+        ("double", "0e5", 0),
+        ("double", '"-Infinity"', "-Infinity"),
+        ("bytes", '"Köln"', "Köln"),
+        ("string", "1.10", "1.10"),
+        ("string", "null", "null"),
+    ],
+)
+def test_avro_with_a_clear_meaning_gets_no_warning(schema, text, read):
+    assert written(schema, text) == (read, [])
+
+
+@pytest.mark.parametrize(("default", "read"), [("d", "1.00"), ("0.00", "0.00"), ("12,50", "2112951555.04")])
+def test_default_of_the_schema_is_not_doubted(default, read):
+    schema = {**record(), "fields": [{"name": "n", "type": [MONEY, "string"], "default": default}]}
+
+    assert written(schema, "{}") == ({"n": read}, [])
+
+
+def test_avros_own_json_of_decimals_keeps_its_amounts():
+    random = Random(1)
+    for cents in (random.randrange(10**9, 10**12) for _ in range(300)):
+        text = json.dumps({"bytes": cents.to_bytes(cents.bit_length() // 8 + 1).decode("latin-1")})
+        assert Decimal(written(["null", MONEY], text)[0]) * 100 == cents
+
+
+def test_warning_names_its_field_once_and_quotes_no_data():
+    items = {"type": "map", "values": {"type": "array", "items": record("Item", price=MONEY)}}
+
+    _, [said] = written(record(items=items), '{"items": {"secret": [{"price": "N/A"}, {"price": "tbd"}]}}')
+
+    assert "'items.price'" in said
+    assert not any(each in said for each in ("secret", "N/A"))
+
+
+def test_warnings_have_a_limit():
+    names = [f"n{number}" for number in range(WARNINGS_MAX + 1)]
+
+    assert len(written(record(**dict.fromkeys(names, MONEY)), json.dumps(dict.fromkeys(names, "-")))[1]) == WARNINGS_MAX
+
+
+def test_copied_value_keeps_its_version_when_the_latest_would_misread_it():
+    former = ValueSchema(1, None, "AVRO", '"string"', {})
+    encoder = Encoder(ValueSchema(2, None, "AVRO", json.dumps(MONEY), {}), {1: former}.get)
+
+    assert encoder.encode("12,50", read_with=1).schema is former
+
+
+@pytest.mark.parametrize(
+    ("value", "field"),
+    [
+        ({"data": "12.50"}, "data"),
+        ({"data": "aGk=aGk="}, "data"),
+        ({"parts": [{"files": {"1": "a@b.c"}}]}, "files"),
+        ({"wrapped": "hi!"}, "wrapped"),
+        ({"any": {"@type": "x/M", "data": "hi!"}}, "data"),
+        ({"state": 1.5}, "state"),
+        ({"state": "paid"}, "state"),
+        ({"order": 1}, "order"),
+        ({"ok": "false"}, "ok"),
+    ],
+)
+def test_wrong_protobuf_is_refused_with_its_field(value, field):
+    with pytest.raises(ValueError, match=field):
+        written(PROTO, json.dumps(value), "PROTOBUF")
+
+
+@pytest.mark.filterwarnings("ignore:Bool value:FutureWarning")
+@pytest.mark.parametrize(
+    ("value", "field", "warning"),
+    [
+        ({"data": "some text"}, "data", "plain text"),
+        ({"next": {"data": "hi"}}, "next.data", "plain text"),
+        ({"size": True}, "size", "1 or 0"),
+        ({"size": 2**24 + 1}, "size", "rounded"),
+        ({"size": "1e39"}, "size", "Infinity"),
+        ({"orderId": "9007199254740993.0"}, "order_id", "rounded"),
+        ({"orderId": 1, "order_id": 2}, "order_id", "later one"),
+        ({"files": {"1": "", "01": ""}}, "files", "later one"),
+        ({"next": []}, "next", "write null"),
+        ({"at": ""}, "at", "write null"),
+        ({"at": {"seconds": 1_700_000_000_000}}, "at", "counts seconds"),
+        ({"extra": {"ids": [2**53 + 1]}}, "extra", "rounded"),
+        ({"any": {"@type": "x/google.protobuf.Int32Value", "value": 1, "unit": "m"}}, "any", "loses"),
+    ],
+)
+def test_doubtful_protobuf_is_stored_with_a_warning(value, field, warning):
+    _, [said] = written(PROTO, json.dumps(value), "PROTOBUF")
+
+    assert f"'{field}'" in said
+    assert warning in said
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "read"),
+    [
+        *[("data", each, "+/8=") for each in ("+/8=", "-_8", "+/8=\n")],
+        ("size", 1e18, 1e18),
+        ("order_id", "9007199254740993", "9007199254740993"),
+        ("state", 7, 7),
+        ("at", {"seconds": 1}, "1970-01-01T00:00:01Z"),
+        ("extra", {"a": [True, 0.1, None, ""]}, {"a": [True, 0.1, None, ""]}),
+        ("any", {"type_url": "x/Other", "value": "aGk="}, {"type_url": "x/Other", "value": "aGk="}),
+        ("next", None, None),
+    ],
+)
+def test_protobuf_with_a_clear_meaning_gets_no_warning(field, value, read):
+    found, warnings = written(PROTO, json.dumps({field: value}), "PROTOBUF")
+
+    assert (found.get(field), warnings) == (read, [])
+
+
+@pytest.mark.parametrize(
+    ("schema", "text", "read", "warnings"),
+    [
+        ({"required": ["id"]}, "'{id: 7}'", "'{id: 7}'", 1),
+        ({"required": ["id"]}, '{"id": 7, "other": 1}', {"id": 7, "other": 1}, 0),
+        ({}, "id=7", "id=7", 0),
+        ({"type": "string", "format": "date"}, "7", "7", 0),
+    ],
+)
+def test_json_is_stored_as_typed_with_a_warning_if_an_object_was_expected(schema, text, read, warnings):
+    found, said = written(schema, text, "JSON")
+
+    assert (found, len(said)) == (read, warnings)

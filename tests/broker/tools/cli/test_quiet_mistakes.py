@@ -1,0 +1,223 @@
+"""Commands, seed data and the console say when input is stored as something else than it seems to mean."""
+
+import json
+import shlex
+from uuid import uuid4
+
+import pytest
+from support.mirrors import connected
+from support.processes.broker_process import BrokerProcess
+from support.processes.console_client import ConsoleClient
+from support.processes.ports import free_ports
+from support.thread_node import ThreadNode
+
+from millstream.broker.client.offsets import end_offsets
+from millstream.broker.client.registry import RegistryClient
+from millstream.broker.extensions.setup import read_setup
+from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.produce import produce
+
+pytestmark = pytest.mark.slow
+
+MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 18, "scale": 2}
+ORDER = json.dumps({"type": "record", "name": "Order", "fields": [{"name": "total", "type": MONEY}]})
+WRONG, DOUBTFUL = '{"total": "12,50"}\n', '{"total": "N/A"}\n'
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    admin, registry = map(str, free_ports(2))
+    settings = {"admin.port": admin, "schema.registry.enable": "true", "schema.registry.port": registry}
+    with ThreadNode(tmp_path_factory.mktemp("node"), settings) as running:
+        yield running
+
+
+@pytest.fixture
+def console(node):
+    return ConsoleClient(f"http://127.0.0.1:{node.settings['admin.port']}")
+
+
+@pytest.fixture
+def url(node):
+    return f"http://127.0.0.1:{node.settings['schema.registry.port']}"
+
+
+@pytest.fixture
+def topic(node, url):
+    name = f"t{uuid4().hex}"
+    node.create(name)
+    RegistryClient(url, timeout_s=60, tls=None).ask("POST", f"/subjects/{name}-value/versions", {"schema": ORDER})
+    return name
+
+
+@pytest.fixture
+def command(node, tmp_path, capfd):
+    def call(*words, lines=None, code=0):
+        if lines is not None:
+            (tmp_path / "lines").write_bytes(lines if isinstance(lines, bytes) else lines.encode())
+            words = (*words, "--file", tmp_path / "lines")
+        capfd.readouterr()
+        exit_code = run([*map(str, words), "-b", node.bootstrap])
+        output = capfd.readouterr()
+        assert exit_code == code, output.err
+        return output
+
+    return call
+
+
+def set_up(folder, topic, lines, subject=None):
+    (folder / "order.avsc").write_text(ORDER)
+    (folder / "seed").write_text(lines)
+    file = folder / "setup.yaml"
+    file.write_text(f"topics:\n  {topic}: {{records: seed}}\nschemas:\n  {subject or topic + '-value'}: order.avsc")
+    return file
+
+
+def test_wrong_value_is_refused_everywhere(node, command, console, url, topic, tmp_path):
+    chosen = {"value_format": f"schema:{topic}-value"}
+
+    for said in (
+        command("apply", set_up(tmp_path, topic, DOUBTFUL + WRONG), "-r", url, code=2).err,
+        command("produce", topic, "-r", url, lines=WRONG, code=1).err,
+        command("produce", topic, "-r", url, "-F", "json", lines=f'{{"value": {WRONG.strip()}}}', code=1).err,
+        console.refusal(f"/topics/{topic}/messages", {"value": WRONG, **chosen})[1],
+        console.refusal(f"/topics/{topic}/lines", {"lines": WRONG, **chosen})[1],
+    ):
+        assert "field 'total' of the value is no decimal number" in said
+    assert node.end_offset(topic) == 0
+
+
+def test_doubtful_value_gets_one_warning_everywhere(node, command, console, url, topic, tmp_path):
+    chosen = {"value_format": f"schema:{topic}-value"}
+
+    for said in (
+        command("apply", set_up(tmp_path, topic, DOUBTFUL * 2), "-r", url).err,
+        command("produce", topic, "-r", url, lines=DOUBTFUL * 2).err,
+        console.warnings(f"/topics/{topic}/messages", value=DOUBTFUL, **chosen),
+        console.warnings(f"/topics/{topic}/lines", lines=DOUBTFUL * 2, **chosen),
+    ):
+        assert said.count("field 'total' of the value is no number") == 1
+    assert node.end_offset(topic) == 7
+
+
+def test_wrong_seed_data_does_not_stop_a_node_whose_topic_is_filled(tmp_path):
+    file = set_up(tmp_path, "orders", DOUBTFUL)
+    settings = {"schema.registry.enable": "true", "schema.registry.port": "0", "setup.file": str(file)}
+    with BrokerProcess(tmp_path, settings):
+        set_up(tmp_path, "orders", WRONG)
+
+    with BrokerProcess(tmp_path, settings) as broker, connected(broker.bootstrap) as client:
+        assert end_offsets(client, [("orders", 0)]) == {("orders", 0): 1}
+
+
+@pytest.mark.parametrize(
+    ("subject", "is_misspelled"),
+    [
+        *[(each, True) for each in ("orders", "order-value", "Orders_Value", "orders-keys")],
+        *[(each, False) for each in ("orders-value", "users-value", "shop.Order", "!as-written orders")],
+    ],
+)
+def test_subject_that_nearly_belongs_to_seed_data_gets_a_warning(tmp_path, subject, is_misspelled):
+    warnings = read_setup(set_up(tmp_path, "orders", "", subject)).warnings
+
+    assert ["did you mean orders-" in each for each in warnings] == [True] * is_misspelled
+
+
+def test_apply_names_only_the_missing_option(command, tmp_path):
+    said = command("apply", set_up(tmp_path, "orders", ""), code=2).err
+
+    assert "add --schema-registry URL" in said
+    assert "schema.registry.enable" not in said
+
+
+@pytest.mark.parametrize(("side", "option"), [("key", "--key-schema-id"), ("value", "--schema-id")])
+def test_decoded_export_without_a_schema_names_the_option(node, command, console, topic, side, option):
+    text, number = [json.dumps({"value": "a", side: each, f"{side}_schema": 7}) + "\n" for each in ("a", 1)]
+
+    warning = command("produce", topic, "-F", "json", lines=text * 2).err
+    refusal = command("produce", topic, "-F", "json", lines=number, code=1).err
+
+    assert warning.count("plain text") == 1
+    assert all(f"--schema-registry, with {option}" in each for each in (warning, refusal))
+    assert f"{side}_format" in console.warnings(f"/topics/{topic}/lines", lines=text, format="json")
+    assert node.read(topic) == "aaa"
+
+
+def test_copy_example_leaves_out_aborted_records(node, command):
+    [example] = [line for line in produce.__doc__.splitlines() if line.count("millstream ") == 2]
+    reading, writing = [shlex.split(part)[1:] for part in example.split("|")]
+    node.create(reading[1], "A")
+    node.begin(reading[1], "B")
+    node.abort(reading[1])
+
+    command(*writing, lines=command(*reading).out)
+
+    assert node.read(writing[1]) == "A"
+
+
+@pytest.mark.parametrize(
+    ("lines", "warning"),
+    [
+        ('{"id":1}:a\n' * 2, "choose another separator"),
+        ('"a:b":c', "choose another separator"),
+        ('{id}:a\n"b":c\n:d', None),
+        ("a:\ud800b".encode("utf-16", "surrogatepass"), "damaged characters"),
+        ("a:bc".encode("utf-16")[:-1], "damaged characters"),
+        ("a:😀".encode("utf-16"), None),
+    ],
+)
+def test_line_that_loses_its_form_gets_a_warning(command, topic, lines, warning):
+    said = command("produce", topic, "-K", ":", lines=lines).err
+
+    assert said.count(warning) == 1 if warning else "Warning" not in said
+
+
+def test_misspelled_value_of_parse_key_is_named(command):
+    assert "true or false, not 'ture'" in command("produce", "t", "--property", "parse.key=ture", code=2).err
+
+
+@pytest.mark.parametrize("is_terminal", [True, False])
+def test_consume_hints_at_the_registry_once_on_a_terminal(node, command, url, topic, monkeypatch, is_terminal):
+    node.write(topic, "A")
+    command("produce", topic, "-r", url, lines='{"total": 1}\n' * 2)
+    monkeypatch.setattr("sys.stdout.isatty", lambda: is_terminal)
+
+    options = [(), ("--json",), ("-r", url), ("-r", ""), ("-n", 1)]
+    hints = [command("consume", topic, *each).err.count("--schema-registry") for each in options]
+
+    assert hints == [is_terminal, is_terminal, 0, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("what", "form", "warning"),
+    [
+        ("messages", {"vaule": "a"}, "ignored: vaule"),
+        ("messages", {"is_null": "flase"}, "neither true nor false"),
+        ("messages", {"value": "a", "is_null": "true"}, "value is left out"),
+        ("messages", {"value": "a", "is_null": "False", "key": "", "partition": "", "headers": ""}, None),
+        ("lines", {"lines": "a:b", "separator": ":"}, "ignored: separator"),
+        ("lines", {"lines": "[\n 1\n]", "as_written": "on"}, None),
+        ("copies", {"topic": "other"}, "ignored: topic"),
+    ],
+)
+def test_console_warns_of_fields_that_it_cannot_use(node, console, topic, what, form, warning):
+    node.write(topic, "A")
+
+    said = console.warnings(f"/topics/{topic}/{what}", **form)
+
+    assert warning in said if warning else not said
+
+
+def test_console_understands_other_words_for_true(node, console, topic):
+    node.begin(topic, "A")
+    node.abort(topic)
+
+    counts = [console.page(f"/topics/{topic}/download?committed={each}").count("\n") for each in ("True", "1", "0")]
+
+    assert counts == [0, 0, 1]
+
+
+def test_csv_download_escapes_the_names_of_headers(command, console, topic):
+    command("produce", topic, "-H", "a\x1b[2J\nü=1", lines="a")
+
+    assert r'"a\x1b[2J\nü: 1"' in console.page(f"/topics/{topic}/download?type=csv")
