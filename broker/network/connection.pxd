@@ -1,22 +1,30 @@
-# The C types of connection.py. Every attribute of `Connection` needs an entry.
+# The C types of connection.py. Every attribute of a class needs an entry.
 cimport cython
 from libc.stdint cimport int64_t
 
 cdef int64_t FRAME_BYTES_MIN
 
 @cython.final
+cdef class State:
+    cdef readonly bint accepts, drains, reads, serves
+
+cdef State LINGERING, OPEN
+
+@cython.final
 cdef class Connection:
     cdef public object dispatch, dispatcher, encoded_client_id, listener, quotas, session
     cdef public bint is_active
-    cdef readonly object _in_flight, _lingering, _reader, _transport, _unsent, _waiting
+    cdef readonly State _state
+    cdef readonly object _in_flight, _linger_timer, _reader, _transport, _unsent, _waiting
     cdef readonly bint _client_reads, _reading_paused
-    cdef object _budget, _closing, _last_active_ms, _long_work, _unmuting
-    cdef bint _draining, _flush_scheduled, _is_encrypted, _is_postponed, _is_refusing, _reads_no_more
+    cdef object _budget, _last_active_ms, _long_work, _unmuting
+    cdef bint _flush_scheduled, _is_encrypted, _is_postponed
     cdef int64_t _free_bytes_max, _sent_parts, _waiting_bytes
 
     @cython.locals(end=int64_t)
     cpdef data_received(self, bytes data)
 
+    cdef _transition(self, event)
     cdef _linger(self)
     cdef _abandon_waits(self)
     cdef bint _may_start(self, data, start) except -1

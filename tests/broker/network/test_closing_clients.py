@@ -22,7 +22,7 @@ pytestmark = pytest.mark.parametrize(
 
 
 async def until_close_is_noticed(served):
-    await until(lambda: all(each._lingering for each in served.listener.connections))
+    await until(lambda: all(each._linger_timer for each in served.listener.connections))
 
 
 async def answer_heartbeats(served, count):

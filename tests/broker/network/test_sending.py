@@ -304,7 +304,7 @@ def test_long_responses_over_tls_are_encrypted_in_parts(
         other_writer.write(fetch(9, (3, 10)))
         wanted = served.answer(9, (3, 10))
         assert await other_reader.readexactly(len(wanted)) == wanted
-        assert connection._transport is not None
+        assert connection._state.serves
         assert connection._transport.get_write_buffer_size() < ENCRYPTED_BYTES_MAX
         cast("Any", writer.transport).resume_reading()
         for number, reads in enumerate(requested):

@@ -755,7 +755,7 @@ def test_fast_path_answers_the_requests_that_the_meter_times() -> None:
         topic = TopicProduceData(name=name, partition_data=[PartitionProduceData(index=0, records=batch(b"x"))])
         for _ in range(5):
             broker.send(ProduceRequest(acks=1, timeout_ms=1000, topic_data=[topic]), 9)
-            assert broker.connection._transport is not None, "the connection stays open"
+            assert broker.connection._state.serves, "the connection stays open"
             assert broker.receive()
 
 
