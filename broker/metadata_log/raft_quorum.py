@@ -485,7 +485,8 @@ class RaftQuorum:
             self._peers.follow(soft.configuration)
             self.watch.reconfigured()
         if soft.leader != before.leader and soft.leader != NO_NODE:
-            logger.info("node %d leads the metadata log in term %d", soft.leader, soft.term)
+            logger.info("node %d leads the metadata log", soft.leader)
+            logger.debug("the term of the metadata log is %d", soft.term)
         if soft.leader != NO_NODE:
             self._elections.leader_elected()
         else:

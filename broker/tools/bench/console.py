@@ -15,6 +15,8 @@ from millstream.broker.tools.bench.results import MEBIBYTE, BenchResult
 from millstream.broker.tools.bench.target import Target
 from millstream.protocol import IS_COMPILED, ErrorCode
 
+FAULTS = ("lost", "duplicated", "out_of_order", "corrupted")
+
 
 def duration_text(value_us: float) -> str:
     if value_us >= 1_000_000:
@@ -121,7 +123,7 @@ class Progress:
 
 
 def result_table(result: BenchResult) -> RenderableType:
-    """The result table: the setup of the run, then the figures, then errors and warnings."""
+    """The result in the order of the HTML report: verdict, main figures and warnings, then details and errors."""
     table = Table(box=None, show_header=False, pad_edge=False)
     table.add_column(style="bold", no_wrap=True)
     table.add_column(overflow="fold")
@@ -134,12 +136,51 @@ def result_table(result: BenchResult) -> RenderableType:
     if result.generator_us_per_request:
         generator += f", {result.generator_us_per_request:.1f} µs per request"
     table.add_row("Generator CPU", generator)
-    lines: list[RenderableType] = [table]
-    lines += [Text(f"{error_name(name)}: {count:,}", style="red") for name, count in result.errors.items()]
-    lines += [Text(f"warning: {warning}", style="yellow") for warning in result.warnings]
+    lines: list[RenderableType] = [
+        Text(verdict(result), style="bold" if result.is_clean and not result.failed_messages else "red bold"),
+        Text(", ".join(f"{name}: {value}" for name, value in main_figures(result).items()).capitalize()),
+        *(Text(f"warning: {warning}", style="yellow") for warning in result.warnings),
+        Text(),
+        table,
+    ]
+    errors = [f"{error_name(name)}: {count:,}" for name, count in result.errors.items()]
     if result.verification is not None:
-        lines += [Text(example, style="red") for example in result.verification.examples]
+        errors += result.verification.examples
+    if errors:
+        lines += [Text(), Text("Errors", style="bold"), *(Text(error, style="red") for error in errors)]
     return Group(*lines)
+
+
+def verdict(result: BenchResult) -> str:
+    failures = f" {count_text(result.failed_messages, 'message')} failed." if result.failed_messages else ""
+    return _check_text(result) + failures
+
+
+def _check_text(result: BenchResult) -> str:
+    found = result.verification
+    if found is not None and found.faults:
+        counts = {name: getattr(found, name) for name in FAULTS}
+        faults = [f"{count_text(count, 'record')} {name.replace('_', ' ')}" for name, count in counts.items() if count]
+        return f"The check failed: {', '.join(faults)}."
+    if found is not None and found.read_error:
+        return f"It is unknown whether records were lost: {found.read_error}."
+    if not result.total_messages:
+        return "Nothing was measured."
+    if found is None:
+        return "This run did not check for lost records."
+    if not found.acknowledged:
+        return "No record was acknowledged, so none can count as lost."
+    return f"The check passed: {found.read_back:,} of {found.acknowledged:,} acknowledged records read back, none lost."
+
+
+def main_figures(result: BenchResult) -> dict[str, str]:
+    """The rate and the p99, by their titles."""
+    options = result.options
+    until = " until sent" if options.mode == "produce" and not options.acks else ""
+    return {
+        "Topics/s" if options.mode == "metadata" else "Records/s": f"{result.throughput_msg_per_sec:,.0f}",
+        f"Latency p99{until}": duration_text(result.latency_us["p99"]) if result.distribution else "not measured",
+    }
 
 
 def setup_rows(result: BenchResult) -> list[tuple[str, str]]:
@@ -300,7 +341,7 @@ def _add_verification(table: Table, result: BenchResult) -> None:
     for name, text in unverified_rows(result):
         table.add_row(name, Text(text))
     scope = " in the part that was read" if found.read_error else ""
-    for name in ("lost", "duplicated", "out_of_order", "corrupted"):
+    for name in FAULTS:
         value = getattr(found, name)
         table.add_row(
             name.replace("_", " ").capitalize(), Text(f"{value:,}{scope}", style="red bold" if value else "green")

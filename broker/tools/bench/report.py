@@ -12,12 +12,19 @@ from dataclasses import dataclass
 from html import escape
 from pathlib import Path
 
-from millstream.broker.text import count_text
-from millstream.broker.tools.bench.console import duration_text, error_name, pause_text, setup_rows, unverified_rows
+from millstream.broker.tools.bench.console import (
+    FAULTS,
+    duration_text,
+    error_name,
+    main_figures,
+    pause_text,
+    setup_rows,
+    unverified_rows,
+    verdict,
+)
 from millstream.broker.tools.bench.results import MEBIBYTE, BenchResult
 
 _TIME_AXIS = "seconds after the warm-up"
-_FAULTS = ("lost", "duplicated", "out_of_order", "corrupted")
 _STYLE = """<style>
 :root { color-scheme: light dark; }
 body { font-family: system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; line-height: 1.45; }
@@ -56,34 +63,13 @@ def write_report(directory: str, runs: list[tuple[str, BenchResult]]) -> str:
 
 def _summary(result: BenchResult) -> list[str]:
     """The verdict, the rate, the p99, and the warnings that qualify them."""
-    options = result.options
-    figures = {"Topics/s" if options.mode == "metadata" else "Records/s": f"{result.throughput_msg_per_sec:,.0f}"}
-    until = " until sent" if options.mode == "produce" and not options.acks else ""
-    figures[f"Latency p99{until}"] = duration_text(result.latency_us["p99"]) if result.distribution else "not measured"
+    figures = main_figures(result)
     style = "verdict" if result.is_clean and not result.failed_messages else "verdict fault"
-    failures = f" {count_text(result.failed_messages, 'message')} failed." if result.failed_messages else ""
     return [
-        f'<p class="{style}">{escape(_verdict(result) + failures)}</p>',
+        f'<p class="{style}">{escape(verdict(result))}</p>',
         f"<dl>{''.join(f'<div><dt>{name}</dt><dd>{value}</dd></div>' for name, value in figures.items())}</dl>",
         *(f"<p>Warning: {escape(warning)}</p>" for warning in result.warnings),
     ]
-
-
-def _verdict(result: BenchResult) -> str:
-    found = result.verification
-    if found is not None and found.faults:
-        counts = {name: getattr(found, name) for name in _FAULTS}
-        faults = [f"{count_text(count, 'record')} {name.replace('_', ' ')}" for name, count in counts.items() if count]
-        return f"The check failed: {', '.join(faults)}."
-    if found is not None and found.read_error:
-        return f"It is unknown whether records were lost: {found.read_error}."
-    if not result.total_messages:
-        return "Nothing was measured."
-    if found is None:
-        return "This run did not check for lost records."
-    if not found.acknowledged:
-        return "No record was acknowledged, so none can count as lost."
-    return f"The check passed: {found.read_back:,} of {found.acknowledged:,} acknowledged records read back, none lost."
 
 
 def throughput_chart(runs: list[tuple[str, list[dict[str, float]]]]) -> str:
@@ -128,7 +114,7 @@ def _result_table(runs: list[tuple[str, BenchResult]]) -> str:
         rows.append((f"Latency {label}", [duration_text(result.latency_us[name]) for _, result in runs]))
     rows.append(("Longest pause", [pause_text(result) for _, result in runs]))
     rows.append(("Failed", [f"{result.failed_messages:,}" for _, result in runs]))
-    for name in ("acknowledged", "read_back", *_FAULTS):
+    for name in ("acknowledged", "read_back", *FAULTS):
         values = ["" if r.verification is None else f"{getattr(r.verification, name):,}" for _, r in runs]
         rows.append((name.replace("_", " ").capitalize(), values))
     unverified = [dict(unverified_rows(result)) for _, result in runs]

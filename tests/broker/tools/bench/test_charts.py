@@ -6,7 +6,9 @@ import re
 from xml.etree import ElementTree
 
 import pytest
+from rich.console import Console
 
+from millstream.broker.tools.bench.console import result_table
 from millstream.broker.tools.bench.histogram import LatencyHistogram
 from millstream.broker.tools.bench.load import LoadResult
 from millstream.broker.tools.bench.options import BenchOptions
@@ -73,3 +75,14 @@ def test_report_begins_with_verdict_rate_p99_and_charts(records, failed, check, 
     page = (tmp_path / "index.html").read_text()
     places = [page.index(part) for part in (verdict, "1,234", "5.67 ms", "<svg", "<table")]
     assert places == sorted(places)
+
+
+@pytest.mark.parametrize("errors", [{}, {"6": 2}])
+def test_terminal_result_begins_with_the_verdict_and_gives_errors_a_heading(errors, capsys):
+    load = LoadResult(records=9, errors=errors, records_per_s=1234.0, latencies=LatencyHistogram([5670]))
+
+    Console(width=100).print(result_table(result_of(BenchOptions(), load, Verification(acknowledged=9, lost=1))))
+
+    text = capsys.readouterr().out
+    assert text.startswith("The check failed: 1 record lost.\nRecords/s: 1,234, latency p99: 5.67 ms\n")
+    assert text.split("\nErrors\n")[1:] == (["NOT_LEADER_OR_FOLLOWER: 2\n"] if errors else [])
