@@ -1,6 +1,6 @@
 """Fills the parts of docs/PERFORMANCE.md and README.md between `<!-- NAME -->` and `<!-- end -->` with results.
 
-All of them come from one run of the suite.
+All of them come from one commit and one day.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def render(page: str, stored: Stored) -> str:
     applications = {**_RATES, **LATENCIES, "cpu_us": "CPU for each", "cores": "CPU of the broker"}
     makers: dict[str, Callable[[Stored], str]] = {
         "speed": _speed,
-        "topics": lambda stored: value_text(median(stored["scenarios"]["topics"], "durable", "took_s"), "took_s"),
+        "topics": _topics,
         "machine": _machine,
         "loads": _loads,
         "costs": _costs,
@@ -63,25 +63,38 @@ def render(page: str, stored: Stored) -> str:
 
 
 def _speed(stored: Stored) -> str:
-    rows = []
+    rows, noise = [], ""
     for name, title in _README_LOADS.items():
         rounds, rate = stored["scenarios"][name], BY_NAME[name].metric
         if rate in LATENCIES:  # a load with a fixed rate
             rate = "stored_bytes_per_s"
         sides, metrics = ("durable", "kafka"), (rate, "p99_us")
         figures = [_median_text(rounds, side, each) for side in sides for each in metrics]
-        rows.append([title, *figures, ratio_text(ratios(rounds, *sides, rate))])
+        found = ratios(rounds, *sides, rate)
+        rows.append([title, *figures, ratio_text(found) + (": no clear difference" if includes_1(found) else "")])
+        noise += _noise(rounds, f'"{title}"')
     titles = ["load", "Millstream", "Millstream's p99", "Kafka as shipped", "Kafka's p99", "ratio of rates"]
-    return f"{_table(titles, rows)}\n{_measured(stored, _RUN)}\n"
+    return f"{_table(titles, rows)}\n{_measured(stored, _RUN)}{noise}\n"
+
+
+def _topics(stored: Stored) -> str:
+    rounds = stored["scenarios"]["topics"]
+    ours, kafka = (_median_text(rounds, side, "took_s") for side in ("durable", "kafka"))
+    return f"{ours}, and {kafka} with Kafka.{_noise(rounds, 'that measurement')}"
 
 
 def _machine(stored: Stored) -> str:
     text = _measured(stored, f"{_RUN}, {_DETAILS}")
-    for name, rounds in stored["scenarios"].items():
-        others = max(statistics.median(figures["others_cores"] for figures in turns) for turns in rounds.values())
-        if others > NOISY_CORES:
-            text += f" Other programs used {others:.1f} cores during `{name}`."
+    text += "".join(_noise(rounds, f"`{name}`") for name, rounds in stored["scenarios"].items())
+    if remark := stored.get("remark"):
+        text += f" {remark}"
     return f"\n{text}\n"
+
+
+def _noise(rounds: Rounds, load: str) -> str:
+    """A sentence to append if other programs disturbed the load."""
+    others = max(statistics.median(figures["others_cores"] for figures in turns) for turns in rounds.values())
+    return f" Other programs used {others:.1f} cores during {load}." if others > NOISY_CORES else ""
 
 
 def _measured(stored: Stored, template: str) -> str:

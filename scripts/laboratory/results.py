@@ -96,8 +96,11 @@ def load(path: Path) -> dict[str, Any]:
 
 
 def save(path: Path, about: Mapping[str, Any], name: str, rounds: Rounds) -> None:
-    """Store the rounds of a scenario. `about` describes their run, and the scenarios of another run are dropped."""
+    """Store the rounds of a scenario. `about` describes their run, and the scenarios of another run are dropped.
+
+    A `remark` that was added to the file, such as which load was repeated and why, is kept as long as its run."""
     stored = load(path)
+    remark = stored.get("remark", "") if stored["about"] == about else ""
     scenarios = stored["scenarios"] if stored["about"] == about else {}
     scenarios[name] = {
         side: [{metric: float(f"{value:.5g}") for metric, value in figures.items()} for figures in turns]
@@ -105,4 +108,5 @@ def save(path: Path, about: Mapping[str, Any], name: str, rounds: Rounds) -> Non
     }
     lines = ",\n".join(f"  {json.dumps(key)}: {json.dumps(entry)}" for key, entry in scenarios.items())
     path.parent.mkdir(exist_ok=True)
-    path.write_text(f'{{\n "about": {json.dumps(about)},\n "scenarios": {{\n{lines}\n }}\n}}\n')
+    head = f' "about": {json.dumps(about)},\n "remark": {json.dumps(remark)},'
+    path.write_text(f'{{\n{head}\n "scenarios": {{\n{lines}\n }}\n}}\n')

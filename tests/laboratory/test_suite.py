@@ -88,11 +88,15 @@ def test_scenario_is_missing_when_a_side_of_the_page_was_not_measured():
 
 
 def test_table_of_the_readme_has_the_rates_the_p99_and_the_ratio_of_rates():
-    commits = {"durable": [{"operations_per_s": 1, "p99_us": 4e3}], "kafka": [{"operations_per_s": 2, "p99_us": 5e3}]}
+    commits = {
+        "durable": [{"operations_per_s": 1, "p99_us": 4e3, "others_cores": 0.0}],
+        "kafka": [{"operations_per_s": 2, "p99_us": 5e3, "others_cores": 0.5}],
+    }
 
     page = table("speed", commits=commits)
 
     assert "| 16 applications: offset commits | 1 per second | 4 ms | 2 per second | 5 ms | 0.50 |" in page
+    assert 'used 0.5 cores during "16 applications: offset commits"' in page
 
 
 def test_table_of_applications_counts_less_cpu_time_as_better():
@@ -204,6 +208,17 @@ def test_scenario_measures_millstream(name, monkeypatch):
 
     assert rounds is not None, lines
     assert results.median(rounds, "durable", scenario.metric) > 0
+
+
+def test_remark_is_kept_only_as_long_as_its_run(tmp_path):
+    path, rounds = tmp_path / "results.json", rounds_of("took_s", durable=[1.0])
+    results.save(path, RUN, "topics", rounds)
+    path.write_text(path.read_text().replace('"remark": ""', '"remark": "repeated"'))
+
+    results.save(path, RUN, "start", rounds)
+    assert results.load(path)["remark"] == "repeated"
+    results.save(path, RUN | {"commit": "b"}, "start", rounds)
+    assert results.load(path)["remark"] == ""
 
 
 @pytest.mark.parametrize("page", ["docs/PERFORMANCE.md", "README.md"])
