@@ -16,6 +16,7 @@ import msgspec
 from millstream.broker.metadata.mirrors import Mirror, MirrorTopic
 from millstream.broker.metadata.records import APART_SUFFIX, RESOURCE_BROKER, RESOURCE_TOPIC
 from millstream.broker.metadata.remote_logs import RemoteLog
+from millstream.broker.metadata.topic_names import SCHEMAS
 from millstream.broker.security import Acl, DelegationToken, Quotas, ScramCredential
 
 # The leader of a partition that has none, because no in-sync replica is active.
@@ -132,8 +133,11 @@ class MetadataImage:
         return self.configs.get((RESOURCE_TOPIC, name), NO_CONFIGS)
 
     def log_configs(self, name: str) -> Mapping[str, str]:
-        """The configs that the topic's log applies: `topic_configs`, with overrides while the topic is mirrored."""
+        """The configs that the topic's log applies: `topic_configs`, with overrides for schemas and mirrors."""
         configs = self.topic_configs(name)
+        if name == SCHEMAS:
+            # A schema id that a power failure takes is assigned again, although surviving records may contain it.
+            configs = {**configs, "flush.messages": "1"}
         if not self.mirror_topics:
             return configs
         topic = self.topics_by_name.get(name)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import random
 import sys
@@ -23,16 +24,26 @@ from millstream.broker.platform.memory import MemoryShares
 from millstream.wal import Filesystem, OsFilesystem
 
 KERNELS_BOOT_ID = "/proc/sys/kernel/random/boot_id"
+SYSCTL_BYTES_MAX = 64
 FS_IOC_GETVERSION = 0x80087601
 
 
 def read_boot_id() -> str:
-    """The random id of the running kernel. Empty on systems other than Linux."""
+    """The random id of the running kernel. Empty on systems other than Linux and macOS."""
+    if sys.platform == "darwin":
+        return _read_sysctl(b"kern.bootsessionuuid")
     try:
         with open(KERNELS_BOOT_ID, encoding="ascii") as file:
             return file.read().strip()
     except OSError:
         return ""
+
+
+def _read_sysctl(name: bytes) -> str:
+    """Empty if the system refuses, as a sandbox may."""
+    text, size = ctypes.create_string_buffer(SYSCTL_BYTES_MAX), ctypes.c_size_t(SYSCTL_BYTES_MAX)
+    has_failed = ctypes.CDLL(None).sysctlbyname(name, text, ctypes.byref(size), None, ctypes.c_size_t(0))
+    return "" if has_failed else text.value.decode(errors="replace")
 
 
 def locate(directory: str) -> tuple[str, str]:

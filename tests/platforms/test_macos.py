@@ -151,3 +151,9 @@ def test_fixtures_of_pytest_start_a_node(tmp_path: Path) -> None:
 
     # Without --basetemp, pytest ends by deleting the files of earlier runs, which can take minutes.
     assert "1 passed" in run("pytest", "-q", "-p", "no:cacheprovider", "--basetemp=temporary", directory=tmp_path)
+
+
+@pytest.mark.slow
+def test_boot_id_is_that_of_the_boot_session(tmp_path):
+    code = "from millstream.broker.platform.platform import read_boot_id; print(read_boot_id())"
+    assert run_code(code, tmp_path) == "0F5D3C1A-7B42-4E96-A8D0-52C9E1B6F374\n"

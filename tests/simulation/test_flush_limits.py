@@ -6,12 +6,15 @@ import errno
 
 import pytest
 
+from millstream.broker.client.requests import produce_request
 from millstream.broker.health.findings import Kind
-from millstream.broker.metadata import RESOURCE_BROKER, RESOURCE_TOPIC
+from millstream.broker.metadata import RESOURCE_BROKER, RESOURCE_TOPIC, SCHEMAS
+from millstream.protocol.records import Record, build_batch
 from simulation.blocking import SYNCS
 from simulation.clients import admin_create_topic
 from simulation.cluster import SimulatedCluster
 from simulation.test_cluster_scenarios import TOPIC
+from simulation.test_repair import call
 from simulation.test_stalled_followers import findings_of
 from simulation.test_start_inside_batch import BATCH_RECORDS, produce
 from simulation.test_throttle import alter_configs
@@ -42,10 +45,10 @@ def cluster(request):
     cluster.world.close()
 
 
-def synced_records(broker):
+def synced_records(broker, topic=TOPIC):
     """Counts the values in the journal and the segment, if these files are synced."""
     disk = broker.machine.disk
-    paths = [f"data/{folder}/{name}" for folder in ("journal", f"{TOPIC}-0") for name in disk.list(f"data/{folder}")]
+    paths = [f"data/{folder}/{name}" for folder in ("journal", f"{topic}-0") for name in disk.list(f"data/{folder}")]
     return sum(each.visible.count(b"value") for each in map(disk.names.content, paths) if each.is_durable)
 
 
@@ -72,6 +75,16 @@ def test_record_is_synced_in_time_although_an_earlier_one_could_wait_longer(clus
     assert synced_records(broker) < 2 * BATCH_RECORDS
     cluster.world.run_for(1 + 3 * SYNC_S)
     assert synced_records(broker) == 2 * BATCH_RECORDS
+
+
+def test_schemas_are_synced_before_their_acknowledgement_whatever_the_topic_says(cluster):
+    broker = cluster.brokers[1]
+    run(cluster, admin_create_topic(cluster.bootstrap[0], SCHEMAS, 1, 1, {"flush.messages": "100"}))
+    batch = build_batch([Record(0, broker.machine.clock.now_ms(), b"key", b"value")])
+
+    call(cluster, broker, produce_request({(SCHEMAS, 0): batch}, acks=-1, timeout_ms=5000), 9)
+
+    assert synced_records(broker, SCHEMAS) == 1
 
 
 def test_record_is_refused_when_its_sync_fails(cluster):

@@ -1,5 +1,6 @@
 """Makes this Python resemble that of macOS. Python imports this module when it starts."""
 
+import ctypes
 import errno
 import fcntl
 import importlib
@@ -12,6 +13,7 @@ from types import ModuleType
 
 F_FULLFSYNC = 51
 OPEN_MAX = 10_240
+BOOT_SESSION = b"0F5D3C1A-7B42-4E96-A8D0-52C9E1B6F374\0"
 
 system_fcntl, system_stat, system_setrlimit = fcntl.fcntl, os.stat, resource.setrlimit
 
@@ -36,6 +38,18 @@ def setrlimit(kind, limits):
     system_setrlimit(kind, limits)
 
 
+@ctypes.CFUNCTYPE(
+    ctypes.c_int, ctypes.c_char_p, ctypes.c_void_p, ctypes.POINTER(ctypes.c_size_t), ctypes.c_void_p, ctypes.c_size_t
+)
+def sysctlbyname(name, value, size, new_value, new_size):
+    if name != b"kern.bootsessionuuid" or size[0] < len(BOOT_SESSION):
+        return -1
+    ctypes.memmove(value, BOOT_SESSION, len(BOOT_SESSION))
+    size[0] = len(BOOT_SESSION)
+    return 0
+
+
+ctypes.CDLL.sysctlbyname = sysctlbyname
 sys.addaudithook(refuse_proc)
 os.stat = stat
 fcntl.fcntl, fcntl.F_FULLFSYNC = control_file, F_FULLFSYNC
