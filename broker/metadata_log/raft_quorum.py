@@ -397,8 +397,9 @@ class RaftQuorum:
             self._fail(
                 CorruptionError(
                     f"this node has metadata that the other controllers have lost ({error}). Most of them run on old "
-                    "copies of their data directories. Stop them and bring the newest ones back. If that is "
-                    f"impossible, delete {self._directory} and meta.properties of this node: it then takes over their "
+                    "copies of their data directories. Stop all nodes, and bring the newest ones back, or replace "
+                    f"metadata/ of every other node by a copy of {self._directory}. To keep their metadata instead, "
+                    f"delete {self._directory} and meta.properties of this node: it then takes over their "
                     "metadata, without the topics and settings that only it has"
                 )
             )

@@ -75,6 +75,7 @@ from millstream.broker.platform.descriptors import share_descriptors
 from millstream.broker.platform.free_space import FreeSpace
 from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.volume import Volume
+from millstream.broker.replication import DoubtCause, UnverifiedReplicas
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
@@ -233,6 +234,7 @@ class Node:
         )
         make_room(self._filesystem, config.data_directory, self._space)
         self._lock.claim()
+        self._unverified = UnverifiedReplicas(self._filesystem, config.data_directory, self._found.partitions)
         if self._found.must_find_cluster:
             forget_votes(self._found, self._filesystem)
         self._identity = ClusterIdentity(self._filesystem, config, make_uuid=self._core.new_uuid)
@@ -240,6 +242,8 @@ class Node:
             self._filesystem, config.data_directory, lambda: self._metadata_services.quorum.stored_index
         )
         if not (self._found.has_own_partitions and self._metadata_offset.is_covered_by(self._found.metadata)):
+            doubt = DoubtCause.OLD_METADATA if self._found.has_own_partitions else DoubtCause.UNKNOWN_CLUSTER
+            self._unverified.add(self._found.partitions, doubt)
             self._metadata_offset.set_uncertain()
         self._storage = open_storage(
             config,
@@ -395,6 +399,7 @@ class Node:
             self._core,
             self._storage,
             self._metadata_services,
+            self._unverified,
             on_commit=self._optional.add_meter(),
             on_failure=partial(self._commit_failed, Cause.JOURNAL),
             changing_files=self._lock.changing_files,

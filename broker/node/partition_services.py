@@ -27,7 +27,7 @@ from millstream.broker.partition import (
     TieredStorage,
     TruncationQueue,
 )
-from millstream.broker.replication import LogChecks, Replication
+from millstream.broker.replication import HistoryChecks, LogChecks, Replication, UnverifiedReplicas
 
 
 class PartitionServices:
@@ -41,6 +41,7 @@ class PartitionServices:
         core: NodeCore,
         storage: Storage,
         metadata: MetadataServices,
+        unverified: UnverifiedReplicas,
         *,
         on_commit: Callable[[float], None] | None,
         on_failure: Callable[[Exception], None],
@@ -96,6 +97,13 @@ class PartitionServices:
             publisher=publisher,
             loop=loop,
         )
+        self._history_checks = HistoryChecks(
+            unverified,
+            connect=metadata.connection_to,
+            partitions=self.table,
+            remote_records=lambda: None if self.tiering is None else self.tiering.reader,
+            slices=core.slices,
+        )
         self.replication = Replication(
             config=dynamic_config.current,
             connect=metadata.connection_to,
@@ -106,8 +114,9 @@ class PartitionServices:
             loop=loop,
             throttle=self.new_throttle(replication.FOLLOWER),
             on_damage=self.log_checks.leader_sent_damage,
+            history_checks=self._history_checks,
         )
-        self.tiering = build_tiering(self.table)
+        self.tiering: TieredStorage | None = build_tiering(self.table)
         if self.tiering is not None:
             self.replication.use_remote_logs(self.tiering.reader.earlier_records)
 
@@ -148,6 +157,7 @@ class PartitionServices:
         """Copy records to other brokers, and to the object store if there is one."""
         self.replication.start(background)
         self.log_checks.start(background)
+        self._history_checks.start(background)
         if self.tiering is not None:
             self.tiering.start(background)
 
@@ -160,6 +170,7 @@ class PartitionServices:
         await self._directory_sync.stop()
         await self.large_batches.stop()
         await self.replication.stop()
+        await self._history_checks.tidy()
         await self._truncation_queue.stop()
         await self._checkpoint_writes.stop()
         self.table.write_all()

@@ -31,7 +31,7 @@ from millstream.broker.partition.remote_records import (
 )
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.table import PartitionTable
-from millstream.broker.partition.truncation import require_accepted, restart_at, truncate_to_leader
+from millstream.broker.partition.truncation import require_accepted, restart_at, truncate_to_leader, truncation_offset
 from millstream.broker.partition.truncation_queue import TruncationQueue
 from millstream.broker.partition.whole_log import WholeLog
 
@@ -61,4 +61,5 @@ __all__ = [
     "require_accepted",
     "restart_at",
     "truncate_to_leader",
+    "truncation_offset",
 ]

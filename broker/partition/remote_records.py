@@ -43,6 +43,10 @@ class RemoteRecords(Protocol):
         """Read whole batches from `offset` on. Raises KafkaError."""
         ...
 
+    async def batch_at(self, partition: Partition, offset: int) -> bytes | memoryview:
+        """The uploaded batch with this offset, whatever the local log has. It may be empty. Raises KafkaError."""
+        ...
+
     async def offset_for_timestamp(self, partition: Partition, timestamp: int) -> TimestampOffset | None:
         """Returns the first remote record whose timestamp is at least `timestamp`. Raises KafkaError."""
         ...

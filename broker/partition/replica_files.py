@@ -128,6 +128,10 @@ class ReplicaFiles:
         """Record that this replica has committed records that its leader lacks."""
         self._ahead[key] = leader_epoch
 
+    def follower_is_level(self, key: TopicIdPartition) -> None:
+        """Withdraw `follower_is_ahead`, because the replica gives up those records."""
+        self._ahead.pop(key, None)
+
     def report_used_epoch(self, key: TopicIdPartition, leader_epoch: int, used_epoch: int) -> bool:
         """Ask the controller to raise `leader_epoch` if it is below `used_epoch`. Returns whether this node asks."""
         is_too_low = leader_epoch < used_epoch <= RECOVERED_EPOCH_MAX

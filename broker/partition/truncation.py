@@ -55,13 +55,16 @@ def truncate_to_leader(
     return offset
 
 
-def require_accepted(partition: Partition, offset: int, leader_high_watermark: int) -> None:
+def require_accepted(
+    partition: Partition, offset: int, leader_high_watermark: int, *, acknowledged_end: int = 0
+) -> None:
     """Raise LeaderLacksRecords if the truncation to `offset` would delete committed records, and no unclean election
     accepted that.
 
     The follower then keeps its records. If the leader has committed nothing after `offset`, this replica offers to
-    lead, see `controller/lost_replicas.py`. Above its high watermark, the leader epochs alone decide."""
-    role, log, high_watermark = partition.following, partition.log, partition.high_watermark
+    lead, see `controller/lost_replicas.py`. Above its high watermark, the leader epochs alone decide, unless the
+    caller knows that records up to `acknowledged_end` may be committed."""
+    role, log, high_watermark = partition.following, partition.log, max(partition.high_watermark, acknowledged_end)
     if role is None or offset >= min(high_watermark, log.log_end_offset):
         return
     if log.leader_epochs.epoch_of(high_watermark - 1) < role.unclean_leader_epoch:

@@ -15,7 +15,8 @@ restarts its log at the base offset of that batch, as in Kafka. It then appends 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
@@ -32,6 +33,7 @@ from millstream.broker.partition import (
     truncate_to_leader,
 )
 from millstream.broker.replication.fetch_session_handler import FetchSessionHandler
+from millstream.broker.replication.history_checks import HistoryChecks
 from millstream.broker.replication.throttle import ReplicationThrottle
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import PartitionData
@@ -68,6 +70,7 @@ class FollowerServices:
     earlier_records: FindEarlierRecords | None = None
     directory_sync: LogDirectorySync | None = None
     on_damage: OnDamage | None = None
+    history_checks: HistoryChecks | None = None
     # Called when `FollowerRole.has_all` has changed.
     on_lag_changed: Callable[[Partition], None] = lambda partition: None
 
@@ -81,20 +84,22 @@ class State(Enum):
     STORING = auto()  # the disk, until the whole log is durable
     TRUNCATING = auto()  # the same, after it has removed some or all records
     RESTARTING = auto()  # the object store, which has the state of the records before the leader's disk
+    COMPARING = auto()  # `HistoryChecks`, before the first fetch of an unverified replica
     DELAYED = auto()  # the end of its back-off
     CLOSED = auto()
 
 
-PAUSED, QUEUED, FETCHING, STORING, TRUNCATING, RESTARTING, DELAYED, CLOSED = State
+PAUSED, QUEUED, FETCHING, STORING, TRUNCATING, RESTARTING, COMPARING, DELAYED, CLOSED = State
 # Besides these, every state can lead to DELAYED and CLOSED.
 TRANSITIONS = {
-    PAUSED: (PAUSED, QUEUED, STORING, TRUNCATING, RESTARTING),
+    PAUSED: (PAUSED, QUEUED, STORING, TRUNCATING, RESTARTING, COMPARING),
     QUEUED: (PAUSED, QUEUED, STORING, FETCHING),
     FETCHING: (PAUSED, QUEUED, STORING, TRUNCATING, RESTARTING),
-    STORING: (QUEUED,),
-    TRUNCATING: (QUEUED, PAUSED),
+    STORING: (QUEUED, COMPARING),
+    TRUNCATING: (QUEUED, PAUSED, COMPARING),
     RESTARTING: (TRUNCATING,),
-    DELAYED: (QUEUED, STORING),
+    COMPARING: (QUEUED, TRUNCATING),
+    DELAYED: (QUEUED, STORING, COMPARING),
 }
 
 
@@ -146,7 +151,7 @@ class Followed:
         self.partition = partition
         self.role: FollowerRole = role
         self.state = PAUSED
-        # The timer of DELAYED, or the task of RESTARTING.
+        # The timer of DELAYED, or the task of RESTARTING or COMPARING.
         self._wait: asyncio.TimerHandle | asyncio.Task[None] | None = None
         # `_next_offset` is where the log must end when the leader's next records arrive.
         self._fetch_offset = self._next_offset = -1
@@ -228,7 +233,18 @@ class Followed:
             self._fetch_when_stored()
 
     def _fetch_when_stored(self) -> None:
-        self.enter(QUEUED if self.partition.is_stored else STORING)
+        checks = self._services.history_checks
+        if not self.partition.is_stored:
+            self.enter(STORING)
+        elif checks is not None and checks.is_due(self.partition) and self.role.shared_end_offset is None:
+            self._run(COMPARING, self._compare(checks))
+        else:
+            self.enter(QUEUED)
+
+    async def _compare(self, checks: HistoryChecks) -> None:
+        with self._backing_off():
+            await checks.check(self.partition)
+            self.enter(TRUNCATING if self.partition.is_truncating else QUEUED)
 
     def _deletion_stored(self) -> None:
         """Report the new log start offset. A DeleteRecords request at the leader waits for it."""
@@ -390,7 +406,7 @@ class Followed:
             if self.state is FETCHING:
                 queues.to_acknowledge[self] = None
             elif is_stored:
-                self.enter(QUEUED)
+                self._fetch_when_stored()
         if queues.storing:
             queues.send_soon()  # the same commit may cover other partitions
         else:
@@ -423,18 +439,26 @@ class Followed:
             self._back_off(f"leader {self.role.leader_id} returned {code.name}")
 
     def _restart_later(self, leader_start: int, find: FindEarlierRecords) -> None:
-        self.enter(RESTARTING)
-        task = self._wait = self._services.loop.create_task(self._restart(leader_start, find))
+        self._run(RESTARTING, self._restart(leader_start, find))
+
+    def _run(self, state: State, work: Coroutine[None, None, None]) -> None:
+        self.enter(state)
+        task = self._wait = self._services.loop.create_task(work)
         self._queues.tasks[task] = None
         task.add_done_callback(self._queues.tasks.pop)
 
     async def _restart(self, leader_start: int, find: FindEarlierRecords) -> None:
         """Restart the log where the leader's disk begins. Earlier records are only in object storage (KIP-405)."""
-        try:
+        with self._backing_off():
             earlier = await find(self.partition, leader_start)
             if self.state is RESTARTING and self.partition.following is self.role:
                 restart_at(self.partition, leader_start if earlier is None else earlier.end_offset, earlier)
                 self.enter(TRUNCATING)
+
+    @contextmanager
+    def _backing_off(self) -> Iterator[None]:
+        try:
+            yield
         except (KafkaError, StorageError) as error:
             self._back_off(str(error))
         except Exception:

@@ -21,6 +21,7 @@ from millstream.broker.replication.fetch_session_handler import FetchSessionHand
 from millstream.broker.replication.fetcher import Fetcher, Peer
 from millstream.broker.replication.fetcher_assignment import BulkAppends, FetcherAssignment, FetcherKind
 from millstream.broker.replication.followed import FindEarlierRecords, FollowerServices, OnDamage
+from millstream.broker.replication.history_checks import HistoryChecks
 from millstream.broker.replication.isr_proposals import Controller, IsrProposals
 from millstream.broker.replication.throttle import ReplicationThrottle
 from millstream.protocol import TopicIdPartition
@@ -61,6 +62,7 @@ class Replication:
         loop: asyncio.AbstractEventLoop,
         throttle: ReplicationThrottle | None = None,
         on_damage: OnDamage | None = None,
+        history_checks: HistoryChecks | None = None,
     ) -> None:
         """`connect(leader_id, client_id)` opens a connection to the leader's inter-broker listener."""
         self._config = config
@@ -71,6 +73,7 @@ class Replication:
         self._loop = loop
         self._throttle = throttle
         self._on_damage = on_damage
+        self._history_checks = history_checks
         self._node_id = partitions.node_id
         self._bulk_appends = BulkAppends(partitions, loop)
         self._assignment = FetcherAssignment(config, self._bulk_appends, self._is_in_sync)
@@ -167,6 +170,7 @@ class Replication:
                 earlier_records=self._earlier_records,
                 directory_sync=self._partitions.directory_sync,
                 on_damage=self._on_damage,
+                history_checks=self._history_checks,
                 on_lag_changed=self._check_fetcher,
             )
             fetcher = self._fetchers[leader_id, kind.name] = Fetcher(

@@ -140,6 +140,17 @@ class RemoteReader:
             partition, offset, max_bytes=max_bytes, isolation=isolation, at_least_one_batch=at_least_one_batch
         )
 
+    async def batch_at(self, partition: Partition, offset: int) -> bytes | memoryview:
+        """See `RemoteRecords`."""
+        if (segment := self._log_of(partition).find(offset)) is None:
+            return b""
+        with self._errors_for_clients(partition, offset):
+            remote = self._segment_objects(partition, segment)
+            records, _ = await self._objects.read(
+                remote, offset, 1, segment.end_offset, at_least_one_batch=True, following=None
+            )
+        return records
+
     def _read_locally(
         self, partition: Partition, offset: int, max_bytes: int, isolation: IsolationLevel, at_least_one_batch: bool
     ) -> RemoteBatches | None:

@@ -1,6 +1,7 @@
 """The files and directories that repairs have set aside. They take disk space, but no log reads them.
 
 <topic>-<partition>.<topic id>[-<number>]-failed-stray      the former directory of a failed replica
+<topic>-<partition>.<topic id>-<number>-diverged-stray      records of another history
 <topic>-<partition>.<topic id>[-<number>]-stray             any other directory
 <topic>-<partition>/<offset>.log.damaged or .set-aside      a segment
 """
@@ -13,6 +14,7 @@ from contextlib import suppress
 from millstream.protocol import TopicIdPartition
 from millstream.wal import Filesystem
 
+DIVERGED_SUFFIX = "-diverged-stray"
 FORMER_SUFFIX = "-failed-stray"
 LEFTOVER_FILE_SUFFIXES = (".damaged", ".set-aside")
 _FORMER = re.compile(r".+-([0-9]+)\.([0-9a-f]{32})(-[0-9]+)?" + FORMER_SUFFIX)

@@ -24,7 +24,7 @@ NAMED_MAX = 20
 _PARTITION = re.compile(r"(.+)-(0|[1-9][0-9]*)")
 _RENAMED = r".+-[0-9]+\.[0-9a-f]{32}(-[0-9]+)?"
 _DELETED = re.compile(_RENAMED + "-delete")
-_STRAY = re.compile(_RENAMED + r"(-failed)?-stray(\.new)?")
+_STRAY = re.compile(_RENAMED + r"(-failed|-diverged)?-stray(\.new)?")
 _IN_PARTITION = re.compile(
     r"""[0-9]{20}\.(log|index|timeindex|txnindex)(\.(deleted|cleaned|swap|tmp))?
       | [0-9]{20}\.(snapshot|summary|needs-repair)(\.deleted)?
@@ -37,7 +37,7 @@ _IN_PARTITION = re.compile(
 _ADDED_SUFFIX = re.compile(r"(\.(deleted|cleaned|swap|tmp)|(\.[0-9]+)?\.(damaged|set-aside))$")
 _IN_DATA_DIRECTORY = re.compile(
     r"""( (recovery-point|log-start|cleaner|replication|metadata)-offset-checkpoint
-        | (logs|empty-producer-state|closed-size|creation-id)-checkpoint
+        | (logs|empty-producer-state|closed-size|creation-id)-checkpoint | unverified-replicas
         | meta\.properties | first-users | first-cluster-id | first-controllers
         | waits-for-vote | boot-id | may-lack-records | restored | old-producer-ids
         | \.kafka_cleanshutdown | \.lock | \.backup\.lock | \.claim | \.reserve | \.write-check | \.disk-probe

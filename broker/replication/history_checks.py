@@ -1,0 +1,272 @@
+"""Compares a follower's batches with those of its leader, if the two may belong to different histories.
+
+A restore, or metadata from a backup, uses leader epochs a second time. Equal epochs then do not prove equal records,
+and records above the stored high watermark may be acknowledged. So an unverified replica (`unverified_replicas.py`)
+acknowledges only what it has compared. If it has records that the leader lacks:
+
+| doubt | these records | the follower |
+|---|---|---|
+| old metadata | continue the leader's log, or are known to be committed | keeps them, see `require_accepted` |
+| old metadata | are any others | saves them in a `*-diverged-stray` directory, and truncates its log |
+| unknown cluster | are any | the same. If no equal batch proves that its other records are shared, it saves them, too |
+
+A replica that becomes the leader needs no comparison, because its log is then the history of the partition.
+Neither does a mirrored partition, which has the leader epochs of its source.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from operator import attrgetter
+from typing import NamedTuple
+
+from millstream.broker.event_loop.background import BackgroundTasks
+from millstream.broker.event_loop.slices import Slices
+from millstream.broker.log import Truncation, save_diverged
+from millstream.broker.network import PeerConnection, PeerUnreachable
+from millstream.broker.partition import (
+    Partition,
+    PartitionTable,
+    RemoteRecords,
+    require_accepted,
+    restart_at,
+    truncation_offset,
+)
+from millstream.broker.replication.unverified_replicas import DoubtCause, UnverifiedReplicas
+from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.messages.internal import ReadReplicaRequest, ReadReplicaResponse
+from millstream.protocol.messages.offset_for_leader_epoch import (
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+)
+from millstream.protocol.records import BatchHeader, read_batch_header
+from millstream.wal import StorageError
+
+logger = logging.getLogger(__name__)
+
+TIDY_S = 1.0
+TIMEOUT_MS = 10_000
+EPOCH_REQUEST_VERSION = 4
+_KEPT_BY_COMPACTION = attrgetter("base_offset", "last_offset", "partition_leader_epoch", "producer_id", "base_sequence")
+
+
+class HistoryChecks:
+    """One comparison for each leader runs at a time, and one follower saves records at a time."""
+
+    def __init__(
+        self,
+        unverified: UnverifiedReplicas,
+        *,
+        connect: Callable[[int, str], PeerConnection],
+        partitions: PartitionTable,
+        remote_records: Callable[[], RemoteRecords | None],
+        slices: Slices,
+    ) -> None:
+        self._unverified = unverified
+        self._connect = connect
+        self._partitions = partitions
+        self._remote_records = remote_records
+        self._slices = slices
+        self._peers: dict[int, PeerConnection] = {}
+        self._comparing: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._saving = asyncio.Lock()
+        if unverified.doubts:
+            partitions.on_role(self._role_changed)
+
+    def start(self, background: BackgroundTasks) -> None:
+        if self._unverified.has_file:
+            background.every(TIDY_S, "unverified replicas", self.tidy)
+
+    def is_due(self, partition: Partition) -> bool:
+        doubts = self._unverified.doubts
+        return bool(doubts) and str(partition) in doubts
+
+    async def check(self, partition: Partition) -> None:
+        """Verify a follower, or begin the truncation after which it must be checked again.
+
+        Cancel it when the follower's role ends. Raises KafkaError and StorageError."""
+        log, doubt = partition.log, self._unverified.doubts[str(partition)]
+        if log.log_start_offset < log.log_end_offset and not partition.mirror:
+            shared = await self._compare(partition)
+            offset = shared.end_offset
+            if doubt is DoubtCause.OLD_METADATA:
+                kept_end = log.log_end_offset if offset == shared.leader_end_offset else 0
+                require_accepted(partition, offset, shared.leader_high_watermark, acknowledged_end=kept_end)
+            # Compaction may have removed shared records because of newer ones that the leader lacks.
+            is_compacted = log.config.compact and offset < min(log.active.base_offset, partition.high_watermark)
+            is_in_sync = partition.following is not None and partition.following.is_in_sync
+            if not is_in_sync and (is_compacted or (doubt is DoubtCause.UNKNOWN_CLUSTER and not shared.is_proven)):
+                offset = log.log_start_offset
+            if offset < log.log_end_offset:
+                await self._set_aside(partition, max(offset, log.log_start_offset))
+                return
+        self._unverified.discard(str(partition))
+
+    async def tidy(self) -> None:
+        """Close idle connections, and store which replicas are verified. Call it when the fetchers have stopped."""
+        for leader_id in [each for each in self._peers if not self._comparing[each].locked()]:
+            self._peers.pop(leader_id).close()
+        with suppress(StorageError):  # the next call tries again, and a second comparison does no harm
+            await self._unverified.store()
+
+    def _role_changed(self, partition: Partition) -> None:
+        if partition.is_leader:
+            self._unverified.discard(str(partition))
+
+    async def _compare(self, partition: Partition) -> _Shared:
+        assert partition.following is not None
+        leader_id, node_id = partition.following.leader_id, self._partitions.node_id
+        async with self._comparing[leader_id]:
+            if leader_id not in self._peers:
+                self._peers[leader_id] = self._connect(leader_id, f"broker-{node_id}-history")
+            comparison = _Comparison(partition, node_id, self._peers[leader_id], self._remote_records(), self._slices)
+            try:
+                return await comparison.run()
+            except (PeerUnreachable, KafkaError) as error:
+                message = f"its records cannot be compared with those of leader {leader_id}: {error}"
+                raise KafkaError(ErrorCode.REPLICA_NOT_AVAILABLE, message) from error
+
+    async def _set_aside(self, partition: Partition, offset: int) -> None:
+        log = partition.log
+        self._partitions.files.follower_is_level(partition.key)
+        async with self._saving:
+            directory = await save_diverged(log, offset)
+        logger.error(
+            "%s continues without this node's records %d to %d, which its leader lacks. They may have been "
+            "acknowledged before a restore or a loss of metadata, and are kept in %s",
+            partition,
+            offset,
+            log.log_end_offset - 1,
+            directory,
+        )
+        if offset <= log.log_start_offset:
+            restart_at(partition, 0)  # the start offset and the producers belong to the other history, too
+        else:
+            partition.truncate(Truncation(log, log.truncation_offset(offset), refuses_gaps=partition.may_lose_records))
+
+
+class _Shared(NamedTuple):
+    """Where two logs part. `is_proven`: both still have the batch before that offset."""
+
+    end_offset: int
+    is_proven: bool
+    leader_end_offset: int
+    leader_high_watermark: int
+
+
+class _Comparison:
+    """One comparison. Unlike a fetch, its requests acknowledge nothing. It raises KafkaError and PeerUnreachable."""
+
+    def __init__(
+        self, partition: Partition, node_id: int, leader: PeerConnection, remote: RemoteRecords | None, slices: Slices
+    ) -> None:
+        self._partition = partition
+        self._log = partition.log
+        self._node_id = node_id
+        self._leader = leader
+        self._remote = remote
+        self._slices = slices
+
+    async def run(self) -> _Shared:
+        _, leader_end = await self._end_of_epoch(self._partition.leader_epoch)
+        end_offset = self._log.log_end_offset
+        is_equal = end_offset <= leader_end and await self._is_equal(end_offset - 1)
+        # A leader's epochs say nothing about records that it has deleted, or not found in the object store yet.
+        if is_equal is False or (is_equal is None and self._log.config.compact):
+            end_offset = await self._end_of_shared_epochs()
+            is_equal = await self._is_equal(end_offset - 1)
+        if is_equal is False:
+            end_offset = await self._first_difference(end_offset - 1)
+            is_equal = await self._is_equal(end_offset - 1)
+        state = await self._read(end_offset, end_offset)
+        # This also confirms that all answers came from the leader of this epoch.
+        _, leader_end = await self._end_of_epoch(self._partition.leader_epoch)
+        return _Shared(end_offset, bool(is_equal), leader_end, leader_end if state is None else state.high_watermark)
+
+    async def _end_of_shared_epochs(self) -> int:
+        """Where the truncations of KIP-279 would end."""
+        log, end_offset = self._log, self._log.log_end_offset
+        while end_offset > log.log_start_offset:
+            epoch = min(max(log.leader_epochs.epoch_of(end_offset - 1), 0), self._partition.leader_epoch)
+            offset = truncation_offset(log, *await self._end_of_epoch(epoch))
+            if offset >= end_offset:
+                break
+            end_offset = offset
+        return log.truncation_offset(end_offset)
+
+    async def _first_difference(self, different: int) -> int:
+        """A binary search. Histories that have parted never have the same batch again."""
+        first = self._log.log_start_offset
+        while first < different:
+            middle = (first + different) // 2
+            if await self._is_equal(middle) is False:
+                different = middle
+            else:
+                first = middle + 1
+        return different
+
+    async def _is_equal(self, offset: int) -> bool | None:
+        """Compare the batches with this offset. None if retention or compaction has removed one of them."""
+        log, partition = self._log, self._partition
+        if offset < log.log_start_offset:
+            return None
+        read = partial(log.read, offset, max_bytes=1, max_offset=log.log_end_offset)
+        own = _batch_at(offset, (await self._slices.run(log.without_blocking(read))).records)
+        if own is None:
+            return None
+        remote = partition.whole.remote
+        if (response := await self._read(offset, own.next_offset)) is not None:
+            other = _batch_at(offset, response.records)
+        elif self._remote and remote.start_offset is not None and remote.start_offset <= offset < remote.end_offset:
+            other = _batch_at(offset, await self._remote.batch_at(partition, offset))
+        else:
+            return None
+        if log.config.compact:
+            return None if other is None else _is_same_but_compacted(own, other)
+        return own == other
+
+    async def _end_of_epoch(self, epoch: int) -> tuple[int, int]:
+        """The leader's last epoch up to `epoch`, and its end offset."""
+        partition = self._partition
+        asked = OffsetForLeaderPartition(
+            partition=partition.index, current_leader_epoch=partition.leader_epoch, leader_epoch=epoch
+        )
+        topics = [OffsetForLeaderTopic(topic=partition.topic, partitions=[asked])]
+        response = await self._leader.send(
+            OffsetForLeaderEpochRequest(replica_id=self._node_id, topics=topics),
+            OffsetForLeaderEpochResponse,
+            version=EPOCH_REQUEST_VERSION,
+            timeout_ms=TIMEOUT_MS,
+        )
+        answer = response.topics[0].partitions[0]
+        if answer.error_code or answer.end_offset < 0:
+            raise KafkaError(ErrorCode(answer.error_code or ErrorCode.UNKNOWN_LEADER_EPOCH))
+        return answer.leader_epoch, answer.end_offset
+
+    async def _read(self, offset: int, end_offset: int) -> ReadReplicaResponse | None:
+        """None if these offsets are not on the leader's disk."""
+        topic_id, index = self._partition.key
+        request = ReadReplicaRequest(topic_id=topic_id, partition=index, offset=offset, end_offset=end_offset)
+        response = await self._leader.send(request, ReadReplicaResponse, version=0, timeout_ms=TIMEOUT_MS)
+        if response.error_code not in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE):
+            raise KafkaError(ErrorCode(response.error_code))
+        return None if response.error_code else response
+
+
+def _batch_at(offset: int, records: bytes | memoryview) -> BatchHeader | None:
+    header = read_batch_header(records) if records else None
+    return header if header is not None and header.base_offset <= offset else None
+
+
+def _is_same_but_compacted(one: BatchHeader, other: BatchHeader) -> bool:
+    """Compaction removes records from a batch, or sets its delete horizon. It keeps the offsets and the producer."""
+    if (one.record_count, one.attributes) == (other.record_count, other.attributes) and not one.has_delete_horizon:
+        return one == other
+    return _KEPT_BY_COMPACTION(one) == _KEPT_BY_COMPACTION(other)

@@ -1,0 +1,181 @@
+"""Replicas whose leader epochs do not show that their records differ from the leader's."""
+
+import errno
+
+import pytest
+from support.exhaustive import mostly_soak
+
+from millstream.broker.health.findings import Kind
+from simulation.cluster import CLIENT_PORT
+from simulation.procedures.site import IDENTITY, METADATA, TIERED
+from simulation.simulated_broker import DATA_DIRECTORY
+
+ORDERS = ("orders", 0)
+# A crash then always comes before the high watermark is stored.
+RARE_CHECKPOINTS = {"replica.high.watermark.checkpoint.interval.ms": "3600000"}
+COMPACTED = {"cleanup.policy": "compact"}
+
+
+def keys(node):
+    return "".join(each.key.decode() for each in node.records(*ORDERS))
+
+
+def losses(site):
+    return [each.partitions for each in site.findings() if "lost in a recovery" in each.text]
+
+
+def restore_metadata_with_outdated_isr(site, configs=None, settings=RARE_CHECKPOINTS):
+    """Node 1 leads with "ab". Node 2 is still down, and has also acknowledged "cd"."""
+    outdated, newest, third = nodes = site.begin(settings)
+    site.create("orders", "1:2", configs)
+    site.write(ORDERS, "ab")
+    backups = {node: site.copy(node, METADATA) for node in nodes}
+    outdated.kill()
+    site.write(ORDERS, "cd")
+    site.world.run_for(1 if settings else 6)
+    site.kill(*nodes)
+    for node, files in backups.items():
+        site.replace(node, METADATA, files)
+    site.start(outdated, third)
+    site.until("it leads alone", lambda: outdated.leads(*ORDERS) and outdated.image.partition(*ORDERS).isr == (1,))
+    return outdated, newest
+
+
+def test_replica_with_acknowledged_records_takes_over_from_an_outdated_leader(site):
+    outdated, newest = restore_metadata_with_outdated_isr(site)
+
+    site.start(newest)
+    site.settle()
+
+    assert keys(outdated) == keys(newest) == "abcd"
+    assert not losses(site)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("written", mostly_soak(["xyz", "xy", "x"]))
+def test_acknowledged_records_are_set_aside_and_named_when_the_outdated_leader_has_replaced_them(site, written):
+    outdated, newest = restore_metadata_with_outdated_isr(site)
+    site.write(ORDERS, written)
+
+    site.start(newest)
+    site.settle()
+
+    assert keys(outdated) == keys(newest) == "ab" + written
+    assert any("without this node's records 2 to 3" in line for line in newest.process.error_lines)
+    newest.power_loss()
+    site.start(newest)
+    assert site.set_aside(newest) == ["c", "d"]
+    site.until("health names the loss", lambda: losses(site) == [("orders-0",)])
+
+
+@pytest.mark.exhaustive
+def test_records_below_the_stored_high_watermark_wait_for_the_operator(site):
+    outdated, newest = restore_metadata_with_outdated_isr(site, settings=None)
+    site.write(ORDERS, "xyz")
+
+    site.start(newest)
+    site.until("health fails", lambda: Kind.REPLICAS_STALLED in [each.kind for each in site.problems()])
+
+    assert keys(newest) == "abcd"
+    assert outdated.image.partition(*ORDERS).isr == (1,)
+
+
+@pytest.mark.exhaustive
+def test_follower_keeps_its_records_and_its_doubt_until_it_can_save_them(site):
+    outdated, newest = restore_metadata_with_outdated_isr(site)
+    site.write(ORDERS, "xyz")
+    newest.machine.disk.fail("write", errno.EACCES, path_part="-stray", times=-1)
+
+    site.start(newest)
+    site.world.run_for(3)
+    assert (keys(newest), outdated.image.partition(*ORDERS).isr) == ("abcd", (1,))
+    newest.kill()
+    site.start(newest)
+    site.settle()
+
+    assert (keys(newest), site.set_aside(newest)) == ("abxyz", ["c", "d"])
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("configs", "written"), mostly_soak([({}, "xyz"), ({}, ""), (TIERED, "stuvwxyz"), (COMPACTED, "xyz")], in_ci=3)
+)
+def test_node_that_joins_a_restored_cluster_sets_the_discarded_records_aside(site, configs, written):
+    """Both histories continue the backup in the same leader epoch."""
+    first, joining, third = nodes = site.begin()
+    site.create("orders", "1:2", configs and configs | {"local.retention.bytes": "700"})
+    site.write(ORDERS, "ab")
+    site.kill(*nodes)
+    backups = {node: site.copy(node, DATA_DIRECTORY) for node in (first, third)}
+    site.start(first, third)
+    site.leader(ORDERS)
+    site.start(joining)
+    site.write(ORDERS, "cd")
+    site.settle()
+    epoch = first.table.find(*ORDERS).leader_epoch
+    site.kill(*nodes)
+    for node, files in backups.items():
+        site.replace(node, DATA_DIRECTORY, files)
+    site.start(first, third)
+    site.write(ORDERS, written)
+    replica = site.leader(ORDERS).table.find(*ORDERS)
+    assert replica.leader_epoch == epoch
+    site.until("old records are only in the store", lambda: configs is not TIERED or replica.log.log_start_offset >= 4)
+
+    site.remove(joining, METADATA, IDENTITY)
+    site.start(joining)
+    site.settle()
+
+    assert keys(first) == keys(joining) == "ab" + written
+    assert site.set_aside(joining) == ["c", "d"]
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("configs", mostly_soak([TIERED, {}, COMPACTED]))
+def test_replica_that_only_lags_sets_nothing_aside_after_it_has_fetched_the_metadata(site, configs):
+    _, node, _ = site.begin()
+    site.create("orders", "1:2", configs)
+    site.write(ORDERS, "ab")
+    node.kill()
+    site.write(ORDERS, "cdefgh")
+    site.world.run_for(5)
+
+    site.remove(node, METADATA, IDENTITY)
+    site.start(node)
+    site.settle()
+
+    assert (keys(node), site.set_aside(node)) == ("abcdefgh", [])
+    site.until("the doubt has ended", lambda: not node.machine.disk.exists("data/unverified-replicas"))
+
+
+def test_ordinary_failover_truncates_uncommitted_records_without_a_trace(site):
+    former, successor, _ = site.begin()
+    site.create("orders", "1:2")
+    site.write(ORDERS, "ab")
+    site.world.network.close_port("node-2", "node-1", CLIENT_PORT)
+    site.world.run_for(1)
+    site.write(ORDERS, "c", acks=1)
+    former.kill()
+    assert site.leader(ORDERS) is successor
+
+    site.start(former)
+    site.settle()
+
+    assert (keys(former), site.set_aside(former), former.process.error_lines) == ("ab", [], [])
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("is_deleted", "set_aside"), [(False, []), (True, ["a", "b"])])
+def test_joining_node_keeps_only_what_it_can_compare(site, is_deleted, set_aside):
+    _, node, _ = site.begin()
+    site.create("orders", "1:2")
+    site.write(ORDERS, "ab")
+    node.kill()
+    site.write(ORDERS, "cd")
+    site.run(f"records delete orders:0 --to-offset {2 if is_deleted else 1} --yes")
+
+    site.remove(node, METADATA, IDENTITY)
+    site.start(node)
+    site.settle()
+
+    assert site.set_aside(node) == set_aside
