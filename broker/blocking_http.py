@@ -111,6 +111,16 @@ def reason_of(error: BaseException) -> str:
     return getattr(cause, "strerror", None) or str(cause) or type(cause).__name__
 
 
+def cause_of(error: BaseException) -> str:
+    """Like `reason_of`, for health warnings. The text has nothing of the address, or of the content of the response."""
+    if isinstance(error, HTTPError):
+        return f"HTTP status {error.code}"
+    cause = error.reason if isinstance(error, URLError) else error
+    if isinstance(cause, TimeoutError):
+        return "the server does not answer"
+    return getattr(cause, "strerror", None) or type(error).__name__
+
+
 class _Connection(HTTPConnection):
     """An HTTP connection that switches from the connect timeout to `connected_timeout_s` once it is connected."""
 

@@ -12,6 +12,8 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextvars import ContextVar, copy_context
 from typing import Any, ParamSpec, TypeAlias, TypeVar
 
+from millstream.broker.event_loop.task_failures import failures_of, note_failure, raise_if_stopping
+
 P = ParamSpec("P")
 T = TypeVar("T")
 
@@ -100,6 +102,7 @@ class WorkerQueue:
     """Runs blocking functions on a thread, one after the other, for callers that cannot await."""
 
     def __init__(self, name: str, *, loop: asyncio.AbstractEventLoop) -> None:
+        self._name = name
         self._loop = loop
         self._waiting: deque[tuple[Callable[[], None], asyncio.Future[None]]] = deque()
         self._drainer = Drainer(name, self._drain, loop=loop)
@@ -126,19 +129,27 @@ class WorkerQueue:
             work, done = self._waiting.popleft()
             try:
                 await in_worker(work)
-            except Exception:  # log it, and go on with the next one
+            except BaseException as error:  # report it, and go on with the next one
+                raise_if_stopping(error)
+                note_failure(self._loop, self._name, error)
                 logger.exception("%r failed on a worker thread", work)
             done.set_result(None)
 
 
 async def _repeat(period_s: float | Callable[[], float], name: str, run: Callable[[], Awaitable[None]]) -> None:
+    loop = asyncio.get_running_loop()
+    failures = failures_of(loop)
     while True:
         wait_s = period_s() if callable(period_s) else period_s
         await asyncio.sleep(wait_s)  # the pause between two runs, which need not be exact
         try:
             await run()
-        except Exception:  # log it, and try again in the next run
+        except BaseException as error:  # report it, and try again in the next run
+            raise_if_stopping(error)
+            failures.failed(name, error, loop.time())
             logger.exception("background task %r failed; it runs again in %.0f s", name, wait_s)
+        else:
+            failures.succeeded(name, loop.time())
 
 
 def growing_pause_s(failures: int, first_s: float, longest_s: float) -> float:
@@ -151,6 +162,8 @@ async def in_worker(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> 
 
     A thread cannot be cancelled. If the caller is cancelled, this waits for the thread first, so that the files which
     the thread uses are not closed under it.
+
+    The whole node shares these threads. Work that can hang outside the node belongs on `OutsideThreads`.
     """
     return await result_of_thread(asyncio.ensure_future(asyncio.to_thread(work, *args, **kwargs)))
 

@@ -6,6 +6,7 @@ its tags from 0, so Millstream uses 10000 to avoid a clash. Other brokers and cl
     request  10000: which findings are wanted: `node`, `cluster` or `all`
     response 10000: a list of findings
     response 10005: more of them, which 0.8.0 must not see: it would take an unknown advisory kind for a problem
+    response 10006: likewise, those that 0.10.0 must not see
 """
 
 from __future__ import annotations
@@ -18,7 +19,6 @@ import msgspec
 from millstream.broker.metadata import some_partitions
 
 HEALTH_TAG = 10_000
-LATER_ADVISORY_TAG = 10_005
 # The scopes of a request: the findings of one node, or those of the whole cluster. Only ALL includes the ADVISORY ones,
 # because the command of 0.6.0 asks for CLUSTER and fails with any finding. Earlier nodes read ALL as CLUSTER.
 NODE, CLUSTER, ALL = b"node", b"cluster", b"all"
@@ -73,6 +73,9 @@ class Kind(StrEnum):
     SETTINGS_DIFFER = "settings_differ"
     SETTING_WITHOUT_EFFECT = "setting_without_effect"
     TRANSACTION_HANGS = "transaction_hangs"
+    BACKGROUND_TASK_FAILS = "background_task_fails"
+    OUTSIDE_SERVICE_FAILS = "outside_service_fails"
+    STORE_VARIABLE_CONFLICTS = "store_variable_conflicts"
     MIRROR_FAILED = "mirror_failed"
     REMOTE_UPLOADS_FAIL = "remote_uploads_fail"
     REMOTE_READS_FAIL = "remote_reads_fail"
@@ -85,10 +88,15 @@ class Kind(StrEnum):
     SHARE_LOCKS_EXPIRED = "share_locks_expired"
 
 
+# The advisory kinds that some release does not know, each with a tag that such a release ignores.
+_LATER_ADVISORY: dict[str, int] = {
+    Kind.LEFTOVER_FILES: 10_005,
+    Kind.OUTSIDE_SERVICE_FAILS: 10_006,
+    Kind.STORE_VARIABLE_CONFLICTS: 10_006,
+}
 # A cluster with only these counts as healthy. They appear in every rolling change of a setting, or while clusters share
 # an object store, and scripts wait for a healthy cluster before they restart the next node.
-_LATER_ADVISORY = frozenset({Kind.LEFTOVER_FILES})
-ADVISORY = _LATER_ADVISORY | frozenset(
+ADVISORY = frozenset(_LATER_ADVISORY) | frozenset(
     {Kind.SETTINGS_DIFFER, Kind.SETTING_WITHOUT_EFFECT, Kind.REMOTE_OBJECTS_UNKNOWN, Kind.REMOTE_OBJECTS_INHERITED}
 )
 
@@ -160,9 +168,10 @@ def worst_first(findings: Iterable[Finding]) -> list[Finding]:
 
 
 def findings_as_tags(findings: Sequence[Finding]) -> list[tuple[int, bytes]]:
-    later = [each for each in findings if each.kind in _LATER_ADVISORY]
-    tags = [(HEALTH_TAG, msgspec.json.encode([each for each in findings if each not in later]))]
-    return [*tags, (LATER_ADVISORY_TAG, msgspec.json.encode(later))] if later else tags
+    lists: dict[int, list[Finding]] = {HEALTH_TAG: []}
+    for finding in findings:
+        lists.setdefault(_LATER_ADVISORY.get(finding.kind, HEALTH_TAG), []).append(finding)
+    return [(tag, msgspec.json.encode(lists[tag])) for tag in sorted(lists)]
 
 
 def findings_in(tagged_fields: Iterable[tuple[int, bytes]] | None) -> list[Finding] | None:
@@ -170,5 +179,5 @@ def findings_in(tagged_fields: Iterable[tuple[int, bytes]] | None) -> list[Findi
     tags = dict(tagged_fields or ())
     if HEALTH_TAG not in tags:
         return None
-    lists = tags[HEALTH_TAG], tags.get(LATER_ADVISORY_TAG, b"[]")
+    lists = [tags[tag] for tag in sorted({HEALTH_TAG, *_LATER_ADVISORY.values()}) if tag in tags]
     return [finding for each in lists for finding in msgspec.json.decode(each, type=list[Finding])]

@@ -26,6 +26,15 @@ _INHERITED = (
     "a clone, hand them over:"
 )
 _HAND_OVER = f"millstream configs alter broker --set {DELETE_INHERITED}=true"
+_OTHER_SERVER = (
+    "New segments go to the server of the setting. Releases up to 0.10.0 uploaded to the variable's server, so the "
+    "node still reads and deletes objects there. Copy any such objects to the server of the setting, and then restart "
+    "the node without the variable."
+)
+_OTHER_CREDENTIALS = (
+    "Uploads use the credentials of the settings. Restart the node without the variable, or move its value into the "
+    "settings if the store needs it."
+)
 
 _FAILURES = {
     StoreWork.FIND: (Kind.REMOTE_UPLOADS_FAIL, "finds none of the cluster's segments in", _NOT_FOUND),
@@ -40,6 +49,10 @@ _FAILURES = {
 def tiering_findings(node_id: int, tiering: TieredStorage | None) -> Iterator[Finding]:
     if tiering is None:
         return
+    for variable, setting, is_address in tiering.variable_conflicts:
+        problem = f"The environment variable {variable} of node {node_id} conflicts with {setting}"
+        advice = _OTHER_SERVER if is_address else _OTHER_CREDENTIALS
+        yield Finding(Kind.STORE_VARIABLE_CONFLICTS, Severity.WARNING, problem, advice, node_id)
     for failure in tiering.failures():
         kind, problem, advice = _FAILURES[failure.work]
         cause = f"Cause: {failure.cause}. " if failure.cause else ""

@@ -6,18 +6,19 @@ It uses no proxy and follows no redirect. Commands and worker threads use blocki
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import Mapping
 from functools import partial
-from typing import TYPE_CHECKING
 
 import h11
 
-from millstream.broker.hosts import certificate_name, may_need_final_dot, resolver_name
-
-if TYPE_CHECKING:
-    import ssl
+from millstream.broker.hosts import certificate_name, may_need_final_dot
+from millstream.broker.platform.host_names import HostNames
 
 PART_BYTES = 64 * 1024
+
+# The event loop's own look-ups would use threads that the whole node shares, and delay its stop.
+_NAMES = HostNames()
 
 
 async def exchange(
@@ -34,13 +35,12 @@ async def exchange(
 
     Raises OSError, also if the response is too large, incomplete or not HTTP."""
     host, port = address
-    connect = partial(asyncio.open_connection, resolver_name(host), port, ssl=tls)
     try:
-        reader, writer = await connect(server_hostname=None if tls is None else certificate_name(host))
+        reader, writer = await _connect(host, port, tls, None if tls is None else certificate_name(host))
     except OSError as error:
         if not may_need_final_dot(host, error):
             raise
-        reader, writer = await connect(server_hostname=host)
+        reader, writer = await _connect(host, port, tls, host)
     try:
         protocol = h11.Connection(h11.CLIENT)
         all_headers = [*headers.items(), ("Connection", "close"), ("Content-Length", str(len(body)))]
@@ -55,6 +55,22 @@ async def exchange(
         raise OSError(None, str(error)) from None
     finally:
         writer.close()
+
+
+async def _connect(
+    host: str, port: int, tls: ssl.SSLContext | None, name: str | None
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Connect to the first address of `host` that accepts a connection. The certificate must be for `name`."""
+    connect = partial(asyncio.open_connection, port=port, ssl=tls, server_hostname=name)
+    *others, last = await asyncio.wrap_future(_NAMES.refresh(host))
+    for ip_address in others:
+        try:
+            return await connect(ip_address)
+        except ssl.SSLError:
+            raise
+        except OSError:
+            continue
+    return await connect(last)
 
 
 async def _receive(reader: asyncio.StreamReader, protocol: h11.Connection, bytes_max: int) -> tuple[int, bytes]:

@@ -8,6 +8,7 @@ from hmac import compare_digest
 from typing import ParamSpec, TypeVar
 
 from millstream.broker.event_loop.background import in_worker
+from millstream.broker.platform.outside_threads import OutsideThreads
 from millstream.broker.request import Session
 from millstream.broker.security import (
     CLUSTER_NAME,
@@ -22,6 +23,10 @@ from millstream.broker.security import (
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+# This node's own logins wait for an identity provider, or for the key distribution centre of Kerberos.
+OWN_LOGINS_MAX, OWN_LOGIN_S_MAX = 8, 60.0
+_OWN_LOGINS = OutsideThreads("own-login", threads_max=OWN_LOGINS_MAX, call_s_max=OWN_LOGIN_S_MAX)
 
 # The longest validity of a login: a hundred years. Java's clients convert it to nanoseconds, and fail if that number
 # overflows.
@@ -61,11 +66,17 @@ def identify(session: Session, exchange: ServerExchange) -> None:
     session.revocable_login = exchange if isinstance(exchange, ScramServer) else None
 
 
-async def login_step(
-    exchange: ClientExchange | ServerExchange, step: Callable[P, T], *args: P.args, **kwargs: P.kwargs
-) -> T:
-    """Run one step of a SASL exchange, on a worker thread if the mechanism can block. Raises LoginFailed."""
+async def login_step(exchange: ServerExchange, step: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Run one step of a client's login, on a worker thread if the mechanism can block. Raises LoginFailed."""
     return await in_worker(step, *args, **kwargs) if exchange.blocks else step(*args, **kwargs)
+
+
+async def own_login_step(exchange: ClientExchange, step: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Run one step of this node's login to another node. Raises LoginFailed."""
+    try:
+        return await _OWN_LOGINS.run(step, *args, **kwargs) if exchange.blocks else step(*args, **kwargs)
+    except OSError as error:
+        raise LoginFailed(f"this node gets no credentials for {exchange.mechanism}: {error}") from None
 
 
 class NodeUsers:

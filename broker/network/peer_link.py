@@ -13,7 +13,7 @@ from struct import Struct
 from typing import Any, cast
 
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices
-from millstream.broker.network.login_settings import login_step
+from millstream.broker.network.login_settings import own_login_step
 from millstream.broker.network.peer_versions import NoCommonVersion, PeerVersions
 from millstream.broker.platform.keepalive import keep_alive, limit_retransmissions
 from millstream.broker.security import ClientExchange, next_login_request
@@ -129,7 +129,7 @@ class PeerLink(asyncio.Protocol):
         request = next_login_request(login)
         while request is not None:
             response = await self.send(*request)
-            request = await login_step(login, next_login_request, login, response)
+            request = await own_login_step(login, next_login_request, login, response)
         assert isinstance(response, SaslAuthenticateResponse)
         self.login_lifetime_ms = response.session_lifetime_ms
 

@@ -33,6 +33,7 @@ from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.event_loop.ticker import Ticker, tick_ms_of
 from millstream.broker.handler_support import Services
 from millstream.broker.handlers import APIS, CONTROLLER_APIS, COORDINATOR_REQUESTS, NODE_APIS
+from millstream.broker.health.background import task_findings
 from millstream.broker.health.clocks import clock_findings
 from millstream.broker.health.disk import Disk
 from millstream.broker.health.node import NodeHealth, NodeState
@@ -421,7 +422,7 @@ class Node:
             of_replicas=lambda: [
                 *self._partition_services.findings(),
                 *self._coordinators.findings(),
-                *self._security.certificates.findings(),
+                *self._security.findings(),
                 *self._internal_replicas.findings(),
                 *failure_findings(self._partitions, self._state.failures),
                 *self._file_watch.findings(),
@@ -429,6 +430,8 @@ class Node:
                 *self._leftovers.findings(),
                 *self._housekeeping.late_transactions.findings(),
                 *self._housekeeping.journal_findings(),
+                *self._optional.findings(),
+                *task_findings(config.node_id, self._core.loop),
             ],
         )
         self._coordinators = Coordinators(

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.coordination import Coordinator
 from millstream.broker.handler_support import Services
+from millstream.broker.health.findings import Finding
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage
 from millstream.broker.network import Address, Api, Dispatcher, Listener
 from millstream.broker.node.core import NodeCore
@@ -185,6 +186,13 @@ class OptionalParts:
             await self._registry_port.start(config.schema_registry_host, config.schema_registry_port, tls)
         if self._fault_control is not None:
             await self._fault_control.start(config.test_control_port)
+
+    def findings(self) -> Iterator[Finding]:
+        """What is wrong with the outside services of mirrors and telemetry."""
+        if self._mirroring is not None:
+            yield from self._mirroring.findings()
+        if self._telemetry is not None:
+            yield from self._telemetry.collector.findings(self._config.node_id)
 
     # --- the stop ----------------------------------------------------------------------------------------------
 
@@ -398,6 +406,10 @@ class Mirroring:
         from millstream.broker.extensions.mirrors.commands import carry_out
 
         return await carry_out(self._mirrors or self._begin(), command)
+
+    def findings(self) -> Iterator[Finding]:
+        if self._mirrors is not None:
+            yield from self._mirrors.findings()
 
     async def stop(self) -> None:
         if self._mirrors is not None:

@@ -16,6 +16,7 @@ from types import FrameType
 from typing import Any, NoReturn
 
 from millstream.broker.config import BrokerConfig, ConfigError
+from millstream.broker.event_loop.task_failures import note_unhandled
 from millstream.broker.metadata import UnknownMetadata
 from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.node.node import Node
@@ -141,7 +142,7 @@ async def _serve(
         await node.stop()
         raise
     warn_of_interpreter_lock()
-    loop.set_exception_handler(ignore_failed_accepts)
+    loop.set_exception_handler(_report_exception)
     gc.freeze()  # exclude the loaded state from garbage collection
     if not node.stop_requested.is_set():
         on_ready(node)
@@ -158,6 +159,11 @@ async def _serve(
         return 1
     await node.stop()
     return 1 if node.has_storage_failed else 0
+
+
+def _report_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    note_unhandled(loop, context)
+    ignore_failed_accepts(loop, context)
 
 
 async def _wait_for_others(

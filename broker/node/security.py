@@ -12,12 +12,13 @@ import logging
 import os
 import re
 import ssl
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from functools import partial
 from typing import TYPE_CHECKING
 
 from millstream.broker.config import BrokerConfig, ConfigError, ListenerSecurity, check_logins, parse_super_users
 from millstream.broker.event_loop.background import BackgroundTasks, in_worker
+from millstream.broker.health.findings import Finding
 from millstream.broker.metadata import MetadataImage, MetadataPublisher
 from millstream.broker.network import Listener, LoginRules, NodeUsers, TlsRules
 from millstream.broker.node.certificates import NodeCertificates, belongs_to_brokers, securities_of
@@ -195,6 +196,11 @@ class NodeSecurity:
         if security is not None and security.uses_sasl:
             return _own_users(security, security.settings.sasl_mechanism_controller_protocol)
         return set() if security is not None and security.uses_tls else {f"User:{ANONYMOUS_NAME}"}
+
+    def findings(self) -> Iterator[Finding]:
+        yield from self.certificates.findings()
+        for name, source in self._token_keys.items():
+            yield from source.findings(self._config().node_id, name)
 
     def close(self) -> None:
         self.certificates.close()

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from importlib.util import find_spec
 
-from millstream.broker.blocking_http import FAILURES, ResponseTooLarge
+from millstream.broker.blocking_http import FAILURES, ResponseTooLarge, cause_of
 from millstream.broker.config import ConfigError, SecuritySettings
-from millstream.broker.event_loop.background import growing_pause_s, in_worker
+from millstream.broker.event_loop.background import growing_pause_s
+from millstream.broker.event_loop.task_failures import RECURS_AFTER_S, raise_if_stopping
+from millstream.broker.health.background import service_finding
+from millstream.broker.health.findings import Finding
 from millstream.broker.installation import how_to_install_extra
+from millstream.broker.platform.outside_threads import OutsideThreads
 from millstream.broker.security.identity_provider import advice_for, provider_client, retried
 from millstream.broker.security.oauthbearer import TokenKeys, TokenRules
 
@@ -23,6 +27,9 @@ DOCUMENT_BYTES_MAX = 1024 * 1024
 UNKNOWN_KEY_REFRESH_S = 10.0
 # The pauses after failed downloads, as in Kafka.
 RETRY_PAUSE_S_MIN, RETRY_PAUSE_S_MAX = 0.1, 10.0
+# Each wait for the server has a shorter limit. This one also ends a look-up, a trickling response and a hanging file.
+DOWNLOAD_S_MAX = 40.0
+DOWNLOADS_MAX = 4
 
 _FAILURES = (*FAILURES, ConfigError)
 
@@ -50,6 +57,9 @@ class TokenKeySource:
         self._refresh_s = settings.sasl_oauthbearer_jwks_endpoint_refresh_ms / 1000
         self._loop = loop
         self._options = options
+        self._threads = OutsideThreads("token-keys", threads_max=DOWNLOADS_MAX, call_s_max=DOWNLOAD_S_MAX)
+        # Why the downloads keep failing, or "".
+        self._cause = ""
         self._has_unknown_key = asyncio.Event()
         rules = TokenRules(
             audience=settings.sasl_oauthbearer_expected_audience,
@@ -67,6 +77,15 @@ class TokenKeySource:
 
     def close(self) -> None:
         self._task.cancel()
+
+    def findings(self, node_id: int, listener: str) -> Iterator[Finding]:
+        if self._cause:
+            yield service_finding(
+                node_id,
+                f"cannot download the OAUTHBEARER keys (JWKS) of the listener {listener}",
+                f"Cause: {self._cause}. Tokens with new keys are refused, and the node could not start again. Check "
+                "the identity provider at sasl.oauthbearer.jwks.endpoint.url.",
+            )
 
     def _load_now(self) -> None:
         try:
@@ -92,18 +111,22 @@ class TokenKeySource:
 
     async def _refresh(self) -> None:
         """Download the keys until that succeeds, because the former ones may have been withdrawn."""
-        failures = 0
+        failures, began_s = 0, self._loop.time()
         while True:
             self._has_unknown_key.clear()
             try:
-                self.keys.load(await in_worker(_fetch, self._url, self._options()))
+                self.keys.load(await self._threads.run(_fetch, self._url, self._options()))
                 break
-            except _FAILURES as error:
+            except BaseException as error:  # noqa: BLE001 - health reports it, and the next document may be usable
+                raise_if_stopping(error)
+                if self._loop.time() - began_s >= RECURS_AFTER_S:
+                    self._cause = cause_of(error)
                 if not failures:
                     state = "stay as they are" if self.has_keys else "are missing"
                     logger.warning("the keys for OAUTHBEARER %s: %s: %s%s", state, self._url, error, advice_for(error))
             failures += 1
             await asyncio.sleep(growing_pause_s(failures, RETRY_PAUSE_S_MIN, RETRY_PAUSE_S_MAX))
+        self._cause = ""
         if failures:
             logger.info("the keys for OAUTHBEARER are current again")
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Protocol
@@ -85,6 +85,11 @@ class TieredStorage(Protocol):
 
     @property
     def reader(self) -> RemoteRecords: ...
+
+    @property
+    def variable_conflicts(self) -> Sequence[tuple[str, str, bool]]:
+        """Each environment variable that contradicts a setting, that setting, and whether they name other servers."""
+        ...
 
     def start(self, background: BackgroundTasks) -> None: ...
 

@@ -167,6 +167,21 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "cannot read past it.",
         "[Find the transaction](commands.md#millstream-transactions-find-hanging), and abort it.",
     ),
+    Kind.BACKGROUND_TASK_FAILS: (
+        "A background task of the node, such as retention, keeps failing with an unexpected error.",
+        "Fix the cause, which is in the node's log. The warning ends at most 10 minutes after the task works again.",
+    ),
+    Kind.OUTSIDE_SERVICE_FAILS: (
+        "The node cannot use the other cluster of a mirror, the JWKS endpoint of an identity provider, or an OTLP "
+        "collector.",
+        "Repair the service that the warning names. The node keeps trying. Do not restart a node while its JWKS "
+        "endpoint fails, because the node needs the keys to start.",
+    ),
+    Kind.STORE_VARIABLE_CONFLICTS: (
+        "An environment variable has another address or other credentials for the object store than `rsm.config.*`.",
+        f"[Remove the variable]({TIERING}#settings-and-environment-variables), after you have copied any objects "
+        "from its server.",
+    ),
     Kind.MIRROR_FAILED: (
         "A mirror has stopped copying some partitions.",
         "[`millstream mirrors status`](mirrors.md#states) says why, and what to do.",

@@ -158,6 +158,14 @@ class Link:
         """Limit this node to the fraction `share` of the mirror's throttled rate."""
         self._pace.bytes_per_s = max(1.0, self.settings.mirror_replication_throttled_rate * share)
 
+    def is_stalled(self) -> bool:
+        """Whether a partition has an error, and has made no progress for a while."""
+        now_s, stalled_s = time.monotonic(), self.settings.stalled_s
+        return any(
+            each.problem and each.is_wanted and now_s - each.progress.advanced_s > stalled_s(each.problem)
+            for each in self.mirrored_partitions.values()
+        )
+
     async def stop(self) -> None:
         await self._attention.stop()
         for key in list(self.mirrored_partitions):

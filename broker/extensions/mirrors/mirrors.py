@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -21,6 +21,8 @@ from millstream.broker.extensions.mirrors.refresh import Refresher, runner_of
 from millstream.broker.extensions.mirrors.rewinder import Rewinder
 from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings, require_named_token
 from millstream.broker.handler_support import Services
+from millstream.broker.health.background import service_finding
+from millstream.broker.health.findings import Finding
 from millstream.broker.metadata import MetadataDelta, MetadataImage, Mirror
 from millstream.broker.partition import Partition
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
@@ -101,6 +103,18 @@ class Mirrors:
                 while not condition():
                     self._partitions_changed.clear()
                     await self._partitions_changed.wait()
+
+    def findings(self) -> Iterator[Finding]:
+        """The mirrors that cannot copy. Their status has the error, which can name topics."""
+        stalled = [(name, "from its source", link.settings) for name, link in self.links.items() if link.is_stalled()]
+        stalled += [(name, "to its target", self.outgoing[name]) for name, each in self.senders.items() if each.problem]
+        for name, direction, settings in stalled:
+            yield service_finding(
+                self.services.node_id,
+                f"cannot copy the records of mirror {name} {direction} at {','.join(settings.bootstrap_servers)}",
+                "Check that the other cluster answers. This shows the error:",
+                f"millstream mirrors status {name}",
+            )
 
     async def stop(self) -> None:
         self._is_stopped = True

@@ -44,6 +44,7 @@ from millstream.broker.extensions.mirrors.sync_schemas import send_schemas
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import Mirror, MirrorState
 from millstream.broker.platform.cores import run_on_any_core
+from millstream.broker.platform.outside_threads import OutsideThreads
 from millstream.protocol import KafkaError, ProtocolError, TopicPartition
 from millstream.protocol.messages.list_offsets import LATEST
 
@@ -87,13 +88,19 @@ class Outgoing:
             target.interrupt()  # it may complete its transaction, which would otherwise hold up the target's consumers
         self._groups.stop()
         threads = (self._thread, self._groups.thread)
-        await asyncio.gather(*(asyncio.to_thread(thread.join, STOP_TIMEOUT_S) for thread in threads))
+        joining = OutsideThreads("mirror-stop", threads_max=len(threads), call_s_max=None)
+        await asyncio.gather(*(joining.run(thread.join, STOP_TIMEOUT_S) for thread in threads))
+
+    @property
+    def problem(self) -> str:
+        """Why the mirror does not copy, or ""."""
+        return self._problem or self._lasting_error()
 
     def status(self) -> MirrorStatus:
         """The mirror's progress and problems. Partitions whose copying could not start are listed as stalled."""
         session = self._session  # the thread can replace it at any time
         partitions = self._former if session is None or not session.has_begun else dict(session.partitions)
-        problem = self._problem or self._lasting_error()
+        problem = self.problem
         stalled_s = self._settings.stalled_s(problem)
         found = {one: self._partition_status(one, sent, problem) for one, sent in partitions.items()}
         is_stuck = bool(problem) or time.monotonic() - self._lasting.round_ended_s > stalled_s
@@ -166,7 +173,7 @@ class Outgoing:
                 failures = -1
             except (ClientError, KafkaError, ProtocolError, OSError) as error:
                 self._failed(str(error))
-            except Exception:
+            except BaseException:
                 logger.exception("the mirror %s has failed", self._mirror.name)
                 self._failed("an internal error, see the log of the node")
             failures = 0 if self._session is not None and self._session.has_copied else failures + 1

@@ -6,10 +6,11 @@ wait for a transaction coordinator.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import threading
 from collections.abc import Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from itertools import islice, zip_longest
 
@@ -17,6 +18,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log, ProducedCopies
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import Skipped
+from millstream.broker.event_loop.task_failures import note_failure
 from millstream.broker.extensions.mirrors.acl_rules import name_missing_acls
 from millstream.broker.extensions.mirrors.cluster_differences import name_cluster_differences, name_fewer_replicas
 from millstream.broker.extensions.mirrors.group_offsets import GroupCopier
@@ -51,6 +53,7 @@ class GroupRefresher:
         self._clients: tuple[Client, ...] = ()
         self._is_stopped = False
         self._changed = threading.Condition()
+        self._loop = asyncio.get_running_loop()
         self.thread = threading.Thread(target=self._run, name=f"mirror-{name}-groups", daemon=True)
         self.thread.start()
 
@@ -92,7 +95,9 @@ class GroupRefresher:
                 copy_all_but_topics(settings, table, skip, own, target)
         except (ClientError, KafkaError, ProtocolError, OSError) as error:
             skip("groups", "all", str(error))
-        except Exception:
+        except BaseException as error:
+            with suppress(RuntimeError):  # the event loop has ended
+                self._loop.call_soon_threadsafe(note_failure, self._loop, "groups of mirrors", error)
             logger.exception("copying the groups of the mirror %s has failed", self._name)
             skip("groups", "all", "an internal error, see the log of the node")
 

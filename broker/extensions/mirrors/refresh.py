@@ -15,6 +15,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import LATE, Skipped
 from millstream.broker.controller.mirrors import TOPICS_MAX, AddMirroredTopics, SetTopicState, SourceTopic
 from millstream.broker.event_loop.background import growing_pause_s
+from millstream.broker.event_loop.task_failures import note_failure, raise_if_stopping
 from millstream.broker.extensions.mirrors.checks import sync_late_records
 from millstream.broker.extensions.mirrors.link import Link, require_same_cluster
 from millstream.broker.extensions.mirrors.origins import FROM_HERE, find_own
@@ -88,8 +89,10 @@ class Refresher:
             try:
                 await self.refresh()
                 failures = 0
-            except Exception as error:  # the loop retries after any error, and the status shows it
+            except BaseException as error:  # the loop retries after any error, and the status shows it
+                raise_if_stopping(error)
                 if not isinstance(error, ClientError | KafkaError | ProtocolError | OSError):
+                    note_failure(asyncio.get_running_loop(), "refresh of mirrors", error)
                     logger.exception("refreshing the mirror %s failed", self._link.name)
                 self.problem = connection_problem(error, settings)
                 failures += 1

@@ -136,7 +136,7 @@ class Source:
             problem: BaseException | None = None
             try:
                 result = self._call(work)
-            except Exception as error:  # noqa: BLE001 - the caller decides what to do with it
+            except BaseException as error:  # noqa: BLE001 - the caller decides what to do with it
                 problem = error
                 self._client.disconnect()
                 self._has_connected = False
@@ -199,7 +199,7 @@ def read_metadata(client: Client, settings: MirrorSettings, topics: list[str] | 
     )
 
 
-def connection_problem(error: Exception, settings: MirrorSettings) -> str:
+def connection_problem(error: BaseException, settings: MirrorSettings) -> str:
     """A sentence for the user about a failed request to the source, with its address."""
     servers = ",".join(settings.bootstrap_servers)
     if isinstance(error, KafkaError):

@@ -246,7 +246,7 @@ class SourceReader:
                     self._fetch(connection, ready)
         except (ClientError, KafkaError, ProtocolError, OSError, ValueError) as error:
             problem = str(error) or type(error).__name__
-        except Exception:
+        except BaseException:
             logger.exception("reading the source of a mirror has failed")
             problem = "an internal error, see the log of the node"
         finally:

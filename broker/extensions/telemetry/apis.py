@@ -49,7 +49,7 @@ class ClientTelemetry:
     def __init__(self, config: TelemetrySettings, clients: TelemetryClients, collector: Collector) -> None:
         self._bytes_max = config.telemetry_max_bytes
         self._clients = clients
-        self._collector = collector
+        self.collector = collector
         # One at a time, because a small request can unpack to `UNPACKED_BYTES_MAX`.
         self._unpacking = asyncio.Lock()
 
@@ -69,7 +69,7 @@ class ClientTelemetry:
         )
 
     async def stop(self) -> None:
-        await self._collector.stop()
+        await self.collector.stop()
 
     def _subscriptions(
         self, _: Services, context: RequestContext, request: GetTelemetrySubscriptionsRequest
@@ -98,7 +98,7 @@ class ClientTelemetry:
                     metrics = await in_worker(
                         _unpack, request.metrics, Compression(request.compression_type), attributes
                     )
-                if not self._collector.add(metrics):
+                if not self.collector.add(metrics):
                     raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, "the collector is too slow")
         except KafkaError as error:
             return PushTelemetryResponse(error_code=error.code)

@@ -11,20 +11,28 @@ import email.utils
 import logging
 import time
 from collections import deque
+from collections.abc import Iterator
 from http.client import BadStatusLine, HTTPException
+from math import inf
 from urllib.error import HTTPError
 
-from millstream.broker.blocking_http import HttpClient
-from millstream.broker.event_loop.background import Drainer, in_worker
+from millstream.broker.blocking_http import HttpClient, cause_of
+from millstream.broker.event_loop.background import Drainer
+from millstream.broker.event_loop.task_failures import QUIET_S, RECURS_AFTER_S
+from millstream.broker.health.background import service_finding
+from millstream.broker.health.findings import Finding
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.platform.clock import Clock
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
+from millstream.broker.platform.outside_threads import OutsideThreads
 
 logger = logging.getLogger(__name__)
 
 WAITING_BYTES_MAX = 32 * 1024 * 1024
-# The time limit of one request. The node waits for a request in progress when it stops.
-TIMEOUT_S = 3.0
+# The time limit of each wait for the collector, and that of a whole request with the look-up of its name.
+TIMEOUT_S, REQUEST_S_MAX = 3.0, 40.0
+# Further threads are used only while requests hang beyond their limit.
+THREADS_MAX = 4
 # Metrics are dropped when the collector has not accepted them for this time.
 RETRY_S_MAX = 300.0
 # Without a Retry-After, each wait is twice as long as the one before.
@@ -63,6 +71,9 @@ class Collector:
         self._waiting_bytes_max = memory.share(WAITING_BYTES_MAX, 1 / 2)
         self._warnings = LimitedWarnings(logger, clock)
         self._has_warned_of_grpc = False
+        self._threads = OutsideThreads("client-metrics", threads_max=THREADS_MAX, call_s_max=REQUEST_S_MAX)
+        # When the first of the failed requests since the last success began, and when and why the last one failed.
+        self._failing_since_s, self._failed_s, self._cause = inf, -inf, ""
         self._sender = Drainer("client-metrics", self._send, loop=loop)
 
     def add(self, metrics: bytes) -> bool:
@@ -73,6 +84,14 @@ class Collector:
         self._waiting_bytes += len(metrics)
         self._sender.begin()
         return True
+
+    def findings(self, node_id: int) -> Iterator[Finding]:
+        if self._failed_s - self._failing_since_s >= RECURS_AFTER_S and self._loop.time() < self._failed_s + QUIET_S:
+            yield service_finding(
+                node_id,
+                "cannot send the metrics of clients to the OTLP collector",
+                f"Cause: {self._cause}. Check the collector at telemetry.otlp.endpoint.",
+            )
 
     async def stop(self) -> None:
         await self._sender.cancel()
@@ -94,7 +113,7 @@ class Collector:
         deadline, wait_s = self._loop.time() + RETRY_S_MAX, FIRST_WAIT_S
         while True:
             try:
-                await in_worker(self._post, metrics)
+                await self._request(metrics)
                 return
             except _Busy as busy:
                 pause_s = wait_s if busy.wait_s is None else max(busy.wait_s, FIRST_WAIT_S)
@@ -117,21 +136,26 @@ class Collector:
                 self._url.removesuffix(PATH),
             )
 
-    def _post(self, metrics: bytes) -> None:
+    async def _request(self, metrics: bytes) -> None:
         """Send metrics in one HTTP request. Raises _Busy or _Refused."""
+        began_s = self._loop.time()
         try:
-            with _CLIENT.request("POST", self._url, headers=_HEADERS, body=metrics) as response:
-                response.require_success()
-        except HTTPError as error:
-            if error.code in _BUSY:
-                raise _Busy(error, _seconds_of(error.headers.get("Retry-After"))) from None
-            raise _Refused(error) from None
-        except BadStatusLine as error:
-            if _is_grpc(error):
-                raise _Refused("it speaks gRPC") from error
-            raise _Busy(error) from None
+            await self._threads.run(self._post, metrics)
         except (OSError, HTTPException) as error:
-            raise _Busy(error) from None
+            self._failing_since_s = min(self._failing_since_s, began_s)
+            self._failed_s, self._cause = self._loop.time(), cause_of(error)
+            raise _outcome_of(error) from error
+        self._failing_since_s = inf
+
+    def _post(self, metrics: bytes) -> None:
+        with _CLIENT.request("POST", self._url, headers=_HEADERS, body=metrics) as response:
+            response.require_success()
+
+
+def _outcome_of(error: Exception) -> _Busy | _Refused:
+    if isinstance(error, HTTPError):
+        return _Busy(error, _seconds_of(error.headers.get("Retry-After"))) if error.code in _BUSY else _Refused(error)
+    return _Refused("it speaks gRPC") if isinstance(error, BadStatusLine) and _is_grpc(error) else _Busy(error)
 
 
 def _is_grpc(error: BadStatusLine) -> bool:

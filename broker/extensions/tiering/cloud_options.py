@@ -5,6 +5,7 @@ server sends nothing for a while. An upload cannot have that timeout: the server
 long on a slow link.
 
 A setting outranks an environment variable of obstore, and both outrank the defaults of this module.
+`cloud_variables.py` handles the variables whose names differ from those of the settings.
 """
 
 from __future__ import annotations
@@ -16,11 +17,10 @@ from datetime import timedelta
 from typing import Any
 
 from millstream.broker.config import ConfigError
+from millstream.broker.extensions.tiering.cloud_variables import variable_prefix
 
 logger = logging.getLogger(__name__)
 
-# How the names of obstore's environment variables begin, by the class of the store.
-_VARIABLE_PREFIXES = {"S3Store": "AWS_", "GCSStore": "GOOGLE_", "AzureStore": "AZURE_"}
 # The options of obstore's HTTP client. All other options go to the storage provider. They must be kept apart, because
 # obstore ends the process if it gets one of these as a provider option.
 CLIENT_OPTIONS = frozenset(
@@ -69,7 +69,7 @@ def open_stores(obstore: Any, url: str, options: Mapping[str, str]) -> tuple[Any
         plain = _open(obstore, url, options, READ_RETRIES)
         if url.startswith("memory:"):
             return plain, plain
-        complete = _complete(obstore, url, options, _VARIABLE_PREFIXES[type(plain).__name__])
+        complete = _complete(obstore, url, options, variable_prefix(url))
         reads = _open(obstore, url, {"read_timeout": f"{SILENCE_S}s", **complete}, READ_RETRIES)
         return reads, _open(obstore, url, complete, UPLOAD_RETRIES)
     except _LibraryError as error:
@@ -121,7 +121,7 @@ def _open(obstore: Any, url: str, options: Mapping[str, str], retries: Mapping[s
     except (obstore.exceptions.BaseError, OSError, ValueError, TypeError) as error:
         raise _LibraryError(first_line(error)) from None
     except BaseException as error:
-        if type(error).__name__ != "PanicException":  # the library does not export its class
+        if not is_panic(error):
             raise
         raise _LibraryError(first_line(error)) from None
 
@@ -153,7 +153,8 @@ def _is_plain_server(obstore: Any, url: str) -> bool:
 
 
 def _is_address(option: str) -> bool:
-    return option.endswith(("endpoint", "endpoint_url")) and option != "use_fabric_endpoint"
+    endings = ("endpoint", "endpoint_url", "endpoint_url_s3", "base_url")
+    return option.endswith(endings) and not option.endswith("use_fabric_endpoint")
 
 
 def _wrong_option(obstore: Any, url: str, options: Mapping[str, str], problem: str) -> str | None:
@@ -165,6 +166,19 @@ def _wrong_option(obstore: Any, url: str, options: Mapping[str, str], problem: s
             if str(error) == problem:
                 return name
     return None
+
+
+def unsendable_names(url: str, options: Mapping[str, str]) -> list[str]:
+    """The settings and variables with a character that no HTTP header can contain, such as a line break."""
+    texts = {f"rsm.config.{name}": text for name, text in options.items()}
+    texts |= {name: text for name, text in os.environ.items() if name.startswith(variable_prefix(url))}
+    documents = ("certificate", "service_account_key")
+    return sorted(name for name, text in texts.items() if not (text.isprintable() or name.lower().endswith(documents)))
+
+
+def is_panic(error: BaseException) -> bool:
+    """Whether obstore's Rust code has failed. The library does not export these classes."""
+    return type(error).__name__ in ("PanicException", "RustPanic")
 
 
 def first_line(error: BaseException | str) -> str:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import re
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 
 from millstream.broker.config import ConfigError
 from millstream.broker.event_loop.load_limit import LoadLimit
@@ -15,10 +16,15 @@ from millstream.broker.extensions.tiering.cloud_options import (
     UPLOAD_PART_BYTES,
     UPLOAD_PARTS_MAX,
     first_line,
+    is_panic,
     open_stores,
+    unsendable_names,
 )
+from millstream.broker.extensions.tiering.cloud_variables import find_conflicts, hidden
+from millstream.broker.extensions.tiering.fallback_store import FallbackStore
 from millstream.broker.extensions.tiering.folder_store import open_folder
 from millstream.broker.extensions.tiering.object_store import (
+    BucketMissing,
     ObjectMissing,
     ObjectsRefused,
     ObjectStore,
@@ -37,6 +43,8 @@ UPLOADS_MAX = 64
 _REASON = re.compile(r"<(?:Code|Message)>([^<\n]{1,300})")
 # S3 and Google have the first code, and Azure the second one. Both come with the status 404, as for a missing object.
 _NO_BUCKET = re.compile("NoSuchBucket|ContainerNotFound")
+_NO_OBJECT = re.compile("NoSuchKey|BlobNotFound|PathNotFound")
+_NOT_FOUND = "status code: 404"
 # The library has no types for the errors of a listing. A status 4xx lasts, except for timeouts and throttling.
 _REFUSED = re.compile(r"status code: (?:4(?!08|29)\d\d|501) (?!.*RequestTimeout)|object with invalid path")
 _STATUS = re.compile(r"(?<=status code: )\d{3}[\w ]*|(?<=\(code: )\w+|object with invalid path")
@@ -46,6 +54,10 @@ _TRANSPORT = "reqwest::Error"
 _TRANSPORT_WORDS = re.compile(r'"([^"\n]{1,200})"|\b(?!ConnectError|UnixTime)((?:[A-Z][a-z]+){2,}|Expired|Revoked)\b')
 # The user, the password and the query of a URL.
 _URL_SECRETS = re.compile(r"(?<=://)[^/\s]*@|\?[\w.-]+=\S*")
+
+
+class _UnexplainedNotFound(ObjectStoreError):
+    """The status 404 without a store's code for a missing object. A proxy sends that while it has no server."""
 
 
 class CloudStore:
@@ -59,7 +71,8 @@ class CloudStore:
                 key="remote.log.storage.system.enable",
             ) from None
         self._obstore = obstore
-        self._errors = (obstore.exceptions.BaseError, OSError, ValueError)
+        self._errors = (obstore.exceptions.BaseError, OSError, ValueError, NotImplementedError)
+        self._unsendable = unsendable_names(url, options)
         self._store, self._uploads = open_stores(obstore, url, options)
         self._uploads_max = UPLOADS_MAX
         self._upload_limit = LoadLimit(lambda: self._uploads_max)
@@ -85,7 +98,7 @@ class CloudStore:
         )
 
     async def get_range(self, key: str, start: int, end: int) -> bytes:
-        with self._translated(key):
+        async with self._of_object(key):
             return bytes(await self._obstore.get_range_async(self._store, key, start=start, end=end))
 
     async def list(self, prefix: str) -> list[str]:
@@ -100,22 +113,36 @@ class CloudStore:
             await asyncio.gather(*(self._delete(key) for key in keys[start : start + DELETES_AT_ONCE]))
 
     async def _delete(self, key: str) -> None:
-        try:
-            with self._translated(key):
+        with suppress(ObjectMissing):
+            async with self._of_object(key):
                 await self._obstore.delete_async(self._store, key)
-        except ObjectMissing:
-            pass
 
     async def head(self, key: str) -> int | None:
+        with suppress(ObjectMissing):
+            with suppress(_UnexplainedNotFound):
+                return await self._size(key)
+            # The response to HEAD has no content, so only a GET shows what is missing.
+            await self.get_range(key, 0, 1)
+            return await self._size(key)
+        return None
+
+    async def _size(self, key: str) -> int:
+        with self._translated(key):
+            size: int = (await self._obstore.head_async(self._store, key))["size"]
+            return size
+
+    @asynccontextmanager
+    async def _of_object(self, key: str) -> AsyncIterator[None]:
+        """Like `_translated`. Some stores send no code for a missing object, so a listing decides then."""
         try:
             with self._translated(key):
-                size: int = (await self._obstore.head_async(self._store, key))["size"]
-                return size
-        except ObjectMissing:
-            # The response to HEAD has no content, so only a GET shows whether the whole bucket is missing.
-            with suppress(ObjectMissing):
-                await self.get_range(key, 0, 1)
-            return None
+                yield
+        except _UnexplainedNotFound as error:
+            try:
+                is_missing = key not in await self.list(key.rpartition("/")[0])
+            except ObjectStoreError:
+                is_missing = False
+            raise (ObjectMissing(f"{key} does not exist") if is_missing else error) from None
 
     @contextmanager
     def _translated(self, key: str, *, may_be_missing: bool = True) -> Iterator[None]:
@@ -125,11 +152,20 @@ class CloudStore:
             reason, cause = _explain(error)
             if _NO_BUCKET.search(reason):
                 cause = "the bucket of rsm.config.url does not exist"
-                raise ObjectStoreError(f"{cause}: {reason}", cause) from None
+                raise BucketMissing(f"{cause}: {reason}", cause) from None
+            if _NOT_FOUND in reason and not _NO_OBJECT.search(reason):
+                raise _UnexplainedNotFound(f"{key}: {reason}", cause) from None
             if may_be_missing and isinstance(error, (self._obstore.exceptions.NotFoundError, FileNotFoundError)):
                 raise ObjectMissing(f"{key} does not exist") from None
             kind = ObjectsRefused if _REFUSED.search(reason) else ObjectStoreError
             raise kind(f"{key}: {reason}", cause) from None  # the library's error can contain secrets
+        except BaseException as error:
+            if not is_panic(error):
+                raise
+            cause = "obstore has panicked, as it does if a key or an address contains an invalid character"
+            if self._unsendable:
+                cause = f"there is a line break or another invalid character in {', '.join(self._unsendable)}"
+            raise ObjectStoreError(f"{key}: {cause}", cause) from None
 
 
 def _explain(error: BaseException) -> tuple[str, str]:
@@ -155,10 +191,21 @@ def open_object_store(url: str, options: Mapping[str, str]) -> ObjectStore:
     if url.startswith("memory:"):
         logger.warning("rsm.config.url=%s is only for tests: records that were copied are lost with this process", url)
     if not url.lower().startswith("file:"):
-        return CloudStore(url, options)
+        return _open_bucket(url, options)
     # Options of the HTTP client are tolerated, although a folder ignores them.
     unknown = options.keys() - CLIENT_OPTIONS
     if unknown:
         name = f"rsm.config.{min(unknown)}"
         raise ConfigError(f"{name} has no meaning for a folder (rsm.config.url={url}): remove it", key=name)
     return open_folder(url)
+
+
+def _open_bucket(url: str, options: Mapping[str, str]) -> ObjectStore:
+    conflicts = find_conflicts(url, options)
+    with hidden(each.variable for each in conflicts):
+        store = CloudStore(url, options)
+    # No release can have uploaded anything through a variable that is empty, or with which the store does not open.
+    if conflicts := [each for each in conflicts if os.environ[each.variable]]:
+        with suppress(ConfigError):
+            return FallbackStore(store, CloudStore(url, options), conflicts)
+    return store

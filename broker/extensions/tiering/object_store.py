@@ -32,6 +32,10 @@ class ObjectMissing(ObjectStoreError):
         super().__init__(message, cause)
 
 
+class BucketMissing(ObjectStoreError):
+    """The server does not have the bucket. That says nothing about its objects: the address may be wrong."""
+
+
 class ObjectsRefused(ObjectStoreError):
     """The store has responded, and will do the same until an operator acts, such as for a missing permission."""
 

@@ -15,18 +15,21 @@ from random import Random
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.load_limit import LoadLimit
+from millstream.broker.event_loop.task_failures import SETTLED_S, failures_of, raise_if_stopping
 from millstream.broker.extensions.tiering.cleanup import Operation, RemoteLogCleanup
 from millstream.broker.extensions.tiering.deleted_topics import DeletedTopics
 from millstream.broker.extensions.tiering.failures import Failures
+from millstream.broker.extensions.tiering.fallback_store import FallbackStore
 from millstream.broker.extensions.tiering.lost_segments import LostSegments, has_gap
 from millstream.broker.extensions.tiering.maintenance import RemoteLogMaintenance
-from millstream.broker.extensions.tiering.object_store import ObjectStore, ObjectStoreError
+from millstream.broker.extensions.tiering.object_store import ObjectStore, ObjectStoreError, partition_prefix
 from millstream.broker.extensions.tiering.outdated_leaders import OutdatedLeaders
 from millstream.broker.extensions.tiering.ownership import Ownership
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.extensions.tiering.remote_reader import RemoteReader
 from millstream.broker.extensions.tiering.store_check import StoreCheck
 from millstream.broker.extensions.tiering.uploader import PAUSE_CHECKS_MAX, Uploader, is_tiered
+from millstream.broker.extensions.tiering.watched_store import NO_ANSWER, WatchedStore
 from millstream.broker.metadata import (
     EMPTY_REMOTE_LOG,
     METADATA_VERSION,
@@ -67,7 +70,9 @@ class Tiering:
         partitions: PartitionTable,
         memory: MemoryShares = UNLIMITED,
     ) -> None:
-        self._store = store
+        self.variable_conflicts = store.conflicts if isinstance(store, FallbackStore) else ()
+        self._readers_store = WatchedStore(store, clock, reads=StoreWork.READ)
+        self._store = store = WatchedStore(store, clock, reads=StoreWork.READ_BACK)
         self._requests = requests
         self._config = config
         self._clock = clock
@@ -80,7 +85,7 @@ class Tiering:
             store, requests, config=config, clock=clock, rng=rng, owner=lambda: ownership.owner, memory=memory
         )
         self.counts = self._uploader.counts
-        self.reader = RemoteReader(store, config=config, remote_log_of=self.remote_log_of, memory=memory)
+        self.reader = RemoteReader(self._readers_store, config=config, remote_log_of=self.remote_log_of, memory=memory)
         self._limit = LoadLimit(lambda: config().remote_log_manager_copier_thread_pool_size)
         self._cleanup_limit = LoadLimit(lambda: config().remote_log_manager_copier_thread_pool_size)
         self._listings, self.deletions = Operation("list", clock), Operation("delete", clock)
@@ -160,6 +165,16 @@ class Tiering:
         return True
 
     def failures(self) -> Iterator[StoreFailure]:
+        overdue = self._store.overdue() | self._readers_store.overdue()
+        for failure in self._lasting_failures():
+            overdue.pop(failure.work, None)
+            yield failure
+        for work, keys in overdue.items():
+            folders = {"/".join(key.split("/")[:2]) for key in keys}
+            waiting = [each for each in self._partitions if partition_prefix(each.topic_id, each.index) in folders]
+            yield StoreFailure(work, waiting, NO_ANSWER)
+
+    def _lasting_failures(self) -> Iterator[StoreFailure]:
         if not self._store_check.has_passed:
             yield from self._check_failures()
         found = [self._partitions.find_by_id(*key) for key in self.reader.unreadable()]
@@ -312,6 +327,8 @@ class Tiering:
                         break
                     await step()
         except (KafkaError, ObjectStoreError, StorageError) as error:
+            if isinstance(error, StorageError) and led.leadership.is_current:
+                self._note_failure(error)
             # Log a repeated error only once. Store errors are compared by type, because their messages contain object
             # names and durations, which differ each time.
             problem = type(error).__name__ if isinstance(error, ObjectStoreError) else str(error)
@@ -322,12 +339,20 @@ class Tiering:
                     led.leadership.partition,
                     error,
                 )
-        except Exception:
+        except BaseException as error:
+            raise_if_stopping(error)
+            self._note_failure(error)
             logger.exception("the copies of %s are not maintained until the next check", led.leadership.partition)
         else:
             if self._problem and limit is self._limit and not self._uploader.failures:
                 self._problem = ""
                 logger.warning("the object store accepts uploads again")
+
+    def _note_failure(self, error: BaseException) -> None:
+        """Report an error that is not the store's. The work is repeated at each check while it fails."""
+        loop, interval_s = asyncio.get_running_loop(), self._config().remote_log_manager_task_interval_ms / 1000
+        kept_s = SETTLED_S + PAUSE_CHECKS_MAX * interval_s
+        failures_of(loop).failed("uploads to the object store", error, loop.time(), kept_s=kept_s)
 
 
 def _uploads(partition: Partition) -> bool:

@@ -257,11 +257,13 @@ def test_findings_of_a_newer_node_can_be_read():
 
 def test_earlier_releases_do_not_see_an_advisory_kind_that_they_would_take_for_a_problem():
     findings = [Finding(Kind.DISK_FULL, "critical", "Full"), Finding(Kind.LEFTOVER_FILES, "warning", "Kept")]
+    findings.append(Finding(Kind.OUTSIDE_SERVICE_FAILS, "warning", "Silent"))
 
     tags = findings_as_tags(findings)
 
     assert findings_in(tags) == findings
     assert findings_in([(HEALTH_TAG, dict(tags)[HEALTH_TAG])]) == findings[:1]
+    assert findings_in([each for each in tags if each[0] <= 10_005]) == findings[:2]
     assert findings_in(None) is None
 
 

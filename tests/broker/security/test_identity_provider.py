@@ -4,6 +4,7 @@ import asyncio
 import json
 import socket
 import ssl
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import jwt
@@ -18,9 +19,11 @@ from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
 
 from millstream.broker.config import BrokerConfig, ConfigError
+from millstream.broker.event_loop.background import in_worker
+from millstream.broker.network.login_settings import own_login_step
 from millstream.broker.node.token_keys import UNKNOWN_KEY_REFRESH_S, TokenKeySource
 from millstream.broker.security.login import LoginFailed
-from millstream.broker.security.oauth_client import TokenSource
+from millstream.broker.security.oauth_client import OAuthClient, TokenSource
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.sasl import SaslHandshakeRequest
 
@@ -143,3 +146,17 @@ def test_node_serves_clients_while_it_waits_for_its_first_keys(tmp_path):
                     download.sendall(response)
 
             asyncio.run(until(lambda: mechanisms() == ["OAUTHBEARER"]))
+
+
+def test_login_of_a_node_leaves_the_shared_threads_free_while_it_waits_for_a_token():
+    async def log_in(provider):
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        client = OAuthClient(TokenSource(f"http://127.0.0.1:{provider.getsockname()[1]}", LOGIN), "node")
+        login = asyncio.create_task(own_login_step(client, client.first))
+        await asyncio.sleep(0)
+        with (await in_worker(provider.accept))[0] as request:
+            request.sendall(TOKEN)
+            return await login
+
+    with socket.create_server(("127.0.0.1", 0)) as provider:
+        assert b"auth=Bearer a" in asyncio.run(log_in(provider))

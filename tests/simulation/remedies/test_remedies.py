@@ -64,6 +64,15 @@ REMEDIES = {
     Kind.SETTINGS_DIFFER: [nodes.files_get_one_value],
     Kind.SETTING_WITHOUT_EFFECT: [nodes.setting_is_given_to_the_controllers],
     Kind.TRANSACTION_HANGS: [data.transaction_without_a_marker_is_aborted, data.coordinator_is_started],
+    Kind.BACKGROUND_TASK_FAILS: [
+        "broker/health/test_task_findings.py::test_periodic_task_is_reported_until_it_works_again"
+    ],
+    Kind.OUTSIDE_SERVICE_FAILS: [
+        "broker/health/test_outside_services.py::test_warning_ends_when_the_service_answers_again"
+    ],
+    Kind.STORE_VARIABLE_CONFLICTS: [
+        "broker/extensions/tiering/test_cloud_variables.py::test_health_names_the_conflict_until_the_variable_is_removed"
+    ],
     Kind.MIRROR_FAILED: [
         "cluster/test_mirror_cases.py::test_copy_fails_when_the_source_has_lost_records_until_it_is_recovered"
     ],

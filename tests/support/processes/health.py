@@ -6,6 +6,10 @@ from support.processes.raw_client import RawClient
 
 
 def warning_kinds(bootstrap):
+    return {each.kind for each in warnings_of(bootstrap)}
+
+
+def warnings_of(bootstrap):
     with RawClient(bootstrap.partition(",")[0]) as client:
         response = client.call(DescribeClusterRequest(unknown_tagged_fields=[(HEALTH_TAG, ALL)]), version=0)
-    return {each.kind for each in findings_in(response.unknown_tagged_fields)}
+    return findings_in(response.unknown_tagged_fields)

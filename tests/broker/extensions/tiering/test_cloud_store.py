@@ -11,6 +11,7 @@ import certifi
 import obstore
 import pytest
 from support.network.canned_http import answer, serving
+from support.tiering.providers import PROVIDERS, provider
 
 from millstream.broker.config import ConfigError
 from millstream.broker.extensions.tiering.cloud_options import (
@@ -21,6 +22,7 @@ from millstream.broker.extensions.tiering.cloud_options import (
 )
 from millstream.broker.extensions.tiering.cloud_store import CloudStore, open_object_store
 from millstream.broker.extensions.tiering.object_store import (
+    BucketMissing,
     ObjectMissing,
     ObjectsRefused,
     ObjectStore,
@@ -177,7 +179,7 @@ def test_error_has_the_reason_of_the_provider_and_no_other_details(status, code)
         ("400 Bad Request", "<Error><Code>RequestTimeout</Code></Error>", ObjectStoreError),
         ("400 Bad Request", "<Error><Code>InvalidArgument</Code></Error>", ObjectsRefused),
         ("404 Not Found", "<Error><Code>NoSuchKey</Code></Error>", ObjectsRefused),
-        ("404 Not Found", "<Error><Code>NoSuchBucket</Code></Error>", ObjectStoreError),
+        ("404 Not Found", "<Error><Code>NoSuchBucket</Code></Error>", BucketMissing),
         ("429 Too Many Requests", "", ObjectStoreError),
         ("503 Service Unavailable", "<Error><Code>SlowDown</Code></Error>", ObjectStoreError),
     ],
@@ -246,3 +248,51 @@ def test_error_without_a_response_has_its_cause_and_no_secret(monkeypatch):
         with pytest.raises(ObjectStoreError, match="Connection refused") as raised:
             asyncio.run(store.list("a"))
     assert "Connection refused" in raised.value.cause and "secret" not in str(raised.value)
+
+
+def closing_answer(text, status="200 OK"):
+    return answer(text.encode(), status, "Connection: close")
+
+
+PROXY_404 = closing_answer("404 page not found", "404 Not Found")
+
+
+@pytest.mark.parametrize("call", CALLS)
+@pytest.mark.parametrize("name", PROVIDERS)
+def test_404_of_a_proxy_is_an_outage(name, call):
+    with serving(*[PROXY_404] * 3) as server, pytest.raises(ObjectStoreError) as raised:
+        asyncio.run(CALLS[call](CloudStore(*provider(name, server.url))))
+    assert not isinstance(raised.value, ObjectMissing | ObjectsRefused)
+    assert "404" in raised.value.cause
+
+
+@pytest.mark.parametrize(("name", "code"), [("s3", "NoSuchKey"), ("gcs", "NoSuchKey"), ("azure", "BlobNotFound")])
+def test_code_of_the_provider_shows_that_an_object_is_missing(name, code):
+    missing = closing_answer(f"<Error><Code>{code}</Code></Error>", "404 Not Found")
+    with serving(missing, missing) as server:
+        assert asyncio.run(CloudStore(*provider(name, server.url)).head("a")) is None
+
+
+@pytest.mark.parametrize(("listed", "is_missing"), [("a", False), ("other", True)])
+def test_listing_decides_when_a_404_has_no_code(listed, is_missing):
+    listing = closing_answer(f"<R><Contents><Key>{listed}</Key><Size>1</Size>{MODIFIED}</Contents></R>")
+    with serving(PROXY_404, listing) as server, pytest.raises(ObjectStoreError) as raised:
+        asyncio.run(CloudStore(*provider("s3", server.url)).get_range("a", 0, 1))
+    assert (raised.type is ObjectMissing) == is_missing
+
+
+def test_object_is_found_when_only_the_first_response_is_the_404_of_a_proxy():
+    headers = "Connection: close\r\nETag: a\r\nLast-Modified: Wed, 01 Jan 2020 00:00:00 GMT"
+    first_byte = answer(b"r", "206 Partial Content", f"{headers}\r\nContent-Range: bytes 0-0/{len(CONTENT)}")
+    with serving(PROXY_404, first_byte, answer(CONTENT, header=headers)) as server:
+        assert asyncio.run(CloudStore(*provider("s3", server.url)).head("a")) == len(CONTENT)
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_key_with_a_line_break_is_named_and_not_shown(call, capfd):
+    with serving() as server:
+        store = CloudStore("s3://records", KEYS | {"endpoint": server.url, "access_key_id": "hidden\n"})
+        with pytest.raises(ObjectStoreError) as raised:
+            asyncio.run(CALLS[call](store))
+    assert "invalid character in rsm.config.access_key_id" in raised.value.cause
+    assert "hidden" not in str(raised.value) + capfd.readouterr().err

@@ -1,13 +1,14 @@
 """Copies in a folder survive a power failure: the broker deletes its own segments because of them."""
 
 import asyncio
+import threading
 
 import pytest
 from simulation.simulated_filesystem import SimulatedCrash, SimulatedFilesystem
 
 from millstream.broker.config import ConfigError
 from millstream.broker.extensions.tiering.cloud_store import open_object_store
-from millstream.broker.extensions.tiering.folder_store import FolderStore
+from millstream.broker.extensions.tiering.folder_store import KEYS_PER_STEP, FolderStore
 from millstream.broker.extensions.tiering.object_store import ObjectStoreError, get_object
 
 FOLDER = "/srv/records"
@@ -115,3 +116,34 @@ def test_folder_that_cannot_be_used_is_refused_with_the_reason(tmp_path):
     ]:
         with pytest.raises(ConfigError, match=reason):
             open_object_store(url, options)
+
+
+def test_listing_and_deletion_cover_more_objects_than_one_step(tmp_path):
+    (tmp_path / "topic").mkdir()
+    keys = [f"topic/{number:04}" for number in range(KEYS_PER_STEP + 1)]
+    for key in keys:
+        (tmp_path / key).touch()
+    store = FolderStore(str(tmp_path))
+
+    assert sorted(asyncio.run(store.list("topic"))) == keys
+    asyncio.run(store.delete(keys))
+    assert asyncio.run(store.list("topic")) == []
+
+
+def test_key_is_not_written_again_while_a_step_of_its_cancelled_upload_hangs():
+    disk, hangs, answers = SimulatedFilesystem(), threading.Event(), threading.Event()
+    store = FolderStore(FOLDER, disk)
+    disk.before_operation = lambda operation, path: operation == "rename" and (hangs.set(), answers.wait())
+
+    async def scenario():
+        upload = asyncio.create_task(store.put(KEY, parts_of(PARTS)))
+        await asyncio.to_thread(hangs.wait)
+        upload.cancel()
+        await asyncio.wait([upload])
+        with pytest.raises(ObjectStoreError, match="an earlier upload"):
+            await store.put(KEY, parts_of(PARTS))
+
+    try:
+        asyncio.run(scenario())
+    finally:
+        answers.set()

@@ -1,0 +1,100 @@
+"""Remembers the unexpected exceptions of background work, so that health can report those that recur.
+
+Periodic tasks report their failures and successes. The event loop's exception handler reports every other task and
+callback whose exception nobody has handled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass
+from math import inf
+from traceback import walk_tb
+from typing import Any
+from weakref import WeakKeyDictionary
+
+# A failure recurs if it is repeated after at least this long. Many failures at one moment count as one.
+RECURS_AFTER_S = 5.0
+# A failure is forgotten this long after a success, so that a task which fails every other time is reported, too.
+SETTLED_S = 15.0
+# Work that reports no successes counts as repaired when it has not failed for this long.
+QUIET_S = 600.0
+
+
+@dataclass(slots=True)
+class _Failure:
+    cause: str
+    first_s: float
+    last_s: float
+    forgotten_s: float
+
+
+class TaskFailures:
+    """The failures of one node. The names of tasks are constants of the code, which limits their number."""
+
+    def __init__(self) -> None:
+        self._failures: dict[str, _Failure] = {}
+
+    def failed(self, name: str, error: BaseException, now_s: float, *, kept_s: float = inf) -> None:
+        """The failure is kept until `succeeded`, or for `kept_s`."""
+        former = self._failures.get(name)
+        first_s = former.first_s if former is not None and now_s < former.forgotten_s else now_s
+        self._failures[name] = _Failure(_cause_of(error), first_s, now_s, now_s + kept_s)
+
+    def succeeded(self, name: str, now_s: float) -> None:
+        if (failure := self._failures.get(name)) is not None:
+            failure.forgotten_s = min(failure.forgotten_s, now_s + SETTLED_S)
+
+    def recurring(self, now_s: float) -> dict[str, str]:
+        """The cause of each recurring failure, by the name of its task."""
+        return {
+            name: each.cause
+            for name, each in self._failures.items()
+            if each.last_s - each.first_s >= RECURS_AFTER_S and now_s < each.forgotten_s
+        }
+
+
+_OF_LOOPS: WeakKeyDictionary[asyncio.AbstractEventLoop, TaskFailures] = WeakKeyDictionary()
+
+
+def failures_of(loop: asyncio.AbstractEventLoop) -> TaskFailures:
+    """Each node has an event loop of its own, also where several nodes share a process."""
+    return _OF_LOOPS.setdefault(loop, TaskFailures())
+
+
+def note_failure(loop: asyncio.AbstractEventLoop, name: str, error: BaseException) -> None:
+    """Report the failure of work that is not periodic. The caller logs it."""
+    failures_of(loop).failed(name, error, loop.time(), kept_s=QUIET_S)
+
+
+def note_unhandled(loop: asyncio.AbstractEventLoop, context: Mapping[str, Any]) -> None:
+    """For the loop's exception handler. Errors of connections are left out, because any client can cause them."""
+    error = context.get("exception")
+    if error is not None and ("handle" in context or isinstance(context.get("future"), asyncio.Task)):
+        note_failure(loop, _origin_of(error), error)
+
+
+def raise_if_stopping(error: BaseException) -> None:
+    """For a task that survives every exception, including a Rust library's panic, which is no `Exception`.
+
+    A CancelledError ends the task only if the task itself was cancelled, and not merely a future that it awaited."""
+    if isinstance(error, GeneratorExit | KeyboardInterrupt):
+        raise error
+    if (task := asyncio.current_task()) is not None and task.cancelling():
+        raise error
+
+
+def _cause_of(error: BaseException) -> str:
+    """Leaves out the message, which can contain secrets or records."""
+    name = type(error).__name__
+    return f"{name}: {os.strerror(error.errno)}" if isinstance(error, OSError) and error.errno else name
+
+
+def _origin_of(error: BaseException) -> str:
+    """The outermost function that does not merely run others. The name of a task can contain that of a group."""
+    for frame, _ in walk_tb(error.__traceback__):
+        if not frame.f_globals.get("__name__", "").startswith(("asyncio", "uvloop", f"{__package__}.")):
+            return frame.f_code.co_qualname
+    return "event loop"
