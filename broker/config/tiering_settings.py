@@ -65,7 +65,7 @@ class TieringSettings:
     )
     remote_list_offsets_request_timeout_ms: int = long(
         30000,
-        "How long a search for a timestamp waits for the object store.",
+        "How long a search for a timestamp waits for the object store, if the client gives no timeout.",
         minimum=1,
         update=_CLUSTER_WIDE,
     )

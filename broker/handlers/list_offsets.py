@@ -108,8 +108,9 @@ def handle(services: Services, context: RequestContext, request: ListOffsetsRequ
 
 
 def _timeout_s(services: Services, version: int, request: ListOffsetsRequest) -> float:
-    timeout_ms = services.config.remote_list_offsets_request_timeout_ms
-    return (min(timeout_ms, request.timeout_ms) if version >= TIMEOUT_MIN_VERSION else timeout_ms) / 1000
+    """KIP-1075: the setting applies if the client gives no timeout. As in Kafka, 0 counts as none."""
+    is_given = version >= TIMEOUT_MIN_VERSION and request.timeout_ms > 0
+    return (request.timeout_ms if is_given else services.config.remote_list_offsets_request_timeout_ms) / 1000
 
 
 def _finish(searches: Searches, timeout_s: float) -> Steps[None]:

@@ -87,10 +87,10 @@ def test_store_that_fails_does_not_affect_other_records() -> None:
         assert values(fetched(tiered, tiered.local_start)) == list(range(tiered.local_start, RECORDS))
 
 
-def listed(tiered: TieredNode, timestamp: int) -> tuple[int, int]:
+def listed(tiered: TieredNode, timestamp: int, timeout_ms: int = 60_000) -> tuple[int, int]:
     """Returns the error and the offset."""
     partition = ListOffsetsPartition(partition_index=0, timestamp=timestamp)
-    request = ListOffsetsRequest(topics=[ListOffsetsTopic(name=TOPIC, partitions=[partition])], timeout_ms=60_000)
+    request = ListOffsetsRequest(topics=[ListOffsetsTopic(name=TOPIC, partitions=[partition])], timeout_ms=timeout_ms)
     answer = tiered.ask(list_offsets.handle, request, version=11).topics[0].partitions[0]
     return answer.error_code, answer.offset
 
@@ -125,11 +125,20 @@ def test_timestamps_lead_to_records_in_object_storage_and_on_the_disk() -> None:
         assert listed(tiered, FIRST_TIMESTAMP + 1000 * RECORDS) == (ErrorCode.NONE, -1)
 
 
-def test_search_for_a_timestamp_ends_when_the_store_does_not_answer() -> None:
+@pytest.mark.parametrize(("requested_ms", "setting_ms"), [(0, 600_000), (-1, 600_000), (600_000, 1)])
+def test_search_waits_for_the_timeout_of_the_client_or_else_for_the_setting(requested_ms, setting_ms):
+    with tiered_node() as tiered:
+        tiered.store.latency_s = 0.01
+        tiered.set(remote_list_offsets_request_timeout_ms=setting_ms)
+        assert listed(tiered, FIRST_TIMESTAMP, requested_ms) == (ErrorCode.NONE, 0)
+
+
+@pytest.mark.parametrize(("requested_ms", "setting_ms"), [(0, 1), (1, 600_000)])
+def test_search_for_a_timestamp_ends_when_the_store_does_not_answer(requested_ms, setting_ms):
     with tiered_node() as tiered:
         tiered.store.held_back = asyncio.Event()
-        tiered.set(remote_list_offsets_request_timeout_ms=1)
-        assert listed(tiered, FIRST_TIMESTAMP) == (ErrorCode.REQUEST_TIMED_OUT, -1)
+        tiered.set(remote_list_offsets_request_timeout_ms=setting_ms)
+        assert listed(tiered, FIRST_TIMESTAMP, requested_ms) == (ErrorCode.REQUEST_TIMED_OUT, -1)
 
 
 def test_end_of_a_leader_epoch_is_known_when_its_records_are_only_in_object_storage() -> None:
