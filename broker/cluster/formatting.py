@@ -56,10 +56,10 @@ def write_first_users(
     mechanisms: Sequence[str],
     *,
     iterations: int = ITERATIONS_MIN,
-) -> None:
+) -> list[MetadataRecord]:
     """Store SCRAM credentials of these users for the cluster's first start, one for each mechanism.
 
-    `passwords` is by user name. Existing credentials are replaced. Raises StorageError."""
+    `passwords` is by user name. Existing credentials are replaced. Returns the new ones. Raises StorageError."""
     create_private(directory)
     changed = {(user, SCRAM_MECHANISMS[mechanism]) for user in passwords for mechanism in mechanisms}
     records = [
@@ -67,13 +67,15 @@ def write_first_users(
         for record in read_first_users(filesystem, directory)
         if not isinstance(record, UserScramCredentialRecord) or (record.name, record.mechanism) not in changed
     ]
+    added: list[MetadataRecord] = []
     for user, password in passwords.items():
         for mechanism in mechanisms:
             salt = secrets.token_bytes(SALT_BYTES)
             salted = salt_password(mechanism, password, salt, iterations)
             credential = credential_of(mechanism, salted, salt, iterations)
-            records.append(scram_record(user, SCRAM_MECHANISMS[mechanism], credential))
-    write_atomically(filesystem, f"{directory}/{FILE_NAME}", encode_records(records))
+            added.append(scram_record(user, SCRAM_MECHANISMS[mechanism], credential))
+    write_atomically(filesystem, f"{directory}/{FILE_NAME}", encode_records([*records, *added]))
+    return added
 
 
 def write_first_features(filesystem: Filesystem, directory: str, levels: Mapping[str, int]) -> None:

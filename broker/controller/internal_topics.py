@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.create_topics import NewTopic
-from millstream.broker.controller.placement import default_replication_factor
+from millstream.broker.controller.placement import default_replication_factor, possible_replication_factor
 from millstream.broker.metadata import (
     CONSUMER_OFFSETS,
     SCHEMAS,
@@ -18,7 +18,7 @@ def internal_topic(name: str, config: BrokerConfig, image: MetadataImage) -> New
     """How to create the internal topic `name`. None if this broker does not support it."""
     if name not in _TOPICS:
         return None
-    return _TOPICS[name](config, full_replication_factor(name, config, image))
+    return _TOPICS[name](config, possible_replication_factor(image, full_replication_factor(name, config, image)))
 
 
 def full_replication_factor(name: str, config: BrokerConfig, image: MetadataImage) -> int:

@@ -22,7 +22,7 @@ from operator import itemgetter
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.leadership import active_replicas, choose_leader
-from millstream.broker.metadata import BrokerRegistration, MetadataImage, PartitionRecord
+from millstream.broker.metadata import BrokerRegistration, MetadataImage, PartitionRecord, is_rebuilt
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 REPLICAS_MAX_BY_DEFAULT = 3
@@ -40,6 +40,11 @@ def default_replication_factor(image: MetadataImage, config: BrokerConfig) -> in
     is_voting_broker = config.is_broker and config.is_controller
     voters = [voter.node_id for voter in config.controller_quorum_voters] if is_voting_broker else []
     return min(REPLICAS_MAX_BY_DEFAULT, max(1, len(image.machines_of({*image.brokers, *voters}))))
+
+
+def possible_replication_factor(image: MetadataImage, configured: int) -> int:
+    """The factor of an internal or mirrored topic. After `recover`, these are needed before other nodes join."""
+    return min(configured, max(1, len(image.machines_of(image.brokers)))) if is_rebuilt(image) else configured
 
 
 def place_replicas(

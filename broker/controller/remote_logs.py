@@ -112,7 +112,11 @@ def _complete_recovered_topic(image: MetadataImage, request: RemoteLogChange) ->
     if is_epoch:
         return [LeaderEpochRecord(topic_id, request.partition, wanted)] if wanted > request.leader_epoch else []
     count = len(image.topics_by_id[topic_id].partitions)
-    return [PartitionRecord(topic_id, index, [leader], [leader], leader) for index in range(count, wanted)]
+    epoch = request.leader_epoch  # above those of the former cluster
+    return [
+        PartitionRecord(topic_id, index, [leader], [leader], leader, epoch, unclean_leader_epoch=epoch)
+        for index in range(count, wanted)
+    ]
 
 
 def _start_segment_upload(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:

@@ -84,6 +84,7 @@ class Kind(StrEnum):
     REMOTE_OBJECTS_MISSING = "remote_objects_missing"
     REMOTE_OBJECTS_UNKNOWN = "remote_objects_unknown"
     REMOTE_OBJECTS_INHERITED = "remote_objects_inherited"
+    REMOTE_RECORDS_UNCLAIMED = "remote_records_unclaimed"
     SHARE_GROUPS_PAUSED = "share_groups_paused"
     SHARE_LOCKS_EXPIRED = "share_locks_expired"
 

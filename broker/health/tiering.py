@@ -8,7 +8,7 @@ from millstream.broker.config.tiering_settings import DELETE_INHERITED
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.health.replicas import LISTED_MAX
 from millstream.broker.metadata import some_partitions
-from millstream.broker.partition import Partition, StoreWork, TieredStorage
+from millstream.broker.partition import Doubt, Partition, StoreWork, TieredStorage
 
 _ADVICE = "Its log has the whole error. Check the store, and the address and keys in rsm.config.*."
 _NEEDS = "Expired objects stay. Its log has the whole error. Check the store, and that the key may {} objects."
@@ -44,6 +44,27 @@ _FAILURES = {
     StoreWork.LIST: (Kind.REMOTE_LISTINGS_FAIL, "cannot list objects in", _NEEDS.format("list")),
     StoreWork.DELETE: (Kind.REMOTE_DELETIONS_FAIL, "cannot delete objects from", _NEEDS.format("delete")),
 }
+_DOUBTS = {
+    Doubt.SEVERAL_OWNERS: (
+        "cannot tell which of several clusters has uploaded its old records to",
+        "Uploads wait. Its log names the objects. Move those of the other clusters out of the store, if nothing uses "
+        "them. Or give the records up with `millstream records delete`, including the first local one.",
+    ),
+    Doubt.NOT_FOUND: (
+        "does not find the records from before `millstream recover` in",
+        f"Uploads wait. Check rsm.config.url, mount its directory, or put the objects back. {_GIVE_UP}",
+    ),
+    Doubt.LATER_RECORDS: (
+        "leaves records after the end of its log in",
+        "They may belong to another history. If this node was behind, recover the node that has them, and copy the "
+        "topic from there. The next record of a partition ends this warning.",
+    ),
+    Doubt.MORE_PARTITIONS: (
+        "finds more partitions of a topic, from several clusters, in",
+        "Its log has their number. If the topic had as many, add them with `millstream topics alter`. Otherwise move "
+        "their folders out of the store, and restart the node.",
+    ),
+}
 
 
 def tiering_findings(node_id: int, tiering: TieredStorage | None) -> Iterator[Finding]:
@@ -57,6 +78,8 @@ def tiering_findings(node_id: int, tiering: TieredStorage | None) -> Iterator[Fi
         kind, problem, advice = _FAILURES[failure.work]
         cause = f"Cause: {failure.cause}. " if failure.cause else ""
         yield _finding(node_id, kind, problem, cause + advice, failure.partitions)
+    for doubt, partitions in tiering.doubts().items():
+        yield _finding(node_id, Kind.REMOTE_RECORDS_UNCLAIMED, *_DOUBTS[doubt], partitions)
     for kind, problem, advice, partitions in (
         (Kind.REMOTE_OBJECTS_MISSING, "misses segments in", _MISSING, tiering.missing_objects()),
         (Kind.REMOTE_OBJECTS_UNKNOWN, "leaves unknown objects in", _UNKNOWN, list(tiering.unknown_objects())),

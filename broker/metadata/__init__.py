@@ -91,6 +91,7 @@ from millstream.broker.metadata.object_owners import (
     recovered_record,
 )
 from millstream.broker.metadata.publisher import MetadataPublisher
+from millstream.broker.metadata.rebuilt import is_rebuilt, rebuilt_record
 from millstream.broker.metadata.records import (
     APART_SUFFIX,
     RESOURCE_BROKER,
@@ -290,6 +291,7 @@ __all__ = [
     "is_from_clone",
     "is_internal",
     "is_own",
+    "is_rebuilt",
     "is_recovered",
     "is_supported",
     "left_out_sentence",
@@ -308,6 +310,7 @@ __all__ = [
     "power_failure_mark",
     "power_failure_offset",
     "providing_node",
+    "rebuilt_record",
     "recovered_end_offset",
     "recovered_end_record",
     "recovered_record",

@@ -34,6 +34,7 @@ from millstream.broker.metadata_log.offline import (
     create_first_log,
     dump_entry,
     dump_snapshot,
+    is_only_voter,
     is_voter,
     read_metadata,
 )
@@ -64,6 +65,7 @@ __all__ = [
     "dump_snapshot",
     "find_meta_properties",
     "is_metadata_log_file",
+    "is_only_voter",
     "is_voter",
     "load_or_create_meta_properties",
     "needs_legacy_port",

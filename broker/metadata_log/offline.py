@@ -81,6 +81,19 @@ def is_voter(filesystem: Filesystem, directory: str, node_id: int) -> bool:
         storage.close()
 
 
+def is_only_voter(filesystem: Filesystem, directory: str, node_id: int) -> bool:
+    """Whether no other node has a vote, according to the snapshot and all later entries. Raises StorageError."""
+    storage = open_log(filesystem, directory, QuorumSettings(Configuration()))
+    try:
+        voters = set(storage.snapshot().configuration.voters)
+        for entry in storage.entries(storage.first_index(), storage.last_index() + 1, sys.maxsize):
+            if entry.kind is EntryKind.CONFIGURATION:
+                voters.update(decode_configuration(entry.data).voters)
+        return voters == {node_id}
+    finally:
+        storage.close()
+
+
 def append_as_only_voter(
     filesystem: Filesystem, directory: str, node_id: int, records: Sequence[MetadataRecord]
 ) -> None:

@@ -162,6 +162,8 @@ class Node:
         self._metadata_services.copy_detection.start()
         if not self._optional.has_setup:
             await self._serve_clients()
+        if (tiering := self._partition_services.tiering) is not None:
+            await tiering.store_lineage()  # last, because this node already leads partitions
 
     async def set_up(self) -> None:
         """Create the topics and other resources that the set-up file or the settings list, if there are any.

@@ -359,10 +359,11 @@ def build_tiering(core: NodeCore, partitions: PartitionTable, metadata: Metadata
     store = build_object_store(core.dynamic_config.static, core.platform)
     if store is None:
         return None
+    from millstream.broker.extensions.tiering.lineage_checkpoint import LineageCheckpoint
     from millstream.broker.extensions.tiering.remote_log_requests import RemoteLogRequests
     from millstream.broker.extensions.tiering.tiering import Tiering
 
-    node_id = core.dynamic_config.static.node_id
+    node_id, directory = core.dynamic_config.static.node_id, core.dynamic_config.static.data_directory
     return Tiering(
         store,
         RemoteLogRequests(metadata.channel, metadata.quorum.wait_applied, node_id=node_id),
@@ -372,6 +373,7 @@ def build_tiering(core: NodeCore, partitions: PartitionTable, metadata: Metadata
         rng=core.platform.rng,
         publisher=core.publisher,
         partitions=partitions,
+        lineage=LineageCheckpoint(core.platform.filesystem, directory, core.publisher, core.loop),
         memory=core.platform.memory,
     )
 

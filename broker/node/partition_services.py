@@ -159,7 +159,7 @@ class PartitionServices:
         self.log_checks.start(background)
         self._history_checks.start(background)
         if self.tiering is not None:
-            self.tiering.start(background)
+            self.tiering.start(background, may_lack_topics=self._storage.logs.keeps_unassigned)
 
     async def stop(self) -> None:
         """Stop replication and the worker threads, and write the remaining records."""

@@ -23,6 +23,7 @@ from millstream.broker.partition.leader import IsrState, LeaderRole, Proposal
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
 from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.remote_records import (
+    Doubt,
     RemoteBatches,
     RemoteRecords,
     StoreFailure,
@@ -38,6 +39,7 @@ from millstream.broker.partition.whole_log import WholeLog
 __all__ = [
     "HIGH_WATERMARKS",
     "BulkRecords",
+    "Doubt",
     "FollowerProgress",
     "FollowerRole",
     "HighWatermarkCheckpoint",

@@ -80,6 +80,15 @@ class StoreFailure:
     cause: str
 
 
+class Doubt(Enum):
+    """Why a leader has not taken back remote records that the metadata has lost."""
+
+    SEVERAL_OWNERS = auto()
+    NOT_FOUND = auto()
+    LATER_RECORDS = auto()  # after the end of the local log
+    MORE_PARTITIONS = auto()
+
+
 class TieredStorage(Protocol):
     """Maintains the remote logs of the partitions that this node leads."""
 
@@ -91,11 +100,19 @@ class TieredStorage(Protocol):
         """Each environment variable that contradicts a setting, that setting, and whether they name other servers."""
         ...
 
-    def start(self, background: BackgroundTasks) -> None: ...
+    def start(self, background: BackgroundTasks, *, may_lack_topics: bool) -> None:
+        """Call it when the broker has joined. `may_lack_topics`: the disk is newer than the metadata."""
+        ...
+
+    async def store_lineage(self) -> None:
+        """Wait until the disk has the owners of all remote segments, which `millstream recover` needs."""
+        ...
 
     async def stop(self) -> None: ...
 
     def failures(self) -> Iterator[StoreFailure]: ...
+
+    def doubts(self) -> dict[Doubt, list[Partition]]: ...
 
     def missing_objects(self) -> list[Partition]: ...
 

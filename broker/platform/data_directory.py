@@ -1,6 +1,6 @@
 """Locks the data directory for one process, and reports its free space.
 
-.lock           held by the node that uses the directory
+.lock           held by the node that uses the directory. It has the process id, and after 0.10.0 an empty line
 .backup.lock    held by a backup while it copies files, or by the node while it replaces or deletes some
 .claim          in the Docker image, identifies the node that took this directory in place of its `log.dirs`
 """
@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import re
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -46,7 +47,7 @@ class DirectoryLock:
         if self._fd is None:
             self._fd = self._lock()
         os.ftruncate(self._fd, 0)
-        os.pwrite(self._fd, f"{os.getpid()}\n".encode("ascii"), 0)
+        os.pwrite(self._fd, f"{os.getpid()}\n\n".encode("ascii"), 0)
         self._backup_fd = _open(self._directory, BACKUP_LOCK_FILE)
 
     def _lock(self) -> int:
@@ -85,6 +86,12 @@ class DirectoryLock:
         for fd in (self._backup_fd, self._fd):
             if fd is not None:
                 os.close(fd)
+
+
+def was_claimed_without_lineage(directory: str) -> bool:
+    """Whether a release up to 0.10.0 was the last to use the directory. It does not renew `object-lineage`."""
+    lock = Path(directory, LOCK_FILE)
+    return lock.exists() and re.fullmatch(rb"[0-9]+\n", lock.read_bytes()) is not None
 
 
 def create_private(directory: str) -> None:

@@ -224,6 +224,11 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "If you are sure that no other cluster uses the objects, "
         f"[make this cluster their owner]({TIERING}#hand-the-objects-over).",
     ),
+    Kind.REMOTE_RECORDS_UNCLAIMED: (
+        "The metadata was lost, and the node cannot find a partition's uploads, or cannot tell them from those of "
+        "another cluster.",
+        "See [Remote records do not return](../operations/disaster-recovery.md#remote-records-do-not-return).",
+    ),
     Kind.SHARE_GROUPS_PAUSED: (
         "Some share groups are paused, so their members get no records.",
         "Run `millstream groups resume NAME`.",

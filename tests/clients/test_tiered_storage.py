@@ -15,10 +15,9 @@ from kafka import TopicPartition as PythonTopicPartition
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.cluster_waits import wait_for_markers
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
-from support.processes.former_version import WITHOUT_OBJECT_OWNERS, former_version
+from support.processes.former_version import WITHOUT_LINEAGE, WITHOUT_OBJECT_OWNERS, former_version
 from support.processes.ports import free_ports
 from support.tiering.offsets import listed_offset
-from support.tiering.replaced_objects import move_replaced_objects
 from support.waiting import wait_until
 
 from millstream.broker.tools.cli.app import run
@@ -199,9 +198,8 @@ def test_recovered_topic_takes_its_remote_records_back(start_broker, topic, tmp_
     shutil.rmtree(broker.data_directory / "metadata")
 
     assert run(["recover", "--data", str(broker.data_directory)]) == 0
-    assert f"{topic}-0 has no records before offset" in capsys.readouterr().err
+    assert f"Tiered storage is on for: {topic}." in capsys.readouterr().err
     broker.start()
-    assert run(["configs", "alter", "topic", topic, "--set", "remote.storage.enable=true", "-b", broker.bootstrap]) == 0
     wait_until(lambda: "back from the object store" in broker.log_text(), "the segments are taken back")
 
     records = read_partition(broker.bootstrap, topic, isolation_level="read_committed")
@@ -209,60 +207,51 @@ def test_recovered_topic_takes_its_remote_records_back(start_broker, topic, tmp_
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("is_whole", [False, True], ids=["only the metadata", "the whole backup"])
-def test_recovery_after_a_restore_takes_records_back_once_outdated_objects_are_moved(
-    start_broker, topic, folder, tmp_path, is_whole
+def test_data_without_a_lineage_survives_an_upgrade_a_recovery_and_a_downgrade(
+    topic, folder, tmp_path, capsys, request
 ):
     fast = {"remote.log.manager.task.interval.ms": "100", "log.retention.check.interval.ms": "100"}
-    broker = start_broker({"remote.log.storage.system.enable": "true", **folder, **fast})
-    metadata = broker.data_directory / "metadata"
-    restored, expected = (broker.data_directory, "abef") if is_whole else (metadata, "abcdef")
+    broker = BrokerProcess(tmp_path / "node", {"remote.log.storage.system.enable": "true", **folder, **fast})
+    request.addfinalizer(broker.kill)
+    data, present, former = broker.data_directory, broker.source, former_version(WITHOUT_LINEAGE, tmp_path / "former")
 
-    def write(letters):
-        for letter in letters:  # each gets its own segment
-            deliver(producer(broker.bootstrap), topic, [{"value": letter * 5000}])
+    def start(source):
+        broker.source = source
+        broker.start()
 
-    def alter(setting):
-        assert run(["configs", "alter", "topic", topic, "--set", setting, "-b", broker.bootstrap]) == 0
-
-    def stop_after_upload(offset):
-        wait_until(lambda: f"copied the offsets {offset} to {offset}" in broker.log_text(), "the upload")
+    def upload(letter, expected):
+        deliver(producer(broker.bootstrap), topic, [{"value": letter}])
+        assert run(["configs", "alter", "topic", topic, "--set", "local.retention.ms=1", "-b", broker.bootstrap]) == 0
+        wait_until(lambda: earliest_local(broker, topic) == len(expected), "all records are only in the store")
+        assert b"".join(record.value() for record in read_partition(broker.bootstrap, topic)) == expected
         broker.stop()
-        return set((tmp_path / "store").glob("*/0/*"))
 
     def recover():
-        shutil.rmtree(metadata)
-        assert run(["recover", "--data", str(broker.data_directory)]) == 0
-        broker.start()
-        alter("remote.storage.enable=true")
+        shutil.rmtree(data / "metadata")
+        capsys.readouterr()
+        assert run(["recover", "--data", str(data), "--json"]) == 0
+        return json.loads(capsys.readouterr().out)
 
-    create_topic(broker.bootstrap, topic, configs={"remote.storage.enable": "true", "internal.segment.bytes": "9000"})
-    write("ab")
-    before_backup = stop_after_upload(0)
-    shutil.copytree(restored, tmp_path / "backup")
-    broker.start()
-    write("cd")
-    before_restore = stop_after_upload(2)
-    shutil.rmtree(restored)
-    (tmp_path / "backup").rename(restored)
-    broker.start()
-    write("ef")
-    alter("local.retention.ms=1")
-    wait_until(lambda: earliest_local(broker, topic) == len(expected), "all records are only in the store")
-    broker.stop()
-    recover()
-    wait_until(lambda: "several clusters uploaded the same offsets" in broker.log_text(), "the node refuses to guess")
-    broker.stop()
+    start(former)
+    create_topic(broker.bootstrap, topic, configs={"remote.storage.enable": "true"})
+    upload(b"a", b"a")
+    shutil.copytree(data, tmp_path / "backup")
+    start(former)
+    upload(b"X", b"aX")
+    shutil.rmtree(data)
+    (tmp_path / "backup").rename(data)
+    start(former)
+    upload(b"b", b"ab")
 
-    if is_whole:
-        for path in before_restore - before_backup:
-            path.rename(tmp_path / path.name)
-    else:
-        move_replaced_objects(min(before_restore).parent, before_restore, tmp_path)
-    recover()
+    start(present)
+    broker.kill()
+    assert recover()["lineage_problem"] is None
+    start(present)
+    upload(b"c", b"abc")
 
-    wait_until(lambda: "back from the object store" in broker.log_text(), "the segments are taken back")
-    assert b"".join(record.value()[:1] for record in read_partition(broker.bootstrap, topic)) == expected.encode()
+    start(former)
+    upload(b"d", b"abcd")
+    assert "may be outdated" in recover()["lineage_problem"]
 
 
 @pytest.mark.exhaustive
@@ -291,9 +280,11 @@ def test_recovery_on_an_incomplete_node_takes_back_what_other_nodes_uploaded(sta
     (tmp_path / "behind").rename(data)
 
     assert run(["recover", "--data", str(data)]) == 0
+    broker.settings["remote.log.manager.task.interval.ms"] = "86400000"
     broker.start()
     write(b"early", [2])
-    alter("remote.storage.enable=true")
+    broker.settings |= fast
+    broker.restart()
     wait_until(lambda: broker.log_text().count("back from the object store") == 3, "the segments are taken back")
     write(b"c")
     broker.kill()

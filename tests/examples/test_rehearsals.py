@@ -26,12 +26,10 @@ from support.rehearsal.site import (
     LASTING,
     NEWER,
     ORDERS,
-    SHARED,
     TOPICS,
     Site,
     store_settings,
 )
-from support.tiering.replaced_objects import move_replaced_objects
 from support.waiting import wait_until
 
 from millstream.broker.client.mirrors import describe_mirror
@@ -286,6 +284,7 @@ def accept_the_loss(site):
     with site.section("disaster-recovery.md", "Accept the loss of records") as page:
         page.repeat("--unclean")
     elect_unclean(site, "jobs:0", "remote:0", "single:0", "expired:0")
+    page.run_from_text("millstream transactions find-hanging")
     correct_positions(site)
     for one, end in kept_ends.items():
         site.model.lose(one, end)
@@ -372,26 +371,29 @@ def continue_from_the_survivor(site):
 
 @on_shapes(in_ci="one")
 def test_lost_metadata_comes_from_a_backup_or_is_rebuilt(site):
-    if site.shape == SHAPES["one_x2"]:
-        take_metadata_from_another_process(site)
+    if site.shape != SHAPES["one"]:
+        copy_metadata_from_another_node(site)
     take_metadata_from_backup(site)
     rebuild_metadata(site)
     site.compare_with_neighbour()
 
 
-def take_metadata_from_another_process(site):
+def copy_metadata_from_another_node(site):
+    """Only the last node or process keeps its metadata. Of four nodes, that is the one that is only a broker."""
+    site.wait_until_applied()
     site.kill()
-    shutil.rmtree(site.first.data_directory / "metadata")
-    with site.section("disaster-recovery.md", "Take the metadata from another process") as page:
-        page.run_from_text("cp -a")
+    *lacking, last = site.nodes.values()
+    places = {"/var/lib/millstream/processes/1": last.data_directory} if lacking else {}
+    for node in lacking or [last]:
+        shutil.rmtree(node.data_directory / "metadata")
+        with site.section("disaster-recovery.md", "Copy the metadata from another node", places, node=node) as page:
+            page.run_from_text("cp -a")
     site.start()
     site.check()
 
 
 def take_metadata_from_backup(site):
     """The restored metadata lacks the latest uploads, the latest leader epochs and one topic."""
-    for _ in range(2):  # segments do not come back if the neighbour has uploaded the same offsets
-        site.upload()
     back_up(site, *site.nodes.values())
     site.kill()
     site.start()
@@ -401,8 +403,6 @@ def take_metadata_from_backup(site):
     site.go_on()
 
     site.kill()
-    store = site.directory.parent / "store"
-    before_restore = set(store.rglob("*"))
     for node in site.nodes.values():
         for path in list(node.data_directory.glob("**/metadata")):
             shutil.rmtree(path)
@@ -412,10 +412,6 @@ def take_metadata_from_backup(site):
     bring_back_missing_topic(site, NEWER)
     site.configure(f"topic {NEWER}", site.model.settings[NEWER])
     site.check()
-    # Segments that were still on a disk at the crash are now in the store twice. `recover` would bring none back.
-    with site.client() as client:
-        for topic in client.topics(["single", "expired"]):
-            move_replaced_objects(store / topic.topic_id.hex() / "0", before_restore, site.directory / "replaced")
 
 
 def bring_back_missing_topic(site, topic):
@@ -437,15 +433,12 @@ def bring_back_missing_topic(site, topic):
 
 def rebuild_metadata(site):
     """Node 1 makes the new cluster. The topics of which it has no replica come from the disk of node 3."""
-    model, third = site.model, site.nodes.get(3)
+    model, third, former_nodes = site.model, site.nodes.get(3), site.others
     absent = [one for one in model.partitions() if not site.first.replica(one)]
     missing = [topic for topic in model.settings if set(model.partitions(topic)) <= set(absent)]
     site.stop_clients()
     site.kill()
     recover(site, site.first, [topic for topic in model.settings if topic not in missing])
-    with site.client() as client:
-        for one in model.partitions(*SHARED):  # the neighbour has uploaded the same offsets
-            model.lose(one, end=local_start(client, one))
     if missing:
         temporary = site.other_site("temporary")
         temporary.model = model
@@ -460,10 +453,13 @@ def rebuild_metadata(site):
     site.create_users_and_limits()
     site.create_acls()
     correct_positions(site)
-    lost = [one for one in absent if one[0] not in missing]
+    lost = [one for one in absent if one[0] not in missing and "remote.storage.enable" not in model.settings[one[0]]]
     for one in lost:
         model.lose(one)
     site.check("token *", *positions_in(*lost))
+    if third:
+        site.lose_disks(*former_nodes)
+        grow_to_three_nodes(site)
 
 
 def recover(site, node, topics):
@@ -476,13 +472,11 @@ def recover(site, node, topics):
     if "controller.quorum.voters" in node.settings:
         site.configure_voters(node)
     site.start()
-    for topic in topics:
-        if "remote.storage.enable" in site.model.settings[topic]:
-            site.configure(f"topic {topic}", {"remote.storage.enable": "true"})
+    tiered = [topic for topic in topics if "remote.storage.enable" in site.model.settings[topic]]
     with site.client() as client:
-        for one in [(topic, 0) for topic in ("single", "expired") if topic in topics]:
-            start = min(site.model.records[one])
-            wait_until(lambda one=one, start=start: first_offsets(client, [one])[one] == start, f"{one} is back")
+        for one in site.model.partitions(*tiered):
+            last = max(site.model.records[one])
+            wait_until(lambda one=one, last=last: end_offsets(client, [one])[one] > last, f"{one} is back")
 
 
 # --- mirrors.md -------------------------------------------------------------------------------------------------------

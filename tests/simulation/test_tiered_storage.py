@@ -326,6 +326,7 @@ def test_deleted_topic_whose_folder_cannot_be_listed_holds_up_no_other():
     world, broker = cluster.world, leader_of(cluster)
     world.object_store.refused = {"list"}
     for _ in range(2):
+        world.poll_until(lambda: any(each.leads(TOPIC, 0) for each in cluster.running), within_s=30, what="a leader")
         write(cluster, 0, 3)
         world.poll_until(lambda: copies(broker).segments, within_s=60, what="a segment is copied")
         run(cluster, delete_topic(cluster))

@@ -18,7 +18,7 @@ from millstream.broker.controller.mirrors.definitions import (
     unknown_mirror,
 )
 from millstream.broker.controller.mirrors.reports import EPOCH_STEP, raise_epoch
-from millstream.broker.controller.placement import default_replication_factor
+from millstream.broker.controller.placement import default_replication_factor, possible_replication_factor
 from millstream.broker.metadata import (
     SCHEMAS,
     MetadataImage,
@@ -105,7 +105,7 @@ def _new_mirrored_topic(
     records, [result] = decide_create_topics(
         image,
         [topic],
-        defaults=TopicDefaults(config.num_partitions, factor),
+        defaults=TopicDefaults(config.num_partitions, possible_replication_factor(image, factor)),
         validate_configs=partial(validate_topic_configs, config=config),
         make_uuid=lambda: topic_id,
         keys_of_request=keys_of_request,

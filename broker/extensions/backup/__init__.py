@@ -11,7 +11,12 @@ from millstream.broker.extensions.backup.completeness import Completeness
 from millstream.broker.extensions.backup.copying import create_backup
 from millstream.broker.extensions.backup.manifest import Manifest
 from millstream.broker.extensions.backup.reconciling import Reconciled
-from millstream.broker.extensions.backup.recovering import Recovered, main_directory_of, recover_partitions
+from millstream.broker.extensions.backup.recovering import (
+    Recovered,
+    main_directory_of,
+    recover_partitions,
+    set_recovered_user,
+)
 from millstream.broker.extensions.backup.restoring import Checked, check_backup, restore_backup
 
 __all__ = [
@@ -26,4 +31,5 @@ __all__ = [
     "main_directory_of",
     "recover_partitions",
     "restore_backup",
+    "set_recovered_user",
 ]

@@ -20,6 +20,7 @@ from millstream.broker.extensions.backup.completeness import CopiedNode, is_comp
 from millstream.broker.extensions.backup.manifest import METADATA, Manifest
 from millstream.broker.extensions.backup.node_backup import copy_files
 from millstream.broker.extensions.backup.restored_logs import open_logs
+from millstream.broker.extensions.object_lineage import LINEAGE_FILE
 from millstream.broker.log import (
     LOG_START_OFFSETS,
     RECOVERY_POINTS,
@@ -35,7 +36,7 @@ from millstream.wal import CorruptionError, OsFilesystem
 # The directory of step 2, inside the data directory.
 INCOMPLETE_PARTITIONS = "partitions.incomplete"
 # The files of a node that do not describe its partitions.
-OF_THE_NODE = ("meta.properties", "first-users", "metadata-offset-checkpoint")
+OF_THE_NODE = ("meta.properties", "first-users", "metadata-offset-checkpoint", LINEAGE_FILE)
 
 Ranges = dict[TopicPartition, tuple[int, int]]
 

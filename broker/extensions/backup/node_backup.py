@@ -28,6 +28,7 @@ from millstream.broker.extensions.backup.manifest import (
     write_manifest,
 )
 from millstream.broker.extensions.backup.pace import OnCopied
+from millstream.broker.extensions.object_lineage import LINEAGE_FILE
 from millstream.broker.log import (
     ALL_TABLES,
     METADATA_FILE,
@@ -56,7 +57,7 @@ from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE
 from millstream.wal import Buffer, CorruptionError, OsFilesystem, StorageError, read_committed, sync_data, sync_error
 
 SNAPSHOT = f"{METADATA}/snapshot"
-SKIPPED_FILES = {LOCK_FILE, BACKUP_LOCK_FILE, CLAIM_FILE, PROBE_FILE, RESERVE_FILE}
+SKIPPED_FILES = {LOCK_FILE, BACKUP_LOCK_FILE, CLAIM_FILE, PROBE_FILE, RESERVE_FILE, f"{LINEAGE_FILE}.tmp"}
 SKIPPED_SUFFIXES = (".deleted", ".tmp", ".cleaned", ".damaged")
 
 # How often the metadata log is copied again because a snapshot was taken meanwhile.

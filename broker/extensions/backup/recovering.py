@@ -7,8 +7,9 @@ is lost (`left_out.py`). Where a value is unknown, the new metadata has one that
 |---|---|
 | retention of a topic | unlimited, so that no record is deleted before an operator has set it again |
 | settings of internal topics | those that the broker gives them |
-| leader epoch of a partition | the highest in its files; its first leader gets the next one |
-| remote segments | none. A leader takes them back when its topic is tiered again, see `tiering/lost_segments.py` |
+| leader epoch of a partition | from the clock, and unclean: other nodes may have used any lower one |
+| remote segments | none. The topics in `object-lineage` are tiered, so that `tiering/lost_segments.py` finds them |
+| users | those in `first-users`, with which the former cluster began |
 | next producer id | far above those in all records, so that no new producer is taken for an old one |
 | replicas of a partition | the processes of `serve --processes` that have it. Only the most complete one is in sync |
 
@@ -18,18 +19,21 @@ Each process gets the new metadata log. A log that it still has is moved aside: 
 from __future__ import annotations
 
 import os
+import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from millstream.broker.cluster import read_first_users
+from millstream.broker.cluster import read_first_users, write_first_users
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import NODE_ID_STEP, PROCESSES_DIRECTORY
 from millstream.broker.controller import internal_topic, newest_levels
 from millstream.broker.extensions.backup.left_out import left_out_of_recovery
+from millstream.broker.extensions.backup.lineages import find_lineages
 from millstream.broker.extensions.backup.manifest import ReadOnlyFilesystem
+from millstream.broker.extensions.object_lineage import Lineages, write_lineages
 from millstream.broker.log import (
     METADATA_FILE,
     Disk,
@@ -43,6 +47,7 @@ from millstream.broker.log import (
 from millstream.broker.metadata import (
     EMPTY_IMAGE,
     NO_LEADER,
+    RECOVERED_EPOCH_MAX,
     RESOURCE_TOPIC,
     ClusterIdRecord,
     ConfigRecord,
@@ -52,17 +57,22 @@ from millstream.broker.metadata import (
     PartitionRecord,
     ProducerIdsRecord,
     TopicRecord,
+    UserScramCredentialRecord,
     is_internal,
+    is_rebuilt,
     new_owner_records,
+    rebuilt_record,
     recovered_end_record,
     recovered_record,
 )
 from millstream.broker.metadata_log import (
     MetaProperties,
     WrongDirectory,
+    append_as_only_voter,
     create_first_log,
     find_meta_properties,
     is_metadata_log_file,
+    is_only_voter,
     new_uuid,
     read_metadata,
     uuid_text,
@@ -77,6 +87,11 @@ KEEP_EVERYTHING = {"retention.ms": "-1", "retention.bytes": "-1"}
 # How far the next producer id is set above the highest known one. A running producer can have a higher id than any that
 # is known, for example if its records were deleted, and no new producer may get the same id.
 PRODUCER_IDS_SKIPPED = 1_000_000
+# The new leader epoch is the number of seconds since this time, 2024-01-01. Leaders change less often than once a
+# second, so it is also above the epochs of an earlier recovery of which this node knows nothing.
+EPOCH_ORIGIN_S = 1_704_067_200
+# How far the leader epoch is set above the highest known one if the clock is wrong.
+EPOCHS_SKIPPED = 100_000
 
 
 @dataclass(slots=True)
@@ -116,13 +131,17 @@ class Recovered:
     """The result of `recover_partitions`.
 
     `cluster_id` is "" if the directory was only checked. `missing` are partitions that are empty in the cluster.
-    `former_logs` are the places of the metadata logs that other processes still had."""
+    `former_logs` are the places of the metadata logs that other processes still had.
+    `lineage_problem` says why the owners of remote segments are unknown, or is empty."""
 
     node_id: int
     cluster_id: str
     partitions: Sequence[FoundPartition]
     missing: Sequence[str]
     former_logs: Sequence[str]
+    tiered: Sequence[str]
+    lineage_problem: str
+    users: Sequence[str]
 
     @property
     def left_out(self) -> list[str]:
@@ -135,10 +154,11 @@ def recover_partitions(
     *,
     node_id: int | None = None,
     only_check: bool = False,
+    now_ms: int | None = None,
 ) -> Recovered:
     """Create a metadata log and `meta.properties` for the partitions in `data`, which do not change.
 
-    `node_id` is needed if `meta.properties` is lost.
+    `node_id` is needed if `meta.properties` is lost. `now_ms` replaces the machine's clock.
     Raises DirectoryInUse, WrongDirectory, StorageError, and CorruptionError if files that name partitions are damaged.
     """
     with ExitStack() as releases:
@@ -154,22 +174,52 @@ def recover_partitions(
         )
         if not partitions:
             raise StorageError(f"{data} has no partitions: start the node, or restore a backup")
-        counts = _partition_counts(partitions)
-        names = {f"{found.topic}-{found.index}" for found in partitions}
-        wanted = [f"{topic}-{index}" for topic, count in counts.items() for index in range(count)]
-        missing = [name for name in wanted if name not in names]
-        former_logs = [log for directory in others if os.path.isdir(log := f"{directory}/metadata")]
+        lineages, problem = find_lineages({each: nodes[each].cluster_id for each in (data, *others)})
+        lineages = _settled(lineages, partitions)
+        counts = _partition_counts(partitions, lineages)
+        first_records = read_first_users(ReadOnlyFilesystem(), data)
+        checked = Recovered(
+            main.node_id,
+            "",
+            partitions,
+            missing=_missing(partitions, counts),
+            former_logs=[log for directory in others if os.path.isdir(log := f"{directory}/metadata")],
+            tiered=sorted({found.topic for found in partitions if found.topic_id in lineages}),
+            lineage_problem=problem,
+            users=sorted({each.name for each in first_records if isinstance(each, UserScramCredentialRecord)}),
+        )
         if only_check:
-            return Recovered(main.node_id, "", partitions, missing, former_logs)
+            return checked
+        cluster_id = uuid_text(new_uuid())
+        recovered = replace(checked, cluster_id=cluster_id)
+        image = _new_metadata(recovered, first_records, counts, _new_epoch(partitions, now_ms))
+        for directory, node in nodes.items() if lineages else ():  # before `claim` hides that a file was outdated
+            write_lineages(OsFilesystem(), directory, lineages, node.cluster_id, cluster_id)
         for lock in locks:
             lock.claim()
-        cluster_id = uuid_text(new_uuid())
-        image = _new_metadata(data, cluster_id, main.node_id, partitions, counts)
         _remove_unused_log(f"{data}/metadata")  # `_require_lost_metadata` has checked that it has no cluster id
-        former_logs = [_move_aside(log, cluster_id) for log in former_logs]
+        former_logs = [_move_aside(log, cluster_id) for log in checked.former_logs]
         for directory, node in nodes.items():
             _write(directory, image, node, voter_id=main.node_id)
-        return Recovered(main.node_id, cluster_id, partitions, missing, former_logs)
+        return replace(recovered, former_logs=former_logs)
+
+
+def set_recovered_user(data: str, user: str, password: str, mechanisms: Sequence[str], iterations: int) -> None:
+    """Give a stopped, recovered node a user, or a new password. Without one, nobody may be able to log in.
+
+    `first-users` changes too, so that another recovery does not bring the former password back.
+    Raises DirectoryInUse, StorageError, and WrongDirectory unless the node is a recovered cluster's only voter."""
+    log, trial = f"{data}/metadata", TrialFilesystem(ReadOnlyFilesystem())
+    refusal = WrongDirectory(f"{data} belongs to a cluster already: leave out --data, and start the node")
+    node = find_meta_properties(ReadOnlyFilesystem(), data)
+    if node is None or not is_rebuilt(read_metadata(trial, log)):
+        raise refusal
+    with ExitStack() as releases:
+        _lock(data, releases)
+        if not is_only_voter(OsFilesystem(), log, node.node_id):
+            raise refusal
+        records = write_first_users(OsFilesystem(), data, {user: password}, mechanisms, iterations=iterations)
+        append_as_only_voter(OsFilesystem(), log, node.node_id, records)
 
 
 def main_directory_of(data: str) -> Path | None:
@@ -316,12 +366,23 @@ def _add_journal(data: str, found: Mapping[tuple[bytes, int], FoundPartition]) -
 # --- the new metadata --------------------------------------------------------------------------------------------
 
 
-def _partition_counts(partitions: Sequence[FoundPartition]) -> dict[str, int]:
+def _settled(lineages: Lineages, partitions: Sequence[FoundPartition]) -> Lineages:
+    """The lineages of the topics that were found, as they count for these replicas."""
+    starts = {(found.topic_id, found.index): found.start_offset for found in partitions}
+    return {
+        topic_id: tuple(each.settled(starts.get((topic_id, index), 0)) for index, each in enumerate(lineages[topic_id]))
+        for topic_id in sorted(lineages.keys() & {found.topic_id for found in partitions})
+    }
+
+
+def _partition_counts(partitions: Sequence[FoundPartition], lineages: Lineages) -> dict[str, int]:
     """The number of partitions by topic, as far as this node knows: it may have had no replica of some."""
     found: dict[str, set[int]] = defaultdict(set)
     for partition in partitions:
         found[partition.topic].add(partition.index)
     counts = {topic: max(indexes) + 1 for topic, indexes in found.items()}
+    for partition in partitions:
+        counts[partition.topic] = max(counts[partition.topic], len(lineages.get(partition.topic_id, ())))
     for topic, indexes in found.items():
         internal = internal_topic(topic, BrokerConfig.from_properties({}), EMPTY_IMAGE)
         if internal is not None and len(indexes) < counts[topic]:
@@ -331,23 +392,39 @@ def _partition_counts(partitions: Sequence[FoundPartition]) -> dict[str, int]:
     return counts
 
 
+def _missing(partitions: Sequence[FoundPartition], counts: Mapping[str, int]) -> list[str]:
+    names = {f"{found.topic}-{found.index}" for found in partitions}
+    wanted = [f"{topic}-{index}" for topic, count in counts.items() for index in range(count)]
+    return [name for name in wanted if name not in names]
+
+
+def _new_epoch(partitions: Sequence[FoundPartition], now_ms: int | None) -> int:
+    """No checksum covers the epoch of a batch, so an absurd one must not count for the other partitions."""
+    limit = RECOVERED_EPOCH_MAX - 2 * EPOCHS_SKIPPED
+    highest = max((found.leader_epoch for found in partitions if found.leader_epoch < limit), default=0)
+    seconds = (int(time.time()) if now_ms is None else now_ms // 1000) - EPOCH_ORIGIN_S
+    is_plausible = max(EPOCHS_SKIPPED, highest - EPOCHS_SKIPPED) < seconds < limit
+    return max(seconds, highest + 1) if is_plausible else highest + EPOCHS_SKIPPED
+
+
 def _new_metadata(
-    data: str, cluster_id: str, node_id: int, partitions: Sequence[FoundPartition], counts: Mapping[str, int]
+    recovered: Recovered, first_records: Sequence[MetadataRecord], counts: Mapping[str, int], new_epoch: int
 ) -> MetadataImage:
-    records: list[MetadataRecord] = [
-        ClusterIdRecord(cluster_id),
-        *newest_levels([]),
-        *read_first_users(ReadOnlyFilesystem(), data),
-    ]
+    cluster_id, node_id, partitions = recovered.cluster_id, recovered.node_id, recovered.partitions
+    records = [ClusterIdRecord(cluster_id), *newest_levels([]), *first_records, rebuilt_record(cluster_id)]
     known = {(found.topic, found.index): (found.replicas, found.leader_epoch) for found in partitions}
     for topic, topic_id in {found.topic: found.topic_id for found in partitions}.items():
         records.append(TopicRecord(topic, topic_id))
         for index in range(counts[topic]):
-            replicas, epoch = known.get((topic, index), ([node_id], 0))
-            records.append(PartitionRecord(topic_id, index, replicas, replicas[:1], NO_LEADER, epoch))
+            replicas, stored_epoch = known.get((topic, index), ([node_id], 0))
+            epoch = max(stored_epoch, new_epoch)
+            records.append(
+                PartitionRecord(topic_id, index, replicas, replicas[:1], NO_LEADER, epoch, unclean_leader_epoch=epoch)
+            )
         internal = internal_topic(topic, BrokerConfig.from_properties({}), EMPTY_IMAGE)
         configs = KEEP_EVERYTHING if internal is None else internal.configs
         records += [ConfigRecord(RESOURCE_TOPIC, topic, key, value) for key, value in configs.items()]
+    records += [ConfigRecord(RESOURCE_TOPIC, topic, "remote.storage.enable", "true") for topic in recovered.tiered]
     records += [*new_owner_records(EMPTY_IMAGE, cluster_id.encode()), *_remote_search_records(partitions)]
     next_producer_id = max(found.producer_id for found in partitions) + 1 + PRODUCER_IDS_SKIPPED
     records.append(ProducerIdsRecord(node_id, 0, next_producer_id))

@@ -22,6 +22,7 @@ from millstream.broker.extensions.backup.completeness import (
 )
 from millstream.broker.extensions.backup.expiry import expiring_topics
 from millstream.broker.extensions.backup.left_out import left_out_of_backup
+from millstream.broker.extensions.backup.lineages import end_lineages
 from millstream.broker.extensions.backup.manifest import JOURNAL, METADATA, Manifest, ReadOnlyFilesystem, read_manifest
 from millstream.broker.extensions.backup.node_backup import COPY_BYTES, copy_files
 from millstream.broker.extensions.backup.reconciling import Moment, Reconciled, is_whole_cluster, reconcile
@@ -271,7 +272,9 @@ def restore_backup(
             moment = _common_moment(checked) if has_journals and not others else None
             outdated = set(checked.chosen) if others else _outdated(checked)
             checked.reconciled = _reconcile(data, parts, moment, outdated)
+        image = newest_metadata([each.node for each in checked.sources])
         for part in parts:
+            end_lineages(f"{data}{part}", image, read_meta_properties(filesystem, data).cluster_id)
             write_atomically(filesystem, f"{data}{part}/{RESTORED}", b"")
         filesystem.rename(metadata, f"{data}/{METADATA}")
         filesystem.sync_directory(data)

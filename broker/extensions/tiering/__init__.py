@@ -7,5 +7,5 @@ A partition's local log does not know about its remote segments. Readers use loc
 start of the local log, they use the remote segments. `partition/whole_log.py` sees both.
 
 Read `tiering.py` first. Then read `maintenance.py` and `uploader.py` for uploads, `cleanup.py` and `ownership.py` for
-deletions, `lost_segments.py` for recovery, or `remote_reader.py` for fetches.
+deletions, `lineage_checkpoint.py` and `lost_segments.py` for recovery, or `remote_reader.py` for fetches.
 """

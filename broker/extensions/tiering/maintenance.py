@@ -101,7 +101,7 @@ class RemoteLogMaintenance:
             # Without uploads, the local log has the total retention. So records after the remote ones have expired.
             return partial(requests.send, leadership, RemoteChange.MOVE_START, offset=log.log_start_offset)
         if self.lost.is_due(remote_log):
-            return partial(self._take_back, remote_log)
+            return None if self.lost.is_paused else partial(self._take_back, remote_log)
         expired = expired_remote_segments(log, remote_log, self._clock.expiry_ms(), self._clock.dated)
         if expired:
             return partial(requests.send, leadership, RemoteChange.START_DELETION, segments=expired)

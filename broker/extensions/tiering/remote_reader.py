@@ -268,6 +268,13 @@ class RemoteReader:
             history = RemoteHistory(RemoteLog(), self._objects, partial(self._segment_objects, partition))
             return await history.up_to(segment)
 
+    async def unlisted_batch(self, partition: Partition, segment: RemoteSegment, offset: int) -> bytes:
+        """The batch with this offset, from a segment that the metadata does not list yet."""
+        with self._errors_for_clients(partition, offset):
+            remote = self._segment_objects(partition, segment)
+            records, _ = await self._objects.read(remote, offset, 1, segment.end_offset, at_least_one_batch=True)
+            return bytes(records)
+
     # --- errors --------------------------------------------------------------------------------------------------
 
     def _segment_objects(self, partition: Partition, segment: RemoteSegment) -> SegmentObjects:

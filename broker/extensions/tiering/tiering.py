@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from random import Random
 
 from millstream.broker.config import BrokerConfig
@@ -20,6 +21,7 @@ from millstream.broker.extensions.tiering.cleanup import Operation, RemoteLogCle
 from millstream.broker.extensions.tiering.deleted_topics import DeletedTopics
 from millstream.broker.extensions.tiering.failures import Failures
 from millstream.broker.extensions.tiering.fallback_store import FallbackStore
+from millstream.broker.extensions.tiering.lineage_checkpoint import LineageCheckpoint
 from millstream.broker.extensions.tiering.lost_segments import LostSegments, has_gap
 from millstream.broker.extensions.tiering.maintenance import RemoteLogMaintenance
 from millstream.broker.extensions.tiering.object_store import ObjectStore, ObjectStoreError, partition_prefix
@@ -42,7 +44,7 @@ from millstream.broker.metadata import (
     finalized,
     is_recovered,
 )
-from millstream.broker.partition import Partition, PartitionTable, StoreFailure, StoreWork, WholeLog
+from millstream.broker.partition import Doubt, Partition, PartitionTable, StoreFailure, StoreWork, WholeLog
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.protocol.errors import KafkaError
@@ -52,7 +54,8 @@ logger = logging.getLogger(__name__)
 
 # Partitions checked before the event loop serves requests again.
 PARTITIONS_PER_STEP = 50
-# For how many periodic checks consumers wait for segments that the metadata has lost: by default, one hour.
+# For how many periodic checks consumers wait for segments that the metadata has lost: by default, one hour. While
+# health reports a doubt of the search, they wait for the operator, as they do at any lost object.
 HELD_START_CHECKS_MAX = 120
 
 
@@ -68,6 +71,7 @@ class Tiering:
         rng: Random,
         publisher: MetadataPublisher,
         partitions: PartitionTable,
+        lineage: LineageCheckpoint,
         memory: MemoryShares = UNLIMITED,
     ) -> None:
         self.variable_conflicts = store.conflicts if isinstance(store, FallbackStore) else ()
@@ -78,6 +82,7 @@ class Tiering:
         self._clock = clock
         self._publisher = publisher
         self._partitions = partitions
+        self._lineage = lineage
         self._ownership = ownership = Ownership(store, requests, publisher=publisher, config=config, clock=clock)
         pause_s_max = PAUSE_CHECKS_MAX * config().remote_log_manager_task_interval_ms / 1000
         self._read_failures = Failures[Partition](pause_s_max)
@@ -113,10 +118,15 @@ class Tiering:
         partitions.on_role(self._role_changed)
         publisher.subscribe(self._metadata_updated)
 
-    def start(self, background: BackgroundTasks) -> None:
+    async def store_lineage(self) -> None:
+        await self._lineage.flush()
+
+    def start(self, background: BackgroundTasks, *, may_lack_topics: bool) -> None:
+        self._lineage.open(may_lack_topics=may_lack_topics)
         background.every(self._config().remote_log_manager_task_interval_ms / 1000, "tiered storage", self.check)
         # Deleted topics get a task of their own, so that removing their many objects does not delay uploads.
         background.every(self._config().remote_log_manager_task_interval_ms / 1000, "deleted topics", self._clean_up)
+        background.every(self._config().remote_log_manager_task_interval_ms / 1000, "lineage", self._lineage.flush)
 
     async def stop(self) -> None:
         """Interrupt all uploads. The next leader of each partition deletes the partly uploaded objects."""
@@ -125,6 +135,7 @@ class Tiering:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         await self._outdated.stop()
+        await self._lineage.close()
         await self.reader.close()
 
     # --- partitions --------------------------------------------------------------------------------------------
@@ -200,6 +211,13 @@ class Tiering:
             if (lacking := [each for each in found if each is not None and each.is_leader]) or waiting:
                 yield StoreFailure(StoreWork.FIND, lacking, "")
 
+    def doubts(self) -> dict[Doubt, list[Partition]]:
+        found: dict[Doubt, list[Partition]] = {}
+        for partition, led in self._led.items():
+            for doubt in led.lost.doubts(self.remote_log_of(partition)) if _uploads(partition) else ():
+                found.setdefault(doubt, []).append(partition)
+        return found
+
     def missing_objects(self) -> list[Partition]:
         return [partition for partition, led in self._led.items() if led.cleanup.lacks_objects]
 
@@ -233,7 +251,7 @@ class Tiering:
         if (
             partition.is_leader
             and not (led and led.lost.is_done)
-            and self._clock.monotonic_ms() < self._held_until_ms[partition]
+            and (self._clock.monotonic_ms() < self._held_until_ms[partition] or (led and led.lost.doubts(remote_log)))
             and has_gap(partition, remote_log, is_recovered=is_recovered(self._publisher.image, partition.topic_id))
         ):
             start_offset = remote_log.start_offset
@@ -263,6 +281,7 @@ class Tiering:
                 partition.delete_below(remote_log.log_start_offset)
                 if self._store_check.has_passed and partition.is_leader:
                     led = self._maintenance_of(partition)
+                    led.lost.resume()
                     await self._begin(led.cleanup, self._cleanup_limit)
                     await self._begin(led, self._limit)
             if count % PARTITIONS_PER_STEP == PARTITIONS_PER_STEP - 1:
@@ -296,6 +315,7 @@ class Tiering:
         )
         if is_recovered(self._publisher.image, partition.topic_id):
             cleanup.request_inventory()
+        lineage = partial(self._lineage.of, partition.topic_id, partition.index)
         led = self._led[partition] = RemoteLogMaintenance(
             leadership,
             store=self._store,
@@ -304,7 +324,9 @@ class Tiering:
             remote_log=lambda: self.remote_log_of(partition),
             ownership=self._ownership,
             read_failures=self._read_failures,
-            lost=LostSegments(leadership, self._store, self._requests, self._ownership, self.reader, self._publisher),
+            lost=LostSegments(
+                leadership, self._store, self._requests, self._ownership, self.reader, self._publisher, lineage
+            ),
             cleanup=cleanup,
             clock=self._clock,
             check_interval_ms=interval_ms,

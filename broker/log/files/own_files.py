@@ -39,7 +39,7 @@ _IN_DATA_DIRECTORY = re.compile(
     r"""( (recovery-point|log-start|cleaner|replication|metadata)-offset-checkpoint
         | (logs|empty-producer-state|closed-size|creation-id)-checkpoint | unverified-replicas
         | meta\.properties | first-users | first-cluster-id | first-controllers
-        | waits-for-vote | boot-id | may-lack-records | restored | old-producer-ids
+        | waits-for-vote | boot-id | may-lack-records | restored | old-producer-ids | object-lineage
         | \.kafka_cleanshutdown | \.lock | \.backup\.lock | \.claim | \.reserve | \.write-check | \.disk-probe
         )(\.tmp)?""",
     re.VERBOSE,

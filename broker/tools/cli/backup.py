@@ -265,8 +265,8 @@ def recover(
 
     Use it only if no other node has the metadata, and no backup of `metadata` has all your topics. The records, and
     the offsets of groups, are kept. Settings of topics and groups, permissions, quotas and users are lost. Topics keep
-    their records without limit until you set their retention again. Records in an object store return when you set
-    remote.storage.enable=true again.
+    their records without limit until you set their retention again. Records in an object store return when the node
+    runs with that store. Only the users with which the cluster began are created again.
 
     If several nodes have the same partitions, run it on the one with the most records: --check shows the end offsets.
 
@@ -297,6 +297,7 @@ def recover(
         say(f"{missing} of these topics will be empty: {name_partitions(recovered.missing)}.")
     _say_remote_records(recovered)
     _say_left_out(recovered.left_out)
+    _say_users(recovered.users, data)
     if logs := ", ".join(recovered.former_logs):
         say(
             f'Other processes still have the metadata: {logs}. To keep it, see "The metadata is lost" in the manual.'
@@ -316,18 +317,25 @@ def recover(
         )
 
 
-def _say_remote_records(recovered: Recovered) -> None:
-    shortened = [found for found in recovered.partitions if found.may_have_remote_records]
-    for found in shortened:
+def _say_users(users: Sequence[str], data: str) -> None:
+    if users:
         say(
-            f"{found.topic}-{found.index} has no records before offset {found.start_offset} on this disk. With tiered "
-            f"storage, they are in the folder {found.topic_id.hex()}/{found.index} of the object store."
+            f"These users get their first passwords again, even if you had changed or deleted them: {', '.join(users)}."
         )
-    say(
-        "With tiered storage, records in the object store can return, also those of other nodes. Start the node with "
-        "its store, and set remote.storage.enable=true on their topics before clients connect and before you set a "
-        "retention."
-    )
+    say(f"With SCRAM, give a super user a password before the start: millstream users set NAME --data {data}")
+
+
+def _say_remote_records(recovered: Recovered) -> None:
+    if recovered.tiered:
+        say(f"Start the node with its object store. Tiered storage is on for: {name_some(recovered.tiered)}.")
+    if recovered.lineage_problem:
+        say(
+            f"If you use tiered storage: {recovered.lineage_problem}. Set remote.storage.enable=true on the topics "
+            'that had it, and see "Remote records do not return" in the manual. Queues may skip their remote jobs.'
+        )
+        for found in recovered.partitions:
+            if found.may_have_remote_records:
+                say(f"{found.topic}-{found.index} has no records before offset {found.start_offset} on this disk.")
     say("Keep the directories of other nodes: they may have topics and partitions that this node lacks.")
 
 
@@ -339,6 +347,9 @@ def _recovered_as_object(recovered: Recovered) -> dict[str, object]:
         "missing": recovered.missing,
         "left_out": recovered.left_out,
         "former_metadata": recovered.former_logs,
+        "users": recovered.users,
+        "tiered": recovered.tiered,
+        "lineage_problem": recovered.lineage_problem or None,
         "possibly_remote": [
             {"topic": found.topic, "partition": found.index, "before_offset": found.start_offset}
             for found in recovered.partitions

@@ -85,7 +85,9 @@ def set_password(
     ] = ITERATIONS_DEFAULT,
     data: Annotated[
         Path | None,
-        typer.Option("--data", "-d", metavar="DIRECTORY", help="Data directory of a node that has never been started."),
+        typer.Option(
+            "--data", "-d", metavar="DIRECTORY", help="Data directory of a node that is new, or recovered and stopped."
+        ),
     ] = None,
 ) -> None:
     """Add a user, or change the password.
@@ -94,7 +96,8 @@ def set_password(
     lines.
 
     If all listeners require authentication, nobody could create its first user. In that case, use --data before
-    the first start, for each node with the role of a controller.
+    the first start, for each node with the role of a controller. It also works after `millstream recover`, while
+    that node is the only controller.
 
     \b
     Examples:
@@ -203,11 +206,15 @@ def _as_text(data: bytes) -> str:
 
 
 def _write_first_users(data: Path, user: str, password: str, mechanisms: Sequence[Mechanism], iterations: int) -> None:
-    from millstream.broker.client.errors import ClientError
     from millstream.broker.cluster import write_first_users
+    from millstream.broker.extensions.backup import set_recovered_user
+    from millstream.broker.tools.cli.backup import errors_of_directories
     from millstream.wal import OsFilesystem
 
     if (data / "metadata").exists():
-        raise ClientError(f"{data} belongs to a cluster already: leave out --data, and start the node")
+        with errors_of_directories():
+            set_recovered_user(str(data), user, password, mechanisms, iterations)
+        say(f"User {user} can log in with {' and '.join(mechanisms)} when the node has started.")
+        return
     write_first_users(OsFilesystem(), str(data), {user: password}, mechanisms, iterations=iterations)
     say(f"User {user} will exist when the cluster is created. Do the same for the other controllers.")

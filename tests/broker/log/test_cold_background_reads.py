@@ -116,7 +116,7 @@ def test_upload_is_chosen_with_the_timestamp_of_its_segment(node, lag_ms) -> Non
             node.store, None, publisher=node.metadata.publisher, config=lambda: node.metadata.config, clock=clock
         ),
         read_failures=Failures(1),
-        lost=LostSegments(leadership, node.store, None, None, None, node.metadata.publisher),
+        lost=LostSegments(leadership, node.store, None, None, None, node.metadata.publisher, None),
         cleanup=None,
         remote_log=lambda: EMPTY_REMOTE_LOG,
         clock=clock,

@@ -86,6 +86,9 @@ REMEDIES = {
         "simulation/test_tiered_storage.py::test_unknown_objects_are_reported_and_stay_and_hold_up_no_deletion"
     ],
     Kind.REMOTE_OBJECTS_INHERITED: [f"{STORES}::test_copy_deletes_inherited_objects_only_after_the_hand_over"],
+    Kind.REMOTE_RECORDS_UNCLAIMED: [
+        "broker/extensions/backup/test_histories.py::test_health_fails_while_two_clusters_have_uploaded_the_same_offsets"
+    ],
     Kind.SHARE_GROUPS_PAUSED: [data.share_group_is_resumed],
     Kind.SHARE_LOCKS_EXPIRED: [
         "broker/extensions/console/test_queue_page.py::test_expired_locks_are_shown_until_the_group_gets_a_limit"

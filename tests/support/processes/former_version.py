@@ -28,6 +28,8 @@ WITH_METADATA_PORT = "71a15fa6"
 WITHOUT_PUBLISHED_SETTINGS = "02d85dc1"
 # Release 0.7.0, the last whose remote segments have no owner.
 WITHOUT_OBJECT_OWNERS = "4dcd82d4"
+# Release 0.10.0, the last without the file `object-lineage`.
+WITHOUT_LINEAGE = "5b82ca88"
 
 
 def former_refs() -> list[str]:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from millstream.broker.extensions.tiering.lineage_checkpoint import LineageCheckpoint
 from millstream.broker.extensions.tiering.remote_log_requests import RemoteLogRequests
 from millstream.broker.extensions.tiering.tiering import Tiering
 from millstream.broker.handlers.node_requests import _remote_log_records
@@ -45,6 +46,7 @@ class TieredNode:
             rng=random.Random(1),
             publisher=metadata.publisher,
             partitions=node.partitions,
+            lineage=LineageCheckpoint(node.disk, "/", metadata.publisher, metadata.loop),
         )
         node.services.tiering = self.tiering
         self.partition = self._create()

@@ -324,7 +324,8 @@ def test_recovered_cluster_keeps_the_longest_replica_and_reuses_no_epoch_or_prod
 
     image = read_metadata(OsFilesystem(), str(data / "metadata"))
     partition = image.partition("orders", 0)
-    assert (partition.replicas, partition.isr, partition.leader_epoch) == ((1001, 1), (1001,), 7)
+    assert (partition.replicas, partition.isr) == ((1001, 1), (1001,))
+    assert partition.leader_epoch > 7
     assert 5_000_000 < image.next_producer_id < CHOSEN_PRODUCER_ID_MIN
     assert image.topic_configs("aged") == {"retention.ms": "-1", "retention.bytes": "-1"}
     assert list(other.glob("metadata.before.*"))

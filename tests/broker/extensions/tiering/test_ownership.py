@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from millstream.broker.config import BrokerConfig, ConfigError
-from millstream.broker.extensions.tiering.lost_segments import chain_of, is_ambiguous
+from millstream.broker.extensions.tiering.lost_segments import chain_of
 from millstream.broker.extensions.tiering.object_store import (
     LOG,
     object_key,
@@ -96,28 +96,6 @@ def test_lost_segments_are_joined_up_to_the_local_log(known, found, expected):
     log = RemoteLog(end_offset=10 if known else 0, segments=tuple(segment(*each) for each in known))
     chain = chain_of([segment(*each) for each in found], log, local_start=30)
     assert [(each.start_offset, each.end_offset) for each in chain] == expected
-
-
-@pytest.mark.parametrize(
-    ("start", "end", "is_refused"), [(10, 20, True), (5, 25, True), (0, 10, False), (20, 30, False)]
-)
-def test_gap_stays_open_only_if_another_cluster_could_fill_it_too(start, end, is_refused):
-    known = RemoteLog(end_offset=10, segments=(segment(0, 10),))
-    found = [segment(0, 10), segment(10, 20), segment(start, end, writer_of(2, 1))]
-
-    assert is_ambiguous(found, known) == is_refused
-
-
-@pytest.mark.parametrize(("other", "expected"), [((1, 12), True), ((4, 9), True), ((4, 12), False), ((9, 12), False)])
-def test_segment_with_other_boundaries_competes_unless_it_only_continues(other, expected):
-    found = [segment(0, 3), segment(3, 9), segment(*other, writer_of(2, 0))]
-    assert is_ambiguous(found, RemoteLog()) is expected
-
-
-@pytest.mark.parametrize(("epoch", "expected"), [(2, False), (1, True), (5, True)])
-def test_leaders_of_two_releases_have_one_history_if_their_epochs_follow_each_other(epoch, expected):
-    found = [segment(0, 10, writer=1), segment(0, 20, writer_of(7, epoch)), segment(20, 30, writer=3)]
-    assert is_ambiguous(found, RemoteLog()) is expected
 
 
 @pytest.mark.parametrize(
