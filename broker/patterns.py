@@ -2,11 +2,15 @@
 
 The compiler writes out every repetition {n}. Without a limit, a short pattern such as ((a{1000}){1000}){1000} would
 need all memory.
+
+Kafka's patterns have the syntax of RE2/J. The package `regex` reads most of it, and more. A pattern that `regex`
+refuses is compiled again with the forms of RE2/J rewritten, such as \\Q…\\E.
 """
 
 from __future__ import annotations
 
 import re
+import sys
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
@@ -28,25 +32,30 @@ _REPETITION = re.compile(r"(\)?)\{([0-9]{1,9})")
 # does not support it either.
 _VERBOSE = re.compile(r"\(\?\w*x")
 
+# The parts of a pattern that `_rewritten` must see. Those without a name stay as they are.
+_ESCAPE = r"""
+    \\x\{(?P<hexadecimal>[0-9a-fA-F]+)\}
+  | \\(?P<octal>0[0-7]{0,2}|[1-7][0-7]{1,2})
+  | \\[pPN]\{[^{}]*\}
+  | \\.
+"""
+_PART = r"""
+    \\Q(?P<quoted>.*?)(?:\\E|\Z)
+  | (?P<end>\\z)
+  | (?P<set>\[\^?+\]?+(?:\[:\^?[a-z]+:\]|\\.|[^\]])*+\]?)
+  | \(\?(?P<flags>[imsU]*(?:-[imsU]+)?[:)])
+  | \(\?P?<(?P<numeric_name>[0-9]\w*)>
+  | \{(?:[0-9]+|[0-9]*,[0-9]*)\}
+  | (?P<brace>\{)
+  | """
+
 
 def name_matcher(pattern: str) -> Callable[[str], bool]:
     """Returns a function that tells whether a whole name matches.
 
     Raises KafkaError INVALID_REGULAR_EXPRESSION if the pattern is refused. The returned function raises the same error
     if a match takes too long."""
-    # Imported late: few clients send a pattern.
-    import regex
-
-    try:
-        check_pattern_size(pattern)
-        expression = regex.compile(pattern)
-    except ValueError as error:
-        raise _refusal(str(error)) from None
-    except regex.error as error:
-        advice = ". Any text is `.*`, and not `*`" if pattern.startswith("*") else ""
-        raise _refusal(f"invalid regular expression {pattern!r}: {error}{advice}") from None
-    except RecursionError:
-        raise _refusal("a regular expression with too many groups inside each other") from None
+    expression = compile_pattern(pattern)
 
     def matches(name: str) -> bool:
         try:
@@ -58,6 +67,62 @@ def name_matcher(pattern: str) -> Callable[[str], bool]:
             raise _refusal(f"the regular expression {pattern!r} takes too long to match") from None
 
     return matches
+
+
+def compile_pattern(pattern: str) -> Pattern[str]:
+    """Raises KafkaError INVALID_REGULAR_EXPRESSION if the pattern is refused. Give each match a time limit."""
+    try:
+        return _compiled(pattern, as_sent=pattern)
+    except KafkaError:
+        if len(pattern) > PATTERN_LENGTH_MAX:
+            raise
+        rewritten = re.sub(_PART + _ESCAPE, _rewritten, pattern, flags=re.VERBOSE | re.DOTALL)
+        if rewritten == pattern:
+            raise
+    return _compiled(rewritten, as_sent=pattern)
+
+
+def _compiled(pattern: str, *, as_sent: str) -> Pattern[str]:
+    # Imported late: few clients send a pattern.
+    import regex
+
+    try:
+        check_pattern_size(pattern)
+        return regex.compile(pattern)
+    except ValueError as error:
+        raise _refusal(str(error)) from None
+    except regex.error as error:
+        advice = ". Any text is `.*`, and not `*`" if pattern.startswith("*") else ""
+        problem = error if pattern == as_sent else error.msg  # without its position in the rewritten pattern
+        raise _refusal(f"invalid regular expression {as_sent!r}: {problem}{advice}") from None
+    except RecursionError:
+        raise _refusal("a regular expression with too many groups inside each other") from None
+
+
+def _rewritten(part: re.Match[str]) -> str:
+    """A part of a pattern of RE2/J, in the syntax of `regex`."""
+    text = part[part.lastgroup or 0]
+    match part.lastgroup:
+        case "quoted" | "brace":
+            # `check_pattern_size` would count an escaped brace as a repetition.
+            return re.escape(text).replace(r"\{", r"\x7b")
+        case "hexadecimal":
+            code = int(text, 16)
+            return rf"\U{code:08x}" if code <= sys.maxunicode else r"\x?"  # which `regex` refuses
+        case "octal":
+            return rf"\u{int(text, 8):04x}"
+        case "end":
+            return r"\Z"
+        case "set":
+            return re.sub(_ESCAPE, _rewritten, text, flags=re.VERBOSE | re.DOTALL)
+        case "flags":
+            # U prefers short repetitions, which does not change whether a text matches.
+            on, _, off = text[:-1].replace("U", "").partition("-")
+            flags = "".join(each for each in on if each not in off) + (off and f"-{off}") + text[-1]
+            return "" if flags == ")" else f"(?{flags}"
+        case "numeric_name":
+            return "("
+    return text
 
 
 def _matches_in_own_time(expression: Pattern[str], name: str) -> bool:

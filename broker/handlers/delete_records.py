@@ -79,7 +79,7 @@ async def _partition(
         if is_internal(topic):
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"{topic} is an internal topic")
         partition = find_by_name(services, topic, requested.partition_index)
-        if "delete" not in partition.log.config.cleanup_policy:
+        if partition.log.config.compact and not partition.log.config.delete:
             # As in Kafka: records of a log that is only compacted cannot be deleted by offset.
             raise KafkaError(ErrorCode.POLICY_VIOLATION, f"cleanup.policy of {topic} does not include delete")
         tiering, offset = services.tiering, partition.deletion_target(requested.offset)

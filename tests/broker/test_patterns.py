@@ -38,8 +38,9 @@ def test_usual_repetitions_are_accepted(pattern: str, name: str) -> None:
         # These would need all memory.
         "((a{1000}){1000}){1000}",
         "(?x)((a{1 0 0 0}){1 0 0 0}){1 0 0 0}",
+        r"((a{1000})\Q\E{1000})(?U){1000}",
     ],
-    ids=["invalid", "slow", "long", "deep", "repeated", "verbose"],
+    ids=["invalid", "slow", "long", "deep", "repeated", "verbose", "rewritten"],
 )
 def test_pattern_that_would_block_the_node_is_refused(pattern: str) -> None:
     with pytest.raises(KafkaError) as refused:
@@ -68,3 +69,36 @@ def test_usual_pattern_is_accepted_while_other_threads_need_all_cores() -> None:
 def test_pattern_of_a_shell_is_explained() -> None:
     with pytest.raises(KafkaError, match=r"Any text is `\.\*`"):
         name_matcher("*.orders")
+
+
+# A pattern, a name that it matches in RE2/J 1.8, and one that it does not.
+RE2J = [
+    (r"^\Qorders.eu\E.*", "orders.eu.new", "ordersXeu"),
+    (r"a\Q.*", "a.*", "ab"),
+    (r"\Qab\E+", "abb", "abab"),
+    (r"\Qa\E\\E\Qb\E", r"a\Eb", "ab"),
+    (r"\\Q\Q.\E", r"\Q.", r"\Qx"),
+    (r"\Q[(?x){9999}\E", "[(?x){9999}", "x"),
+    (r"[]\\(?U)]\Q.\E", "U.", "Ux"),
+    (r"[\x{61}-\x{63}]\x{10000}?\z", "b", "d"),
+    (r"a\55\142", "a-b", "a55b"),
+    (r"(?U)a+(?iU:b)(?i-Ui)c", "aaBc", "aaBC"),
+    (r"(?P<1st>a)(?<second>b)", "ab", "a"),
+    (r"{e}-\d{2}", "{e}-12", "-12"),
+    (r"\Q.\E\pL\p{Lu}\p{^Greek}[[:^digit:]]", ".aBcd", ".aBc1"),
+    (r"a(?i)b", "aB", "Ab"),
+]
+BEYOND_RE2J = [(r"(?!test).*", "orders", "tests"), (r"(a|b)\1", "aa", "ab"), (r"a{,2}", "aa", "aaa")]
+
+
+@pytest.mark.parametrize(("pattern", "name", "other"), RE2J + BEYOND_RE2J)
+def test_syntax_is_understood(pattern, name, other):
+    matches = name_matcher(pattern)
+    assert (matches(name), matches(other)) == (True, False)
+
+
+@pytest.mark.parametrize("pattern", [r"\Qa\E(", r"a\E", r"[\Qa\E]", r"\x{110000}", r"\C"])
+def test_pattern_that_re2j_refuses_is_quoted_as_it_was_sent(pattern):
+    with pytest.raises(KafkaError) as refused:
+        name_matcher(pattern)
+    assert repr(pattern) in refused.value.message

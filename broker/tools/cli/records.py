@@ -160,12 +160,11 @@ def _refusals(client: Client, topics: list[str]) -> list[KafkaError]:
         if topic in internal:
             reason = f"{topic} is an internal topic, whose records cannot be deleted. Nothing was deleted"
             refusals.append(KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, reason))
-        elif policy is not None and policy.value is not None and "delete" not in policy.value:
-            wanted = ",".join(filter(None, [policy.value, "delete"]))
+        elif policy is not None and policy.value and "delete" not in policy.value:
             reason = (
                 f"{POLICY} of {topic} does not include delete, so nothing was deleted. Delete single keys with "
                 f"`millstream produce --tombstones`, or run `millstream configs alter topic {topic} --set "
-                f"{POLICY}={wanted}`. Then retention.ms and retention.bytes delete records too"
+                f"{POLICY}=compact,delete`. Then retention.ms and retention.bytes delete records too"
             )
             refusals.append(KafkaError(ErrorCode.POLICY_VIOLATION, reason))
     return refusals

@@ -87,11 +87,11 @@ class ClusterView:
         return self._settings(name) if self._permissions.may(DESCRIBE_TOPIC_SETTINGS, name) else None
 
     def can_delete_records(self, topic: str) -> bool:
-        """Whether the topic's cleanup policy includes `delete`. Raises HttpError if the user may not delete records."""
+        """False if the topic is only compacted. Raises HttpError if the user may not delete records."""
         self._permissions.require(DELETE_RECORDS, topic)
         policy = self._settings(topic).value("cleanup.policy")
         assert isinstance(policy, tuple)
-        return "delete" in policy
+        return "delete" in policy or "compact" not in policy
 
     def batch_bytes_max(self, topic: str) -> int:
         """The topic's max.message.bytes. Raises HttpError if the user may not write to the topic."""

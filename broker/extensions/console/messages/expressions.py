@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 
-from millstream.broker.patterns import name_matcher
+from millstream.broker.patterns import compile_pattern
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # The CPU time that one expression may use, summed over all texts that it searches.
@@ -24,12 +24,8 @@ class Expression:
     Only for worker threads. Both methods raise KafkaError if the expression is invalid or takes too long."""
 
     def __init__(self, text: str) -> None:
-        # Imported late: few people search with an expression.
-        import regex
-
-        name_matcher(text)  # called only to raise a helpful error if the expression is invalid or too large
         self._text = text
-        self._pattern = regex.compile(text)
+        self._pattern = compile_pattern(text)
         self._left_s = TIME_S_MAX
 
     def is_in(self, text: str) -> bool:

@@ -136,7 +136,7 @@ async def delete_records(visitor: Visitor, topic: TopicImage, form: Mapping[str,
 
 
 def _require_deletion(visitor: Visitor, topic: TopicImage) -> None:
-    """Raises HttpError if the visitor may not delete records, or if the topic's cleanup policy lacks `delete`."""
+    """Raises HttpError if the visitor may not delete records, or if the topic is only compacted."""
     if not visitor.view.can_delete_records(topic.name):
         reason = (
             f"{topic.name} keeps the last message of each key. To delete messages, set cleanup.policy to "

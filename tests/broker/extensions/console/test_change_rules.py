@@ -17,6 +17,7 @@ from millstream.broker.client.producer import Producer
 from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.extensions.schemas.record_lines import InputRecord
+from millstream.broker.tools.cli.app import run
 from millstream.protocol import KafkaError
 
 COMPACTED = {"cleanup.policy": "compact"}
@@ -247,3 +248,13 @@ def test_registry_needs_a_topic_that_keeps_its_schemas_and_has_no_other_writer(n
     console.change("/topics/_schemas/settings", name="cleanup.policy", value="compact")
 
     assert "deletes old schemas" in reason
+
+
+def test_records_of_a_topic_without_a_cleanup_policy_can_be_deleted(node, console, topic):
+    node.create(topic, "abc", configs={"cleanup.policy": ""})
+
+    node.delete_before(topic, 1)
+    assert console.view(f"/topics/{topic}/deletion")["lost"] == [{"partition": 0, "first": 1, "before": 3}]
+    assert run(["topics", "empty", topic, "--yes", "-b", node.bootstrap]) == 0
+
+    assert node.start_offset(topic) == 3
