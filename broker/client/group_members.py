@@ -8,7 +8,11 @@ from typing import Any, NamedTuple
 
 from millstream.protocol import ApiKey, ProtocolError, Request, Response
 from millstream.protocol.messages import consumer_groups, share_groups, streams_groups
-from millstream.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, decode_embedded
+from millstream.protocol.messages.consumer_protocol import (
+    ConsumerProtocolAssignment,
+    ConsumerProtocolSubscription,
+    decode_embedded,
+)
 from millstream.protocol.messages.groups import (
     CLASSIC_PROTOCOL,
     CONSUMER_PROTOCOL,
@@ -118,3 +122,24 @@ def _assignment(data: bytes) -> list[tuple[str, int]]:
     except ProtocolError:
         return []
     return [(topic.topic, partition) for topic in assignment.assigned_partitions for partition in topic.partitions]
+
+
+def subscribed_topics(group: Any) -> frozenset[str]:
+    """The topics to which members subscribe by name, in the description of a group of any protocol."""
+    if isinstance(group, DescribedGroup):
+        members = group.members if group.protocol_type == CONSUMER_PROTOCOL else ()
+        lists = [_subscription(each.member_metadata) for each in members]
+    elif isinstance(group, streams_groups.DescribedGroup):
+        subtopologies = group.topology.subtopologies if group.topology and group.members else None
+        lists = [each.source_topics for each in subtopologies or ()]
+    else:
+        lists = [each.subscribed_topic_names for each in group.members]
+    return frozenset().union(*lists)
+
+
+def _subscription(data: bytes) -> list[str]:
+    """Empty if the data cannot be decoded, as during a rebalance."""
+    try:
+        return decode_embedded(ConsumerProtocolSubscription, data).topics
+    except ProtocolError:
+        return []

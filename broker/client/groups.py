@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Set
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -10,7 +10,13 @@ from typing import Any
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import check
-from millstream.broker.client.group_members import NEWER_PROTOCOLS, Member, classic_members_of, members_of
+from millstream.broker.client.group_members import (
+    NEWER_PROTOCOLS,
+    Member,
+    classic_members_of,
+    members_of,
+    subscribed_topics,
+)
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.broker.group_history import HISTORY_TAG, Recent, history_in
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
@@ -33,6 +39,11 @@ from millstream.protocol.messages.groups import (
     ListGroupsResponse,
     MemberIdentity,
 )
+from millstream.protocol.messages.metadata import MetadataResponseTopic
+
+# Earlier versions of Metadata create the topics that a request names.
+WITHOUT_CREATION_MIN_VERSION = 4
+_MISSING = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION)
 
 
 @dataclass(slots=True)
@@ -52,6 +63,7 @@ class GroupDescription:
     # Classic groups have no epochs.
     epoch: int | None = None
     assignment_epoch: int | None = None
+    subscribed: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,14 +103,20 @@ def describe_group(client: Client, group: str) -> GroupDescription:
     return client.retry(lambda: _describe_group(client, group))
 
 
-def is_share_group(client: Client, group: str) -> bool:
-    """Whether the group is a share group. False if it does not exist."""
+def find_group(client: Client, group: str) -> GroupDescription | None:
+    """Like `describe_group`, but returns None if the group does not exist."""
     try:
-        return describe_group(client, group).protocol_type == SHARE_PROTOCOL
+        return describe_group(client, group)
     except KafkaError as error:
         if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
             raise
-    return False
+    return None
+
+
+def is_share_group(client: Client, group: str) -> bool:
+    """Whether the group is a share group. False if it does not exist."""
+    found = find_group(client, group)
+    return found is not None and found.protocol_type == SHARE_PROTOCOL
 
 
 def _describe_group(client: Client, group: str) -> GroupDescription:
@@ -130,7 +148,15 @@ def _description(
     members.sort(key=lambda member: (member.client_id, member.member_id))
     epochs = getattr(group, "group_epoch", None), getattr(group, "assignment_epoch", None)
     return GroupDescription(
-        group.group_id, group.group_state, protocol_type, assignor, connection.address, members, recent, *epochs
+        group.group_id,
+        group.group_state,
+        protocol_type,
+        assignor,
+        connection.address,
+        members,
+        recent,
+        *epochs,
+        subscribed_topics(group),
     )
 
 
@@ -152,8 +178,7 @@ def uncommitted_offsets(client: Client, lags: Collection[PartitionLag]) -> dict[
     committed = {(each.topic, each.partition) for each in lags if each.committed is not None}
     uncommitted = [
         key
-        for topic in client.topics(None)
-        if topic.name in topics
+        for topic in _metadata_of(client, topics)
         for partition in topic.partitions
         if partition.leader_id >= 0 and (key := (topic.name or "", partition.partition_index)) not in committed
     ]
@@ -165,10 +190,29 @@ def existing_partitions(client: Client, partitions: Collection[TopicPartition]) 
     """The partitions that exist, and whether they have a leader."""
     return {
         key: partition.leader_id >= 0
-        for topic in client.topics(None)
+        for topic in _metadata_of(client, {name for name, _ in partitions})
         for partition in topic.partitions
         if (key := (topic.name or "", partition.partition_index)) in partitions
     }
+
+
+def missing_topics(client: Client, names: Set[str]) -> list[str]:
+    """Those of the topics that do not exist. A topic that the user may not describe is not among them."""
+    return sorted(topic.name or "" for topic in _metadata_of(client, names) if topic.error_code in _MISSING)
+
+
+def _metadata_of(client: Client, names: Set[str]) -> list[MetadataResponseTopic]:
+    """A topic that is missing, or hidden from the user, has no partitions or is left out."""
+
+    def ask() -> list[MetadataResponseTopic]:
+        may_name = client.any().version(ApiKey.METADATA) >= WITHOUT_CREATION_MIN_VERSION
+        topics = [each for each in client.metadata(sorted(names) if may_name else None).topics if each.name in names]
+        for topic in topics:
+            if topic.error_code not in (*_MISSING, ErrorCode.TOPIC_AUTHORIZATION_FAILED):
+                check(topic.error_code, None, about=f"topic {topic.name}")
+        return topics
+
+    return client.retry(ask) if names else []
 
 
 def remove_members(client: Client, group: str, members: list[Member]) -> None:

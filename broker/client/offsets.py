@@ -45,6 +45,10 @@ HAS_MEMBERS = (
     ErrorCode.STALE_MEMBER_EPOCH,
     ErrorCode.NON_EMPTY_GROUP,
 )
+_END_UNKNOWN = (
+    "the new leader does not know the end offset yet. This lasts while the partition has fewer in-sync replicas than "
+    "min.insync.replicas: see `millstream cluster health`"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +81,8 @@ def _list_offsets(
         request = list_offsets_request(led, timestamp, isolation_level)
         for response in connection.send(request, ListOffsetsResponse).topics:
             for result in response.partitions:
-                check(result.error_code, None, about=f"{response.name}-{result.partition_index}")
+                cause = _END_UNKNOWN if result.error_code == ErrorCode.OFFSET_NOT_AVAILABLE else None
+                check(result.error_code, cause, about=f"{response.name}-{result.partition_index}")
                 old = result.old_style_offsets
                 offset = old[0] if old else result.offset
                 found[response.name, result.partition_index] = FoundOffset(offset, result.timestamp)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from millstream.broker.group_history import EVENTS_MAX, Event, Recent
-from millstream.broker.metadata import name_partitions
+from millstream.broker.metadata import name_partitions, name_some
 from millstream.broker.text import count_text, duration_text
 from millstream.protocol import TopicPartition
 
@@ -23,6 +23,7 @@ REBALANCING = ("PreparingRebalance", "CompletingRebalance")
 class CauseKind(StrEnum):
     """The kind of a cause. Programs use these names, so they never change."""
 
+    UNKNOWN_TOPIC = "unknown_topic"
     NO_LEADER = "no_leader"
     OPEN_TRANSACTION = "open_transaction"
     RECORDS_DELETED = "records_deleted"
@@ -73,6 +74,8 @@ class GroupFacts:
     holders: Mapping[TopicPartition, Holder]
     recent: Recent
     deleted: Mapping[TopicPartition, int]
+    # Topics to which members subscribe, but which do not exist.
+    missing_topics: Sequence[str] = ()
 
 
 def held_back(
@@ -116,11 +119,29 @@ def lag_causes(group: GroupFacts) -> list[Cause]:
     return [*_of_partitions(group), *_of_history(group.recent), *_of_members(group)]
 
 
+def start_text(*, is_shared: bool) -> str:
+    """Where a group begins in a partition in which it has no offset."""
+    rule = (
+        "Without a start offset, a share group begins where its setting share.auto.offset.reset says."
+        if is_shared
+        else "Without a committed offset, a consumer begins where its auto.offset.reset says."
+    )
+    return f"{rule} The usual default, latest, skips the records that are there already. To read them, use earliest."
+
+
 def event_text(event: Event) -> str:
     return f"{duration_text(event.age_ms / 1000)} ago: {event.reason}"
 
 
 def _of_partitions(group: GroupFacts) -> Iterator[Cause]:
+    if group.missing_topics:
+        topics = "a topic that does" if len(group.missing_topics) == 1 else "topics that do"
+        # The quotes show a space or a comma within a name.
+        names = name_some([f'"{name}"' for name in group.missing_topics], NAMED_MAX)
+        yield Cause(
+            CauseKind.UNKNOWN_TOPIC,
+            f"The group subscribes to {topics} not exist: {names}. Check the spelling with `millstream topics list`.",
+        )
     if group.leaderless:
         yield Cause(
             CauseKind.NO_LEADER,

@@ -142,5 +142,15 @@ class ThreadNode:
         return "".join(record.value.decode() for record in log.records(log.start(), log.end()))
 
 
+def controller_and_brokers(directory):
+    """A separate controller and the brokers 2 and 3, which are not started yet."""
+    nodes = [ThreadNode(directory / each, {"node.id": each, "process.roles": "broker"}) for each in "123"]
+    address = nodes[0].bootstrap
+    for node in nodes:
+        node.settings |= {"controller.quorum.voters": f"1@{address}", "controller.listener.names": "CONTROLLER"}
+    nodes[0].settings |= {"process.roles": "controller", "listeners": f"CONTROLLER://{address}"}
+    return nodes
+
+
 def _records(letters, timestamp):
     return [Record(index, timestamp, each.lower().encode(), each.encode()) for index, each in enumerate(letters)]

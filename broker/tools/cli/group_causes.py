@@ -10,7 +10,7 @@ from itertools import islice
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.groups import GroupDescription, existing_partitions
+from millstream.broker.client.groups import GroupDescription, existing_partitions, missing_topics
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.broker.client.share_groups import share_offsets
 from millstream.broker.client.transactions import describe_transaction, list_transactions, open_transactions
@@ -77,6 +77,7 @@ def explain(
         holders=_holders(client, {key: each.stable_offset for key, each in islice(held.items(), NAMED_MAX)}),
         recent=group.recent or Recent(),
         deleted=deleted,
+        missing_topics=missing_topics(client, group.subscribed - {topic for topic, _ in has_leader}),
     )
     return Explanation(lag_causes(facts), group.recent, bool(lagging))
 

@@ -22,6 +22,7 @@ from millstream.broker.client.groups import (
     uncommitted_offsets,
 )
 from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue, forget_topics
+from millstream.broker.health.groups import start_text
 from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.tools.cli.coordinators import warn_if_incomplete
 from millstream.broker.tools.cli.group_causes import Explanation, explain
@@ -44,7 +45,7 @@ from millstream.broker.tools.cli.queues import pause, resume, sentences
 from millstream.broker.tools.cli.redrive import redrive
 from millstream.broker.tools.cli.reset_offsets import reset_offsets
 from millstream.protocol import KafkaError, TopicPartition
-from millstream.protocol.messages.groups import SHARE_PROTOCOL
+from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL, STREAMS_PROTOCOL
 
 app = typer.Typer(
     cls=KafkaGroup,
@@ -87,6 +88,8 @@ STATES = (
     "NotReady",
 )
 TYPES = ("classic", "consumer", "share", "streams")
+# Other groups, such as the workers of Kafka Connect, read no topics.
+READING_PROTOCOLS = (CONSUMER_PROTOCOL, SHARE_PROTOCOL, STREAMS_PROTOCOL)
 
 Groups = Annotated[list[str] | None, typer.Argument(metavar="GROUP", help="Names of the groups.")]
 Group = Annotated[str, typer.Argument(help="Name of the group.")]
@@ -177,7 +180,7 @@ def describe(
             _show_members(description)
         elif not state:
             _show_offsets(description, _with_uncommitted(rows, uncommitted), queue)
-            _show_uncommitted(uncommitted)
+            _show_uncommitted(description, rows, uncommitted)
         if members or not state:
             _explained(client, description, rows, uncommitted).say()
 
@@ -252,9 +255,12 @@ def _show_offsets(description: GroupDescription, rows: list[Row], queue: Queue |
             show(sentence)
 
 
-def _show_uncommitted(uncommitted: Uncommitted) -> None:
+def _show_uncommitted(group: GroupDescription, rows: list[Row], uncommitted: Uncommitted) -> None:
     for (topic, index), offsets in uncommitted.items():
         say(f"{topic}-{index} has no committed offset, so the lag includes its {counted(len(offsets), 'record')}.")
+    is_shared, reads_topics = group.protocol_type == SHARE_PROTOCOL, group.protocol_type in READING_PROTOCOLS
+    if uncommitted or (reads_topics and all(row["start" if is_shared else "committed"] is None for row in rows)):
+        say(start_text(is_shared=is_shared))
 
 
 def _total_lag(rows: list[Row], uncommitted: Uncommitted) -> int:

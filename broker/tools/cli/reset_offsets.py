@@ -11,7 +11,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.dead_letters import has_redrive_progress
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.groups import GroupDescription, describe_group, is_share_group, list_groups
+from millstream.broker.client.groups import GroupDescription, find_group, list_groups
 from millstream.broker.client.offsets import commit_offsets, committed_offsets, end_offsets
 from millstream.broker.client.rewinding import rewind_positions
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
@@ -25,7 +25,8 @@ from millstream.broker.tools.cli.offset_files import GroupOffsets, line_of, offs
 from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, named_partitions, parse_partitions, with_options
 from millstream.broker.tools.cli.output import counted, partition_names, say, show, show_json, show_rows, warn
 from millstream.broker.tools.cli.reset_targets import NoOffsets, Target, limited_offsets, target_options
-from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+from millstream.protocol import TopicPartition
+from millstream.protocol.messages.groups import SHARE_PROTOCOL
 
 COLUMNS = {"topic": "TOPIC", "partition": "PARTITION", "before": "BEFORE", "after": "AFTER"}
 DRY_RUN = "This was a dry run. To change the offsets, add --execute."
@@ -37,6 +38,7 @@ class Reset:
 
     group: str
     is_shared: bool
+    is_new: bool
     before: Mapping[TopicPartition, int]
     after: Mapping[TopicPartition, int]
 
@@ -51,6 +53,7 @@ class Progress(NamedTuple):
     """How far a group has read. A share group may have no offset yet in some of its `partitions`."""
 
     is_shared: bool
+    is_new: bool
     offsets: Mapping[TopicPartition, int]
     partitions: Collection[TopicPartition]
 
@@ -132,6 +135,9 @@ def reset_offsets(
         raise ClientError("there is no group with offsets to reset")
     if execute:
         _commit(client, resets)
+    for group in (each.group for each in resets if each.is_new):
+        outcome = "did not exist, and was created" if execute else "does not exist, and would be created"
+        warn(f"group {group} {outcome} as a new group. If you meant another one, see `millstream groups list`")
     is_one = len(resets) == 1 and not all_groups
     if export:
         _export(resets, is_one=is_one, as_written=as_written)
@@ -211,23 +217,32 @@ def _by_rule(client: Client, group: str, target: Target, topics: list[str] | Non
     present = _progress(client, group, share=share)
     partitions = named_partitions(client, topics) if topics else sorted(present.partitions)
     if not partitions:
-        raise NoOffsets(f"group {group} has no committed offsets; give its topics with --topic")
-    return Reset(group, present.is_shared, present.offsets, target.offsets(client, group, partitions, present.offsets))
+        state = "does not exist, so it has" if present.is_new else "has"
+        raise NoOffsets(f"group {group} {state} no committed offsets; give its topics with --topic")
+    return Reset(
+        group,
+        present.is_shared,
+        present.is_new,
+        present.offsets,
+        target.offsets(client, group, partitions, present.offsets),
+    )
 
 
 def _to_stored(client: Client, group: str, offsets: Mapping[TopicPartition, int], *, share: bool) -> Reset:
     if not offsets:
         raise NoOffsets(f"the file has no offsets for group {group}")
     present = _progress(client, group, share=share)
-    return Reset(group, present.is_shared, present.offsets, limited_offsets(client, group, offsets))
+    return Reset(group, present.is_shared, present.is_new, present.offsets, limited_offsets(client, group, offsets))
 
 
 def _progress(client: Client, group: str, *, share: bool) -> Progress:
-    if share or is_share_group(client, group):
+    description = find_group(client, group)
+    is_new = description is None
+    if share or (description and description.protocol_type == SHARE_PROTOCOL):
         found = share_offsets(client, group)
-        return Progress(True, {one: each.start for one, each in found.items() if each.start is not None}, found)
+        return Progress(True, is_new, {one: each.start for one, each in found.items() if each.start is not None}, found)
     committed = committed_offsets(client, group)
-    return Progress(False, committed, committed)
+    return Progress(False, is_new and not committed, committed, committed)
 
 
 def _commit(client: Client, resets: Sequence[Reset]) -> None:
@@ -281,10 +296,5 @@ def _require_no_members(client: Client, group: str) -> None:
 
 def _if_active(client: Client, group: str) -> GroupDescription | None:
     """The group, if it exists and has members."""
-    try:
-        description = describe_group(client, group)
-    except KafkaError as error:
-        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
-            raise
-        return None
-    return description if description.members else None
+    description = find_group(client, group)
+    return description if description and description.members else None

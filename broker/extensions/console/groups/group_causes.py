@@ -15,6 +15,7 @@ from millstream.broker.handler_support.end_offsets import list_offsets
 from millstream.broker.health.groups import Cause, GroupFacts, Holder, deleted_unread, held_back, lag_causes
 from millstream.broker.metadata import NO_LEADER
 from millstream.broker.network import PeerConnection
+from millstream.broker.security import DESCRIBE_TOPIC
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
@@ -72,6 +73,9 @@ async def group_causes(
         holders=await _holders(visitor, held) if held else {},
         recent=recent,
         deleted=deleted,
+        missing_topics=sorted(
+            name for name in group.subscribed if visitor.view.topic(name) is None and visitor.may(DESCRIBE_TOPIC, name)
+        ),
     )
     return GroupCauses(lag_causes(facts), recent.rebalances, recent.timeouts)
 

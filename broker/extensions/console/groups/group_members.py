@@ -6,7 +6,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from millstream.broker.client.group_members import NEWER_PROTOCOLS, Member, classic_members_of, members_of
+from millstream.broker.client.group_members import (
+    NEWER_PROTOCOLS,
+    Member,
+    classic_members_of,
+    members_of,
+    subscribed_topics,
+)
 from millstream.broker.group_history import HISTORY_TAG, Recent, history_in
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection, PeerUnreachable
@@ -44,6 +50,7 @@ class GroupMembers:
     state: str
     members: Sequence[tuple[MemberView, Sequence[TopicPartition]]]
     recent: Recent | None = None
+    subscribed: frozenset[str] = frozenset()
 
 
 # Stands for a group with topics that the visitor may not describe. The protocol hides its state and its members.
@@ -51,8 +58,11 @@ HIDDEN = GroupMembers("", "", ())
 
 
 async def describe_groups(peer: PeerConnection, names: Sequence[str]) -> Mapping[str, GroupMembers]:
-    """The groups that this node coordinates. A single one comes with its history. Raises PeerUnreachable."""
-    tags = [(HISTORY_TAG, b"")] if len(names) == 1 else None
+    """The groups that this node coordinates. Raises PeerUnreachable.
+
+    Only a single group comes with its history, and with the subscriptions of classic members."""
+    is_single = len(names) == 1
+    tags = [(HISTORY_TAG, b"")] if is_single else None
     classic = await peer.send(
         DescribeGroupsRequest(groups=list(names), unknown_tagged_fields=tags),
         DescribeGroupsResponse,
@@ -60,7 +70,12 @@ async def describe_groups(peer: PeerConnection, names: Sequence[str]) -> Mapping
         timeout_ms=TIMEOUT_MS,
     )
     found = {
-        group.group_id: _view(CLASSIC_PROTOCOL, group.group_state, classic_members_of(group))
+        group.group_id: _view(
+            CLASSIC_PROTOCOL,
+            group.group_state,
+            classic_members_of(group),
+            subscribed_topics(group) if is_single else frozenset(),
+        )
         for group in classic.groups
         if not group.error_code and group.group_state != DOES_NOT_EXIST
     }
@@ -90,11 +105,11 @@ async def _describe_newer(peer: PeerConnection, name: str) -> GroupMembers | Non
         if group.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             return HIDDEN
         if not group.error_code:
-            return _view(protocol, group.group_state, members_of(group, protocol))
+            return _view(protocol, group.group_state, members_of(group, protocol), subscribed_topics(group))
     return None
 
 
-def _view(group_type: str, state: str, members: Sequence[Member]) -> GroupMembers:
+def _view(group_type: str, state: str, members: Sequence[Member], subscribed: frozenset[str]) -> GroupMembers:
     return GroupMembers(
         group_type,
         state,
@@ -102,4 +117,5 @@ def _view(group_type: str, state: str, members: Sequence[Member]) -> GroupMember
             (MemberView(each.client_id, each.host.removeprefix("/"), each.member_id, each.protocol), each.assignment)
             for each in members
         ],
+        subscribed=subscribed,
     )

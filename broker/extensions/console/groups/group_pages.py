@@ -36,6 +36,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     table,
     text_field,
 )
+from millstream.broker.health.groups import start_text
 from millstream.protocol.messages.groups import SHARE_PROTOCOL, STREAMS_PROTOCOL
 
 TARGETS = {
@@ -133,6 +134,7 @@ def group_page(
                 _lag_table(group.partitions)
                 if group.partitions
                 else element("p", "This group has not committed any offset.", class_="empty"),
+                _start_note(group),
             ),
             element(
                 "section",
@@ -170,16 +172,17 @@ def _lag_table(partitions: Sequence[LagView]) -> Html:
     if len(partitions) > ROWS_MAX:
         shown = nlargest(ROWS_MAX, partitions, key=lambda each: each.lag or 0)
     columns = ("Topic", "#Partition", "#Lag", "#Lag in time", "#Committed", "#End", "Read by")
-    explanation = (
-        "Without a committed offset, all messages of a partition count as lag. "
-        "A consumer with auto.offset.reset=latest skips those that were there when it began."
-    )
-    has_uncommitted = any(each.committed_offset is None and each.lag for each in shown)
-    return join(
-        table(columns, map(_lag_row, shown)),
-        _rest(len(partitions), "partitions with the highest lag"),
-        element("p", explanation, class_="quiet") if has_uncommitted else None,
-    )
+    return join(table(columns, map(_lag_row, shown)), _rest(len(partitions), "partitions with the highest lag"))
+
+
+def _start_note(group: GroupView) -> Html | None:
+    uncommitted = [each for each in group.partitions if each.committed_offset is None]
+    text = start_text(is_shared=group.group_type == SHARE_PROTOCOL)
+    if any(each.lag for each in uncommitted):
+        text += " Until the group has an offset there, all messages of a partition count as lag."
+    elif len(uncommitted) < len(group.partitions):
+        return None
+    return element("p", text, class_="quiet")
 
 
 def _rest(count: int, what: str) -> Html | None:
