@@ -20,6 +20,7 @@ from millstream.broker.metadata import (
     collision_key,
     topic_name_problem,
 )
+from millstream.broker.metadata.state_topics import OWN_DEFAULTS
 from millstream.broker.metadata.topic_names import CLUSTER_METADATA
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -67,7 +68,7 @@ def decide_create_topics(
     for topic in topics:
         try:
             _check_name(image, topic.name, keys_of_request)
-            configs = validate_configs(topic.configs)
+            configs = validate_configs({**OWN_DEFAULTS.get(topic.name, {}), **topic.configs})
             topic_id = make_uuid()
             assignments = _assignments_of(image, topic, defaults, shift=int.from_bytes(topic_id[:4], "big"))
         except KafkaError as error:

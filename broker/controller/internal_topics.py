@@ -12,6 +12,7 @@ from millstream.broker.metadata import (
     TRANSACTION_STATE,
     MetadataImage,
 )
+from millstream.broker.metadata.state_topics import OWN_DEFAULTS
 
 
 def internal_topic(name: str, config: BrokerConfig, image: MetadataImage) -> NewTopic | None:
@@ -37,7 +38,7 @@ def min_isr_at_creation(name: str, config: BrokerConfig, replication_factor: int
 
 def _consumer_offsets(config: BrokerConfig, replication_factor: int) -> NewTopic:
     configs: dict[str, str | None] = {
-        "cleanup.policy": "compact",
+        **OWN_DEFAULTS[CONSUMER_OFFSETS],
         # Keep batches as the coordinator compressed them, whatever the default for topics is.
         "compression.type": "producer",
         "segment.bytes": str(config.offsets_topic_segment_bytes),
@@ -49,7 +50,7 @@ def _consumer_offsets(config: BrokerConfig, replication_factor: int) -> NewTopic
 
 def _transaction_state(config: BrokerConfig, replication_factor: int) -> NewTopic:
     configs: dict[str, str | None] = {
-        "cleanup.policy": "compact",
+        **OWN_DEFAULTS[TRANSACTION_STATE],
         "compression.type": "uncompressed",
         "segment.bytes": str(config.transaction_state_log_segment_bytes),
         # An out-of-sync leader may not know how a transaction was decided. It could abort the transaction on some
@@ -62,10 +63,7 @@ def _transaction_state(config: BrokerConfig, replication_factor: int) -> NewTopi
 
 def _share_group_state(config: BrokerConfig, replication_factor: int) -> NewTopic:
     configs: dict[str, str | None] = {
-        # Neither compaction nor retention: the share coordinator itself deletes the records that it no longer needs.
-        "cleanup.policy": "delete",
-        "retention.ms": "-1",
-        "retention.bytes": "-1",
+        **OWN_DEFAULTS[SHARE_GROUP_STATE],
         "compression.type": "producer",
         "segment.bytes": str(config.share_coordinator_state_topic_segment_bytes),
         # An out-of-sync leader may not know that records are finished, and they would be delivered again.

@@ -37,6 +37,7 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.metadata import MetadataImage
+from millstream.broker.metadata.state_topics import OWN_DEFAULTS
 from millstream.broker.metadata.topic_names import topic_name_problem
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_NAME, Operation, Permission
@@ -201,6 +202,8 @@ async def alter_each(
         kind = find_kind(services, context, Operation.ALTER_CONFIGS, resource_type, name)
         existing = services.controller.image.resource_configs(resource_type, name)
         changes = changes_of(kind, existing, resource)
+        if resource_type == ResourceType.TOPIC and (defaults := OWN_DEFAULTS.get(name)):
+            changes = {key: defaults.get(key) if value is None else value for key, value in changes.items()}
         if kind.check is not None:
             changes = kind.check(services.config, existing, changes)
         if not changes:

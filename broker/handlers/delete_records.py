@@ -15,7 +15,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_name
-from millstream.broker.metadata import is_internal
+from millstream.broker.metadata import SCHEMAS, is_internal
 from millstream.broker.request import RequestContext
 from millstream.broker.security import Resource
 from millstream.protocol.api_keys import ApiKey
@@ -76,7 +76,7 @@ async def _partition(
     result = DeleteRecordsPartitionResult(partition_index=requested.partition_index, low_watermark=-1)
     try:
         require(services, context, TOPIC_PERMISSION, topic)
-        if is_internal(topic):
+        if is_internal(topic) or (topic == SCHEMAS and services.config.schema_registry_enable):
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"{topic} is an internal topic")
         partition = find_by_name(services, topic, requested.partition_index)
         if partition.log.config.compact and not partition.log.config.delete:

@@ -1,4 +1,4 @@
-"""What a node logs about its state: the dump for `kill -USR1`, and a warning at its start.
+"""What a node logs about its state: the dump for `kill -USR1`, and warnings about topics.
 
 Both contain counts, names and source locations, but no records and no settings. The length of every list is limited.
 """
@@ -12,8 +12,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from types import CoroutineType
 from typing import Any
 
+from millstream.broker.config import BrokerConfig
+from millstream.broker.config.definition import render
+from millstream.broker.config.topic_configs import topic_value
 from millstream.broker.groups import GroupCoordinator
-from millstream.broker.metadata import MetadataImage, name_some
+from millstream.broker.metadata import RESOURCE_TOPIC, SCHEMAS, MetadataDelta, MetadataImage, name_some
+from millstream.broker.metadata.state_topics import STATE_OF, WATCHED_SETTINGS, deletion_warning, settings_warning
 from millstream.broker.metadata_log import RaftQuorum
 from millstream.broker.network import Listener
 from millstream.broker.partition import Partition, PartitionTable
@@ -142,3 +146,20 @@ def warn_of_single_replicas(image: MetadataImage) -> None:
             "replicas with kafka-reassign-partitions",
             name_some(sorted(names), TOPICS_NAMED_MAX),
         )
+
+
+def warn_of_lost_state(config: BrokerConfig, delta: MetadataDelta, image: MetadataImage) -> None:
+    """Warn if `delta` deletes an internal topic, or gives it settings that lose its state."""
+    for name in STATE_OF:
+        if name == SCHEMAS and not config.schema_registry_enable:
+            continue
+        warning = ""
+        if name not in image.topics_by_name:
+            warning = deletion_warning(name) if name in delta.base.topics_by_name else ""
+        elif name not in delta.base.topics_by_name or (RESOURCE_TOPIC, name) in delta.changed_configs:
+            own = image.topic_configs(name)
+            warning = settings_warning(
+                name, {key: render(topic_value(config, own, key)) or "" for key in WATCHED_SETTINGS}
+            )
+        if warning:
+            logger.warning("an internal topic was changed: %s", warning)

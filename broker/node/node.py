@@ -54,7 +54,7 @@ from millstream.broker.network import Dispatcher
 from millstream.broker.node.blocked_loop import BlockedLoopWatch
 from millstream.broker.node.coordinators import Coordinators
 from millstream.broker.node.core import NodeCore
-from millstream.broker.node.diagnostics import describe_node, warn_of_single_replicas
+from millstream.broker.node.diagnostics import describe_node, warn_of_lost_state, warn_of_single_replicas
 from millstream.broker.node.failover import Failover
 from millstream.broker.node.file_watch import FILE_CHECK_S, FileWatch
 from millstream.broker.node.handler_services import build_services
@@ -319,6 +319,8 @@ class Node:
         self._publisher.subscribe(lambda delta, _: self._coordinators.registry.topics_deleted(delta.deleted_topics))
         self._publisher.subscribe(self._partitions.on_metadata_update)
         self._publisher.subscribe(self._leftovers.on_metadata_update)
+        self._publisher.subscribe(lambda delta, new: warn_of_lost_state(self._services.config, delta, new))
+        warn_of_lost_state(self._services.config, everything, image)
         warn_of_single_replicas(image)
         if problem := unreadable_remote_logs(image, self._dynamic_config.static):
             self._fail(problem)

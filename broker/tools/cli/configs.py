@@ -14,6 +14,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import SOURCES, TYPES, Alterations, alter_configs, describe_configs, is_set
 from millstream.broker.client.errors import check
 from millstream.broker.hosts import host_and_port, parse_host
+from millstream.broker.tools.cli.coordinators import warn_of_settings
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
@@ -176,6 +177,8 @@ def alter(
     if not count:
         raise typer.BadParameter("no change given: use --set, --delete, --append or --subtract")
     alter_configs(client, _TYPES[kind], name, alterations, validate_only=validate_only)
+    if _TYPES[kind] is ResourceType.TOPIC and not validate_only:
+        warn_of_settings(client, name)
     if imitated_tool() and not validate_only:
         configs_output.show_altered_resource(_TYPES[kind], name)
         return

@@ -17,6 +17,7 @@ from millstream.broker.client.reassignments import reassignments
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.client.topics import create_topic as send_create
 from millstream.broker.client.topics import delete_topics as send_delete
+from millstream.broker.tools.cli.coordinators import warn_of_deletion, warn_of_settings
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.kafka_tools.topics_output import Moves, show_creation, show_topics
@@ -153,6 +154,8 @@ def create_topic(
             # Several scripts that have waited for the broker create their topics at the same time.
             if not if_not_exists or error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
+    if created:
+        warn_of_settings(client, topic)
     if imitated_tool():
         show_creation(topic, created=created)
         return
@@ -381,6 +384,8 @@ def delete_topics(
             question = "" if result.name in existing else did_you_mean(result.name or "", existing)
             failures.append(KafkaError(error.code, f"{error.message}{question}"))
     deleted = [result.name for result in response.responses if result.error_code == 0]
+    for name in deleted:
+        warn_of_deletion(name or "")
     show_result(
         {"deleted": deleted},
         f"Deleted: {', '.join(str(name) for name in deleted)}." if deleted else "",
