@@ -9,6 +9,8 @@
 | `millstream`         | session  | the shared node as a `Cluster`: produce and read records, wait for groups  |
 | `millstream_cluster` | function | three nodes of its own, for tests that end nodes                           |
 
+The mark `millstream_reset` and the option --millstream-reset return the shared node to its set-up file before a test.
+
 pytest imports this module in every run, so it imports the rest only when a fixture is used.
 """
 
@@ -47,8 +49,12 @@ MARK_PARAMETERS: Mapping[str, Mapping[str, Any]] = {
         "settings": Mapping,
         "restore": str | os.PathLike | None,
         "setup": str | os.PathLike | None,
+        "shared_settings": bool,
     },
+    "millstream_reset": {"enabled": bool},
 }
+# Settings that tell one node from another. Two clusters cannot share them.
+OWN_SETTING = re.compile(r".*\.port|(advertised\.)?listeners|log\.dirs?|(node|broker)\.id|controller\.quorum\.voters")
 
 # The environment at the start of pytest. Tests may change it before a fixture starts.
 _environment = pytest.StashKey[Mapping[str, str]]()
@@ -65,13 +71,18 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     about = "Set-up file with the topics, groups and more that the tests begin with."
     parser.getgroup("millstream").addoption("--millstream-setup", metavar="FILE", help=about)
     parser.addini("millstream_setup", about)
+    about = "Return the shared node to its set-up file before each test that uses the node."
+    parser.getgroup("millstream").addoption("--millstream-reset", action="store_true", help=about)
+    parser.addini("millstream_reset", about, type="bool")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.stash[_environment] = dict(os.environ)
     for marker in (
         "kafka_topic(partitions=1, replication_factor=-1, configs={}): the topic of the fixture kafka_topic",
-        "millstream_cluster(nodes=3, settings={}, restore=None, setup=None): the cluster of that fixture",
+        "millstream_cluster(nodes=3, settings={}, restore=None, setup=None, shared_settings=None): the cluster of "
+        "that fixture",
+        "millstream_reset(enabled=True): return the shared node to its set-up file before the test",
     ):
         config.addinivalue_line("markers", marker)
 
@@ -89,6 +100,20 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pluggy.Resul
     for name, value in used.values():
         if isinstance(value, testing.Cluster | testing.AsyncCluster):
             report.sections.append((f"end of the logs of {name}", value.log_tail()))
+
+
+@pytest.fixture(autouse=True)
+def _millstream_marks(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Reset the shared node, before the test's own fixtures use it. Afterwards, warn of marks that had no effect."""
+    if _wants_reset(request):
+        from millstream.broker.tools.testing import ClusterClient
+
+        shared, bootstrap = request.getfixturevalue("millstream"), request.getfixturevalue("kafka_bootstrap")
+        (shared if shared.bootstrap == bootstrap else ClusterClient(bootstrap)).reset()
+    yield
+    for mark in request.node.own_markers:
+        if mark.name in ("kafka_topic", "millstream_cluster") and mark.name not in request.fixturenames:
+            _warn(f"the mark {mark.name} has no effect, because the test does not use the fixture {mark.name}")
 
 
 @pytest.fixture(scope="session")
@@ -188,6 +213,7 @@ def millstream_cluster(
     request: pytest.FixtureRequest,
     tmp_path_factory: pytest.TempPathFactory,
     millstream_setup: str | os.PathLike[str] | None,
+    millstream_settings: Mapping[str, object],
 ) -> Iterator[Cluster]:
     """Three nodes for one test, which may end them."""
     from millstream.broker.tools.testing import Cluster
@@ -198,10 +224,42 @@ def millstream_cluster(
         # An earlier fixture may have changed the working directory.
         if options.get(name) is not None and not os.path.exists(options[name]):
             options[name] = request.config.invocation_params.dir / options[name]
+    own, is_shared = options.get("settings") or {}, options.pop("shared_settings", None)
+    shared = {key: value for key, value in (millstream_settings or {}).items() if not OWN_SETTING.fullmatch(key)}
+    if is_shared is None and (missing := [key for key in shared if key not in own]):
+        # Tests may rely on a cluster without these settings, unless it could not start without them.
+        is_shared = _needs_any(options["setup"], missing)
+        if not is_shared:
+            _warn(
+                f"millstream_cluster does not get {', '.join(missing)} of millstream_settings: choose with "
+                "@pytest.mark.millstream_cluster(shared_settings=True) or False"
+            )
+    options["settings"] = {**shared, **own} if is_shared else own
     with Cluster(**options, directory=directory) as cluster:
         yield cluster
     if not request.node.stash.get(_failed, False):
         shutil.rmtree(directory, ignore_errors=True)
+
+
+def _wants_reset(request: pytest.FixtureRequest) -> bool:
+    if request.node.get_closest_marker("millstream_reset") is not None:
+        options = _options_of_mark(request, "millstream_reset")
+        if unknown := options.keys() - {"enabled"}:
+            raise TypeError(f"the mark millstream_reset accepts only `enabled`, not {min(unknown)}")
+        return bool(options.get("enabled", True))
+    is_on = request.config.getoption("--millstream-reset") or request.config.getini("millstream_reset")
+    return bool(is_on) and not {"millstream", "kafka_bootstrap"}.isdisjoint(request.fixturenames)
+
+
+def _needs_any(setup_file: str | os.PathLike[str] | None, settings: list[str]) -> bool:
+    """Whether nodes refuse this set-up file unless they get one of these settings."""
+    if setup_file is None:
+        return False
+    from millstream.broker.extensions.setup import read_setup
+
+    setup = read_setup(setup_file)
+    parts = {"schema.registry.enable": setup.schemas, "authorizer.class.name": setup.acls}
+    return any(parts.get(name) for name in settings)
 
 
 @contextmanager

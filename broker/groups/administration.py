@@ -11,6 +11,7 @@ from millstream.broker.coordination import Reply
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.group_history import Recent
 from millstream.broker.groups.classic.group import ClassicGroup, describe
+from millstream.broker.groups.classic.leaving import leave
 from millstream.broker.groups.common.group import AssignedGroup
 from millstream.broker.groups.consumer.assignment import preferred_assignor
 from millstream.broker.groups.consumer.group import ConsumerGroup
@@ -28,9 +29,11 @@ from millstream.protocol.messages.groups import (
     STREAMS_PROTOCOL,
     DeletableGroupResult,
     DescribedGroup,
+    LeaveGroupRequest,
     ListedGroup,
     ListGroupsRequest,
     ListGroupsResponse,
+    MemberIdentity,
 )
 
 if TYPE_CHECKING:
@@ -137,6 +140,10 @@ class GroupAdministration:
                 if error.code is not ErrorCode.NOT_COORDINATOR:
                     return ListGroupsResponse(error_code=error.code)
         return ListGroupsResponse(groups=groups)
+
+    async def remove_all_members(self, group_id: str) -> None:
+        """Empty a group of any protocol, for the reset of a test's cluster. Raises KafkaError."""
+        await self._runtime.ask_about(group_id, partial(_remove_all_members, group_id))
 
     async def delete_groups(self, group_ids: Sequence[str]) -> list[DeletableGroupResult]:
         results: list[DeletableGroupResult] = []
@@ -266,6 +273,17 @@ def _list(
         if (not states or group.state.value.lower() in states) and (not types or group.group_type in types)
     ]
     decision.reply(reply, listed)
+
+
+def _remove_all_members(group_id: str, shard: GroupShard, decision: GroupDecision, reply: Reply[Any]) -> None:
+    group = shard.groups.get(group_id)
+    if isinstance(group, ClassicGroup):
+        members = [MemberIdentity(member_id=each) for each in (*group.pending_members, *group.members)]
+        leave(group, LeaveGroupRequest(group_id=group_id, members=members), reply, decision)
+        return
+    if group is not None and group.members:
+        group.remove(list(group.members), shard.group_config(group_id), decision)
+    decision.reply(reply, None)
 
 
 def _delete(

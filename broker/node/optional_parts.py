@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from millstream.broker.config import BrokerConfig
@@ -28,11 +29,12 @@ if TYPE_CHECKING:
     from millstream.broker.extensions.admin.admin_port import AdminPort
     from millstream.broker.extensions.admin.meter import NodeMeter
     from millstream.broker.extensions.console.console import Console
-    from millstream.broker.extensions.faults.control import FaultControl
+    from millstream.broker.extensions.faults.control import FaultControl, ResetStep
     from millstream.broker.extensions.mirrors.mirrors import Mirrors
     from millstream.broker.extensions.schemas.http_port import RegistryPort
     from millstream.broker.extensions.schemas.registry import SchemaRegistry
     from millstream.broker.extensions.setup.node_checks import StartSetup
+    from millstream.broker.extensions.setup.node_reset import NodeReset
     from millstream.broker.extensions.telemetry.apis import ClientTelemetry
     from millstream.broker.extensions.tiering.object_store import ObjectStore
     from millstream.broker.extensions.tiering.tiering import Tiering
@@ -59,6 +61,8 @@ class OptionalParts:
         self._registry_port: RegistryPort | None = None
         self._telemetry: ClientTelemetry | None = None
         self._fault_control: FaultControl | None = None
+        self._dispatcher: Dispatcher | None = None
+        self._reset: NodeReset | None = None
         self._admin_port: AdminPort | None = None
         self._mirroring: Mirroring | None = None
 
@@ -116,7 +120,9 @@ class OptionalParts:
         self._telemetry = build_telemetry(core)
         if self._telemetry is not None:
             apis = self._telemetry.with_telemetry(apis)
-        self._fault_control = build_fault_control(self._config, housekeeping, services.share_partitions)
+        self._fault_control = build_fault_control(
+            self._config, housekeeping, services.share_partitions, partial(self._reset_step, services)
+        )
         if self._fault_control is not None:
             apis = self._fault_control.apis(apis)
         return apis
@@ -128,6 +134,7 @@ class OptionalParts:
 
         `apis` are the handlers of `dispatcher`. When the admin port begins to count requests, it replaces them with
         counting wrappers."""
+        self._dispatcher = dispatcher
         meter = self._meter
         if meter is not None:
             self._admin_port = build_admin_port(
@@ -194,11 +201,21 @@ class OptionalParts:
         if self._telemetry is not None:
             yield from self._telemetry.collector.findings(self._config.node_id)
 
+    async def _reset_step(self, services: Services, step: str, metadata_offset: int) -> object:
+        if self._reset is None:
+            from millstream.broker.extensions.setup.node_reset import NodeReset
+
+            assert self._dispatcher is not None
+            self._reset = NodeReset(self._setup, services, self._dispatcher, self._registry)
+        return await self._reset.run(step, metadata_offset)
+
     # --- the stop ----------------------------------------------------------------------------------------------
 
     def stop_serving_clients(self) -> None:
         if self._fault_control is not None:
             self._fault_control.stop()
+        if self._reset is not None:
+            self._reset.close()
         if self._registry_port is not None:
             self._registry_port.stop()
 
@@ -419,7 +436,10 @@ class Mirroring:
 
 
 def build_fault_control(
-    config: BrokerConfig, housekeeping: Housekeeping, share_partitions: Callable[[], SharePartitionManager]
+    config: BrokerConfig,
+    housekeeping: Housekeeping,
+    share_partitions: Callable[[], SharePartitionManager],
+    reset_step: ResetStep,
 ) -> FaultControl | None:
     if config.test_control_port < 0:
         return None
@@ -430,4 +450,5 @@ def build_fault_control(
         config.node_id,
         {"retention": housekeeping.apply_retention_everywhere, "compaction": housekeeping.compact_everything},
         lambda ms: share_partitions().pass_time(ms),
+        reset_step,
     )

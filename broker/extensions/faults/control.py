@@ -7,6 +7,8 @@
     POST   /retention      delete expired records now
     POST   /compaction     compact all compacted topics now
     POST   /queue-time/MS  let time pass for the records that share groups have not finished
+    POST   /reset/STEP/N   a step of `Cluster.reset`, when the metadata has reached offset N (setup/node_reset.py)
+    DELETE /reset          serve clients again after a reset that has failed
 
 Rules apply to all nodes of the cluster, the others to this node. Bodies are JSON. An error is {"error": "why"}.
 """
@@ -19,8 +21,16 @@ from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 from pathlib import Path
 
+from millstream.broker.extensions.faults.holding import ClientHold
 from millstream.broker.extensions.faults.injection import Faults
-from millstream.broker.extensions.faults.rules import RULES_DIRECTORY, FaultRules, InvalidRule, address_file, parse_rule
+from millstream.broker.extensions.faults.rules import (
+    RESET_FILE,
+    RULES_DIRECTORY,
+    FaultRules,
+    InvalidRule,
+    address_file,
+    parse_rule,
+)
 from millstream.broker.network import Api
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, json_response
 from millstream.broker.network.http_server import HttpServer
@@ -30,6 +40,7 @@ logger = logging.getLogger(__name__)
 HOST = "127.0.0.1"
 
 Actions = Mapping[str, Callable[[], Awaitable[None]]]
+ResetStep = Callable[[str, int], Awaitable[object]]
 
 
 class FaultControl:
@@ -37,10 +48,20 @@ class FaultControl:
 
     All nodes of a cluster share `directory`. It contains the rules, and a file `node-ID` with each node's address.
     `actions` are run by a POST request to their name. `pass_queue_time` is called for POST /queue-time/MS, with the
-    milliseconds that share groups should treat as passed.
+    milliseconds that share groups should treat as passed. `reset_step` answers POST /reset/STEP/N.
     """
 
-    def __init__(self, directory: str, node_id: int, actions: Actions, pass_queue_time: Callable[[int], None]) -> None:
+    def __init__(
+        self,
+        directory: str,
+        node_id: int,
+        actions: Actions,
+        pass_queue_time: Callable[[int], None],
+        reset_step: ResetStep,
+    ) -> None:
+        self._reset_path = os.path.join(directory, RESET_FILE)
+        self._reset_step = reset_step
+        self._hold = ClientHold()
         self._address_path = os.path.join(directory, address_file(node_id))
         self._rules = FaultRules(os.path.join(directory, RULES_DIRECTORY))
         self._faults = Faults(self._rules, node_id)
@@ -50,7 +71,7 @@ class FaultControl:
 
     def apis(self, apis: Mapping[int, Api]) -> Mapping[int, Api]:
         """`apis` with handlers that apply the fault rules."""
-        return self._faults.apis(apis)
+        return self._hold.apis(self._faults.apis(apis))
 
     async def start(self, port: int) -> None:
         """Listen on `port`, or on any free one if it is 0."""
@@ -63,6 +84,7 @@ class FaultControl:
     def stop(self) -> None:
         """Close the connections of requests that wait because of a rule, and stop listening."""
         self._faults.stop()
+        self._hold.end()
         self._server.stop()
 
     async def _serve(self, request: HttpRequest) -> HttpResponse:
@@ -88,9 +110,27 @@ class FaultControl:
                     raise HttpError(HTTPStatus.NOT_FOUND, f"there is no fault {rule_id}")
             case "POST", "queue-time" if rule_id.isdecimal():
                 self._pass_queue_time(int(rule_id))
+            case "POST", "reset":
+                return await self._reset(rule_id)
+            case "DELETE", "reset":
+                self._hold.end()
             case "POST", _ if name in self._actions:
                 await self._actions[name]()
             case _:
                 known = ", ".join(("faults", *self._actions, "queue-time/MS"))
                 raise HttpError(HTTPStatus.NOT_FOUND, f"{method} {path} is unknown; the paths are {known}")
         return {}
+
+    async def _reset(self, path: str) -> object:
+        step, _, offset = path.partition("/")
+        if not offset.isdecimal() or not self._is_reset_allowed():
+            raise HttpError(HTTPStatus.FORBIDDEN, "only the millstream.Cluster that has started a node can reset it")
+        if step == "hold":
+            self._hold.begin()
+        answer = await self._reset_step(step, int(offset))
+        if step == "release":
+            self._hold.end()
+        return answer
+
+    def _is_reset_allowed(self) -> bool:
+        return os.path.exists(self._reset_path)

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from millstream.broker.extensions.faults.refusals import refusal
-from millstream.broker.extensions.faults.rules import FaultAction, FaultRule, FaultRules
+from millstream.broker.extensions.faults.rules import GROUP_LISTS, TOPIC_LISTS, FaultAction, FaultRule, FaultRules
 from millstream.broker.handler_support.calls import call
 from millstream.broker.network import Api
 from millstream.broker.request import CloseConnection, Deferred, EncodedResponse, RequestContext
@@ -35,8 +35,6 @@ OWN_SOFTWARE = "millstream"
 HELD_CHECK_S = 0.05
 # How many requests the rules may hold back at the same time. The connection of any further one is closed.
 HELD_MAX = 10_000
-# The names that different requests use for their list of topics.
-TOPIC_LISTS = ("topic_data", "topics", "v3_and_below_topics", "topic_names")
 SESSIONLESS, FULL = -1, 0  # session epochs of Fetch (KIP-227)
 
 Serve = Callable[[Any], Awaitable[Any]]
@@ -107,7 +105,7 @@ class Faults:
         self, rule_id: str, rule: FaultRule, api: Api, services: Any, context: RequestContext, request: Any
     ) -> Any:
         """The response of a request that a rule affects. Later requests of the connection wait for it."""
-        serve = partial(_serve, api, services, context)
+        serve = partial(serve_request, api, services, context)
         match rule.action:
             case FaultAction.ERROR:
                 return await _refuse(rule, serve, api, services, context, request)
@@ -143,7 +141,7 @@ class Faults:
             self._held -= 1
 
 
-async def _serve(api: Api, services: Any, context: RequestContext, request: Any) -> Any:
+async def serve_request(api: Api, services: Any, context: RequestContext, request: Any) -> Any:
     """Serve the request with the API's normal handler. Waits for a deferred response, and decodes an encoded one."""
     result = await call(api.handle, services, context, request)
     if isinstance(result, Deferred):
@@ -245,7 +243,7 @@ def _is_topic(element: Any, topic: str, services: Any) -> bool:
 def _groups_of(request: Any) -> set[object]:
     """The groups that a request is about."""
     found = {getattr(request, "group_id", None)}
-    for name in ("groups", "groups_names", "coordinator_keys"):
+    for name in GROUP_LISTS:
         found.update(getattr(each, "group_id", each) for each in getattr(request, name, None) or ())
     found.add(getattr(request, "key", None))  # FindCoordinator before version 4
     return found

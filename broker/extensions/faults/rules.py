@@ -26,6 +26,11 @@ from millstream.protocol.errors import ErrorCode
 RULES_MAX = 1000
 # The subdirectory of `test.control.directory` that has the rules.
 RULES_DIRECTORY = "rules"
+# A file in `test.control.directory`, which exists while `Cluster.reset` runs. Without it, nodes refuse a reset.
+RESET_FILE = "resetting"
+# The names that different requests use for their list of topics, and for their list of groups.
+TOPIC_LISTS = ("topic_data", "topics", "v3_and_below_topics", "topic_names")
+GROUP_LISTS = ("groups", "groups_names", "coordinator_keys")
 _ID = re.compile(r"[0-9a-f]{16}")
 
 

@@ -232,6 +232,17 @@ class SchemaRegistry:
         async with self._reading:
             return await self._compute_with_copy(request)
 
+    async def change_as_leader(self, decide: Callable[[RegistryState], list[RegistryRecord]]) -> None:
+        """Append the records that `decide` returns, and wait until they are committed. Raises KafkaError."""
+
+        def write(state: RegistryState, decision: Decision[RegistryRecord], reply: Reply[None]) -> None:
+            decision.records += decide(state)
+            decision.may_be_split = True
+            decision.reply(reply, None)
+
+        async with self._writing:
+            await self._runtime.ask(0, write)
+
     async def _ask(self, compute: Callable[[RegistryState], T]) -> T:
         """Run `compute` on the registry's state, and return its result.
 

@@ -7,7 +7,7 @@ applies the same rules with the node's configuration.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
@@ -34,10 +34,11 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class StartSetup:
-    """What setup.file and create.topics ask for."""
+    """What setup.file and create.topics ask for. `warnings` are about likely mistakes in them."""
 
     of_file: Setup
     of_variable: Setup
+    warnings: Sequence[str] = ()
 
 
 def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, brokers_max: int | None) -> StartSetup:
@@ -60,14 +61,15 @@ def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, broke
     for quota in setup.quotas.values():
         _check_quota(quota)
     subjects = _checked_subjects(setup.schemas)
+    warnings = list(setup.warnings)
     for topic in setup.topics.values():
         _check_topic(topic, config)
         if metadata is None or topic.name not in metadata.topics_by_name:
             _check_replicas(topic, in_force or config, brokers_max)
-            _check_records(topic, in_force, subjects)
+            warnings += _check_records(topic, in_force, subjects)
         else:
             _check_records(replace(topic, partitions=None), None, subjects)
-    return StartSetup(of_file, of_variable)
+    return StartSetup(of_file, of_variable, warnings)
 
 
 def _with_possible_replicas(setup: Setup, brokers_max: int | None) -> Setup:
@@ -144,17 +146,20 @@ def _checked_subjects(schemas: Mapping[str, Subject]) -> Subjects | None:
     return subjects
 
 
-def _check_records(topic: Topic, in_force: BrokerConfig | None, subjects: Subjects | None) -> None:
+def _check_records(topic: Topic, in_force: BrokerConfig | None, subjects: Subjects | None) -> Sequence[str]:
+    """Returns the warnings about the records, if the settings in force are known."""
     if topic.records is None or subjects is None:
-        return
+        return ()
     encoders = Encoders(subjects.encoder(f"{topic.name}-key"), subjects.encoder(f"{topic.name}-value"))
     settings = {name: setting.value for name, setting in topic.settings.items()}
     if in_force is None:
         check_lines(topic.records, encoders, topic.partitions.number if topic.partitions else PARTITIONS_MAX)
-        return
+        return ()
     partitions = topic.partitions.number if topic.partitions else in_force.num_partitions
     effective = {name: str(value) for name, value in effective_topic_configs(in_force, settings).items()}
-    read_records(topic.records, encoders, partitions, effective).check()
+    summary = read_records(topic.records, encoders, partitions, effective)
+    summary.check()
+    return summary.warnings
 
 
 class _EmptyRegistry(RegistryClient):

@@ -200,7 +200,8 @@ class NodeSetup:
 
     def _apply_blocking(self, setup: Setup) -> None:
         with closing(OwnClient(self._connections, self._address, self._services)) as client:
-            outcome = apply_with(setup, client, self._registry, on_change=self._log, matches=self._is_password)
+            matches = partial(is_stored_password, self._services)
+            outcome = apply_with(setup, client, self._registry, on_change=self._log, matches=matches)
         for conflict in outcome.conflicts:
             logger.warning("the set-up differs from the cluster: %s", conflict)
         for warning in outcome.warnings:
@@ -215,15 +216,16 @@ class NodeSetup:
         is_replaced = change.action == "alter" and self._former.cluster_id
         logger.log(logging.WARNING if is_replaced else logging.INFO, "set-up: %s", change)
 
-    def _is_password(self, mechanism: str, user: str, password: str) -> bool:
-        """Whether this is the user's password.
 
-        A node has the credentials, so it needs no login to compare a password."""
-        known = self._services.metadata.image.scram_credentials.get((SCRAM_MECHANISMS[mechanism], user))
-        if known is None:
-            return False
-        salted = salt_password(mechanism, password, known.salt, known.iterations)
-        return credential_of(mechanism, salted, known.salt, known.iterations) == known
+def is_stored_password(services: Services, mechanism: str, user: str, password: str) -> bool:
+    """Whether this is the user's password.
+
+    A node has the credentials, so it needs no login to compare a password."""
+    known = services.metadata.image.scram_credentials.get((SCRAM_MECHANISMS[mechanism], user))
+    if known is None:
+        return False
+    salted = salt_password(mechanism, password, known.salt, known.iterations)
+    return credential_of(mechanism, salted, known.salt, known.iterations) == known
 
 
 def _has_expected_brokers(services: Services, image: MetadataImage) -> bool:

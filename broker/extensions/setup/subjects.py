@@ -55,6 +55,16 @@ class Subjects:
             change = Change("create" if is_new else "alter", "schema", subject.name, detail)
             plan.add(change, partial(self._register, subject))
 
+    def first_versions(self) -> set[str]:
+        """The subjects whose version 1 is the file's schema, and refers only to other such subjects."""
+        names: set[str] = set()
+        for name, subject in self._subjects.items():
+            if names.issuperset(subject.references.values()) and self._find(subject):
+                found = self._registered[name]
+                if (found["subject"], found["version"]) == (name, 1):
+                    names.add(name)
+        return names
+
     def id_of(self, name: str) -> int | None:
         """The id of a subject's schema.
 

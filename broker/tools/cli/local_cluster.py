@@ -104,12 +104,14 @@ class LocalCluster:
             self.plan = _plan(directory, node_count, first_port, self._reserved)
             self.security = self._security(is_secure=is_secure)
             config = BrokerConfig.from_properties(self._settings_of(self.plan[0]))
+            # What the nodes will log about their settings and their set-up.
+            self.warnings = list(config.warnings)
             if config.setup_file or config.create_topics:
                 from millstream.broker.extensions.setup.node_checks import checked_setup
                 from millstream.broker.metadata import EMPTY_IMAGE
 
                 metadata = None if self._has_data(self.plan[0]) else EMPTY_IMAGE
-                checked_setup(config, metadata=metadata, brokers_max=node_count)
+                self.warnings += checked_setup(config, metadata=metadata, brokers_max=node_count).warnings
             self._http_ports = HttpPorts(
                 self._reserved, node_count=node_count, uses_usual_ports=bool(first_port), has_console=has_console
             )

@@ -11,7 +11,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Self, Unpack
 
 from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY, SETTINGS_FOR_OLD_DATA, settings_for_tests
-from millstream.broker.tools.testing.cluster_client import ClusterClient, setting_text
+from millstream.broker.tools.testing.arguments import setting_texts, warn
+from millstream.broker.tools.testing.cluster_client import ClusterClient
 from millstream.broker.tools.testing.faults import Conditions, Fault, add_fault, clear_faults
 from millstream.broker.tools.testing.host_process import ClusterError, HostProcess
 
@@ -54,9 +55,12 @@ class Cluster(ClusterClient):
     ) -> None:
         super().__init__(bootstrap="")
         self._node_count = nodes
-        self._settings = {key: setting_text(value) for key, value in (settings or {}).items()}
+        self._settings = setting_texts(settings)
         if setup is not None:
-            self._settings["setup.file"] = str(Path(setup).absolute())
+            path = Path(setup).absolute()
+            if Path(self._settings.get("setup.file") or path).absolute() != path:
+                warn(f"the setting setup.file has no effect, because the cluster has the set-up file {setup}")
+            self._settings["setup.file"] = str(path)
         self._is_temporary = directory is None
         self._restore = None if restore is None else Path(restore).absolute()
         self.directory = Path(directory).absolute() if directory is not None else Path()
@@ -103,6 +107,20 @@ class Cluster(ClusterClient):
         with self._lock:
             self._command("resume", nodes or self.nodes)
 
+    def reset(self) -> None:
+        """Return the cluster to its set-up file, or make it empty if it has none: `cluster.reset()`.
+
+        All nodes run afterwards, at the same addresses. Clients may stay open, and schema ids keep their meaning."""
+        from millstream.broker.tools.testing.resetting import reset_nodes
+
+        if self._restore is not None:
+            raise ClusterError("a reset would delete the data of the backup: start a new cluster for each test instead")
+        with self._lock:
+            self.clear_faults()
+            self.resume()
+            self.start()
+            reset_nodes(self._control_directory, self._control_addresses())
+
     # --- faults ------------------------------------------------------------------------------------------------
 
     def fail(self, api: str, *, error: str, **conditions: Unpack[Conditions]) -> Fault:
@@ -130,7 +148,7 @@ class Cluster(ClusterClient):
         clear_faults(self._control_directory)
 
     def _add_fault(self, **fields: object) -> Fault:
-        return add_fault(self._control_directory, **fields)
+        return add_fault(self._control_directory, self.nodes, **fields)
 
     # --- time --------------------------------------------------------------------------------------------------
 
@@ -185,6 +203,12 @@ class Cluster(ClusterClient):
             raise ClusterError(NOT_STARTED)
         every = zip(self.nodes, self.bootstrap.split(","), strict=True)
         return ",".join(address for node, address in every if node in running)
+
+    def _serving_registries(self) -> str:
+        urls, running = self.schema_registry.split(","), self._running_nodes()
+        if len(urls) != self._node_count or not running:
+            return self.schema_registry
+        return ",".join(urls[node - 1] for node in sorted(running))
 
     def _serving(self, client: Client) -> Collection[int]:
         return self._running_nodes()
@@ -247,14 +271,16 @@ class Cluster(ClusterClient):
             restore=self._restore,
         )
         try:
-            addresses = host.answer()
-            self.bootstrap, self.schema_registry = addresses["bootstrap"], addresses["schema_registry"]
+            answer = host.answer()
+            self.bootstrap, self.schema_registry = answer["bootstrap"], answer["schema_registry"]
         except BaseException:
             host.close()
             if self._is_temporary:
                 shutil.rmtree(self.directory, ignore_errors=True)
             raise
         self._host = host
+        for text in answer["warnings"]:
+            warn(text)
 
     def _end(self, command: str, nodes: tuple[int, ...]) -> None:
         with self._lock:

@@ -4,23 +4,29 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from millstream.broker.platform.real_time import monotonic_s
+from millstream.broker.text import count_text
+from millstream.broker.tools.testing.arguments import (
+    Headers,
+    Records,
+    header_list,
+    plain_records,
+    records_to_encode,
+    setting_texts,
+)
 from millstream.broker.tools.testing.host_process import ClusterError
 
 if TYPE_CHECKING:
     from millstream.broker.client.client import Client
+    from millstream.broker.client.registry import RegistryClient
     from millstream.broker.tools.testing.stored_record import StoredRecord
     from millstream.protocol.messages.metadata import MetadataResponsePartition
-    from millstream.protocol.records import Header
 
 T = TypeVar("T")
-Content: TypeAlias = bytes | str
-Headers: TypeAlias = Mapping[str, Content | None] | Iterable[tuple[str, Content | None]]
-Keyed: TypeAlias = tuple[Content | None, Content | None] | tuple[Content | None, Content | None, Headers]
-Records: TypeAlias = Content | Iterable[Content | Keyed]
 PartitionCondition: TypeAlias = Callable[["MetadataResponsePartition"], bool]
 
 # How long a cluster may take to reach a state that a test waits for.
@@ -45,6 +51,13 @@ class ClusterClient:
         with self._lock:
             self._disconnect()
 
+    def reset(self) -> None:
+        """Raises ClusterError: only the `Cluster` that has started the nodes may delete their data."""
+        raise ClusterError(
+            f"the cluster at {self.bootstrap} is not reset, because these tests have not started it: run pytest "
+            "without `millstream cluster run`, --millstream-bootstrap, MILLSTREAM_BOOTSTRAP and an own kafka_bootstrap"
+        )
+
     def create_topic(
         self,
         topic: str,
@@ -58,7 +71,7 @@ class ClusterClient:
         When this returns, every node knows the topic."""
         from millstream.broker.client import topics
 
-        texts = {key: setting_text(value) for key, value in (configs or {}).items()}
+        texts = setting_texts(configs)
         self._ask(
             lambda client: topics.create_topic(
                 client,
@@ -83,17 +96,26 @@ class ClusterClient:
 
         self._ask(lambda client: topics.delete_topic(client, topic))
 
-    def produce(self, topic: str, records: Records, *, headers: Headers = ()) -> None:
+    def produce(self, topic: str, records: Records | Any, *, headers: Headers = (), encode: bool = False) -> None:
         """Write records: `cluster.produce("orders", ["one coffee", ("table 7", "two teas")])`.
 
         `records` is one value, or a list of values and of tuples with key, value and, if wanted, headers. `headers` are
-        added to every record. Text is encoded as UTF-8. Returns when all in-sync replicas have the records."""
-        from millstream.broker.client.producer import Producer
+        added to every record. Text is encoded as UTF-8. Returns when all in-sync replicas have the records.
 
-        listed = [records] if isinstance(records, bytes | str | dict) else records
-        parts, shared = [_parts(record) for record in listed], _headers(headers)
+        With `encode`, keys and values are written with the latest schemas of the subjects TOPIC-key and TOPIC-value."""
+        from millstream.broker.client.producer import Producer
+        from millstream.broker.tools.testing.topic_records import require_topic
+
+        shared = header_list(headers)
+        if encode:
+            from millstream.broker.tools.testing.schema_records import encode_records
+
+            parts = encode_records(self._registry(), topic, records_to_encode(records))
+        else:
+            parts = plain_records(records)
 
         def write(client: Client) -> None:
+            require_topic(client, topic, lambda: min(self._serving(client)))
             producer = Producer(client, topic)
             for number, (key, value, own) in enumerate(parts):
                 producer.add(key, value, own + shared, number=number)
@@ -101,31 +123,59 @@ class ClusterClient:
 
         self._ask(write)
 
-    def records(self, topic: str) -> list[StoredRecord]:
-        """All committed records of a topic, partition by partition: `cluster.records("orders")`."""
-        from millstream.broker.client.consumer import Progress, consume
-        from millstream.broker.client.offsets import list_offsets
-        from millstream.broker.tools.testing.stored_record import StoredRecord
-        from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
+    def records(self, topic: str, *, decode: bool = False) -> list[StoredRecord]:
+        """All committed records of a topic, partition by partition: `cluster.records("orders")`.
 
-        def read(client: Client) -> list[StoredRecord]:
-            partitions = [(topic, partition) for partition in client.partitions(topic)]
-            begins = list_offsets(client, partitions, EARLIEST)
-            ends = list_offsets(client, partitions, LATEST, read_committed=True)
-            progress = Progress(
-                {one: found.offset for one, found in begins.items()},
-                {one: found.offset for one, found in ends.items()},
-                read_committed=True,
-            )
-            found: dict[tuple[str, int], list[StoredRecord]] = {one: [] for one in partitions}
-            for partition, records in consume(client, progress):
-                found[partition] += [
-                    StoredRecord(each.offset, each.timestamp, each.key, each.value, each.headers, partition[1])
-                    for each in records
-                ]
-            return [record for records in found.values() for record in records]
+        With `decode`, keys and values that name a schema become Python values, such as dicts."""
+        from millstream.broker.client.errors import UnknownTopic
+        from millstream.broker.tools.testing.topic_records import TopicReader, missing_topic
 
-        return self._ask(read)
+        reader = TopicReader(topic)
+        try:
+            self._ask(reader.read)
+        except UnknownTopic:
+            raise UnknownTopic(self._ask(lambda client: missing_topic(client, topic))) from None
+        return self._decoded(topic, reader.records) if decode else reader.records
+
+    def wait_for_records(
+        self, topic: str, count: int = 1, *, decode: bool = False, timeout_s: float = WAIT_TIMEOUT_S
+    ) -> list[StoredRecord]:
+        """Wait until a topic has at least `count` committed records: `cluster.wait_for_records("orders", 2)`.
+
+        Returns all its records, like `records`. The topic need not exist yet."""
+        from millstream.broker.client.errors import UnknownTopic
+        from millstream.broker.tools.testing.topic_records import TopicReader, arrivals_text
+
+        reader = TopicReader(topic)
+
+        def has_enough() -> bool:
+            with suppress(UnknownTopic):
+                return self._ask(reader.read) >= count
+            return False
+
+        def seen() -> str:
+            records = reader.records
+            with suppress(ClusterError):  # then the error shows the bytes
+                records = self._decoded(topic, records) if decode else records
+            return self._ask(lambda client: arrivals_text(client, topic, records))
+
+        self._wait_until(has_enough, f"{topic} has {count_text(count, 'record')}", timeout_s=timeout_s, seen=seen)
+        return self._decoded(topic, reader.records) if decode else reader.records
+
+    def wait_until_consumed(self, group: str, *topics: str, timeout_s: float = WAIT_TIMEOUT_S) -> None:
+        """Wait until a group has committed or acknowledged all records: `cluster.wait_until_consumed("billing")`.
+
+        Without `topics`, this waits for the topics of the group's offsets and assigned partitions."""
+        from millstream.broker.tools.testing.group_progress import is_at_end, why_not_at_end
+
+        if not all(isinstance(topic, str) for topic in topics):
+            raise TypeError('each topic is an argument: wait_until_consumed("billing", "orders", timeout_s=5)')
+        self._wait_until(
+            lambda: self._ask(lambda client: is_at_end(client, group, topics)),
+            f"group {group} has reached the end",
+            timeout_s=timeout_s,
+            seen=lambda: self._ask(lambda client: why_not_at_end(client, group, topics)),
+        )
 
     def leader(self, topic: str, partition: int = 0) -> int:
         """The id of the node that leads a partition: `cluster.leader("orders", 0)`.
@@ -200,6 +250,24 @@ class ClusterClient:
                 self._client = Client(Bootstrap(parse_addresses(self._serving_addresses()), WAIT_TIMEOUT_S))
             return action(self._client)
 
+    def _decoded(self, topic: str, records: list[StoredRecord]) -> list[StoredRecord]:
+        from millstream.broker.tools.testing.schema_records import decode_records
+
+        return decode_records(self._registry(), topic, records)
+
+    def _registry(self) -> RegistryClient:
+        from millstream.broker.client.registry import RegistryClient
+
+        if not self.schema_registry:
+            raise ClusterError(
+                'encode and decode need a schema registry: add "schema.registry.enable": True to the settings, or set '
+                "SCHEMA_REGISTRY_URL for a cluster that is already running"
+            )
+        return RegistryClient(self._serving_registries(), timeout_s=WAIT_TIMEOUT_S, tls=None)
+
+    def _serving_registries(self) -> str:
+        return self.schema_registry
+
     def _serving_addresses(self) -> str:
         """The addresses of nodes that respond."""
         return self.bootstrap
@@ -235,7 +303,7 @@ class ClusterClient:
         deadline, pause_s = monotonic_s() + timeout_s, POLL_S_MIN
         while not holds():
             if monotonic_s() > deadline:
-                now = f" ({seen()})" if seen() else ""
+                now = f" ({text})" if (text := seen()) else ""
                 raise ClusterError(f"waited {timeout_s:g} s until {what}{now}{self._explanation()}")
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, POLL_S_MAX)
@@ -253,40 +321,3 @@ def _all_report(client: Client, nodes: Collection[int], topic: str, holds: Parti
         if found.error_code or not all(map(holds, found.partitions)):
             return False
     return True
-
-
-def _parts(record: Any) -> tuple[bytes | None, bytes | None, list[Header]]:
-    match record:
-        case (key, value):
-            return _encoded(key), _encoded(value), []
-        case (key, value, headers):
-            return _encoded(key), _encoded(value), _headers(headers)
-        case _:
-            return None, _encoded(record), []
-
-
-def _headers(headers: Headers | None) -> list[Header]:
-    found = []
-    for header in headers.items() if isinstance(headers, Mapping) else headers or ():
-        match header:
-            case (str() as name, bytes() | str() | None as value):
-                found.append((name, _encoded(value)))
-            case _:
-                raise TypeError('headers are a dict or a list of tuples, with text or bytes: {"source": "shop"}')
-    return found
-
-
-def _encoded(content: object) -> bytes | None:
-    if isinstance(content, str):
-        return content.encode()
-    if not isinstance(content, bytes | None):
-        raise TypeError(
-            f"a record is bytes, text, or a tuple of key and value, not {type(content).__name__}: use json.dumps for "
-            "other values"
-        )
-    return content
-
-
-def setting_text(value: object) -> str:
-    """A setting as text in Kafka's format."""
-    return str(value).lower() if isinstance(value, bool) else str(value)

@@ -52,7 +52,8 @@ def main() -> None:
     except (ClientError, ConfigError) as error:
         _write(answers, {"id": first["id"], "error": str(error)})
         return
-    _write(answers, {"id": first["id"], "bootstrap": cluster.bootstrap, "schema_registry": cluster.schema_registry})
+    addresses = {"bootstrap": cluster.bootstrap, "schema_registry": cluster.schema_registry}
+    _write(answers, {"id": first["id"], **addresses, "warnings": cluster.warnings})
     import millstream.broker.node.process  # noqa: F401 - loaded once, before the nodes are forked
 
     requests = ClusterRequests(cluster, first["settings"])

@@ -6,6 +6,7 @@ from os import PathLike
 
 from millstream.broker.client.client import Bootstrap, parse_addresses
 from millstream.broker.extensions.setup import SetupError, apply_setup, read_setup
+from millstream.broker.tools.testing.arguments import warn
 from millstream.broker.tools.testing.cluster_client import WAIT_TIMEOUT_S
 from millstream.broker.tools.testing.host_process import ClusterError
 
@@ -22,5 +23,7 @@ def apply_to_running(path: str | PathLike[str], bootstrap: str, registries: str)
         )
     except SetupError as error:
         raise ClusterError(str(error)) from None
+    for text in outcome.warnings:
+        warn(text)
     if outcome.conflicts:
         raise ClusterError("; ".join(outcome.conflicts))

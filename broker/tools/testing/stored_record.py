@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Any
 
 from millstream.protocol.records import Record
 
@@ -11,6 +12,9 @@ from millstream.protocol.records import Record
 class StoredRecord(Record):
     """A record with its partition. Records of different partitions can be equal."""
 
+    # Bytes or None, unless they were decoded with their schemas.
+    key: Any
+    value: Any
     partition: int = 0
 
     def __eq__(self, other: object) -> bool:

@@ -11,8 +11,9 @@ from typing import Any, Self
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.tools.cli.control_socket import send_command
+from millstream.broker.tools.testing.arguments import setting_texts
 from millstream.broker.tools.testing.cluster import Cluster
-from millstream.broker.tools.testing.cluster_client import setting_text
+from millstream.broker.tools.testing.cluster_client import ClusterClient
 from millstream.broker.tools.testing.host_process import ClusterError
 
 
@@ -35,7 +36,7 @@ class SurroundingCluster(Cluster):
     @contextmanager
     def configured(self, settings: Mapping[str, object], warn: Callable[[str], None]) -> Iterator[None]:
         """Give the nodes these settings until the block ends. Stopped and paused nodes stay as they are."""
-        texts = {key: setting_text(value) for key, value in settings.items()}
+        texts = setting_texts(settings)
         found = _ask_cluster(self.directory, command="configure", settings=texts, pid=os.getpid())
         self.schema_registry = found["schema_registry"]
         if overruled := found["overruled"]:
@@ -50,6 +51,10 @@ class SurroundingCluster(Cluster):
                 _ask_cluster(self.directory, command="release", pid=os.getpid())
             except ClusterError as error:
                 warn(f"the cluster keeps millstream_settings after the tests: {error}")
+
+    def reset(self) -> None:
+        """Raises ClusterError: other processes, such as the workers of pytest-xdist, may be using the cluster."""
+        ClusterClient.reset(self)
 
     @property
     def _is_open(self) -> bool:

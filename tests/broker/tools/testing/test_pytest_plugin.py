@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
+import sys
 from pathlib import Path
 
 import pytest
-from support.exhaustive import mostly_exhaustive
+from support.exhaustive import mostly_exhaustive, mostly_soak
 from support.processes.application_tests import run_application_tests
 from support.processes.broker_process import BrokerProcess
 
@@ -118,3 +119,92 @@ def test_all_clusters_begin_with_the_setup_file(is_running: bool, broker: Broker
     output = run_application_tests(tmp_path, "--millstream-setup=setup.yaml", *running)
 
     assert "2 passed" in output, output
+
+
+TESTS_WITH_SETTINGS = """
+import pytest
+
+
+@pytest.fixture(scope="session")
+def millstream_settings():
+    return {"schema.registry.enable": True}
+
+
+@pytest.mark.millstream_cluster(nodes=1, setup="setup.yaml")
+def test_setup_needs_them(millstream_cluster):
+    assert millstream_cluster.schema_registry
+
+
+@pytest.mark.millstream_cluster(nodes=1, shared_settings=True)
+def test_mark_asks_for_them(millstream_cluster):
+    assert millstream_cluster.schema_registry
+
+
+@pytest.mark.kafka_topic(partitions=3)
+@pytest.mark.millstream_cluster(nodes=1)
+def test_without_them(millstream_cluster):
+    assert not millstream_cluster.schema_registry
+"""
+
+
+@pytest.mark.exhaustive
+def test_own_cluster_gets_the_shared_settings_or_a_warning(tmp_path):
+    (tmp_path / "test_application.py").write_text(TESTS_WITH_SETTINGS)
+    (tmp_path / "setup.yaml").write_text("schemas: {orders-value: order.avsc}")
+    (tmp_path / "order.avsc").write_text('"string"')
+
+    output = run_application_tests(tmp_path, "-W", "error")
+
+    assert "3 passed, 2 warnings" in output, output
+    assert "does not get schema.registry.enable of millstream_settings" in output
+    assert "the mark kafka_topic has no effect" in output
+
+
+TESTS_WITH_RESETS = """
+import pytest
+
+
+@pytest.mark.millstream_reset(False)
+def test_first(millstream):
+    millstream.produce("left-over", "one")
+
+
+def test_without_kafka():
+    pass
+
+
+@pytest.mark.millstream_reset(False)
+def test_second(millstream):
+    assert "left-over" in millstream.topics()
+
+
+@pytest.mark.millstream_reset
+def test_mark(millstream, kafka_topic):
+    assert millstream.topics() == [kafka_topic]
+    millstream.produce("left-over", "one")
+
+
+def test_option(millstream):
+    assert millstream.topics() == []
+"""
+
+
+@pytest.mark.exhaustive
+def test_mark_and_option_reset_the_shared_node_before_other_fixtures(tmp_path):
+    (tmp_path / "test_application.py").write_text(TESTS_WITH_RESETS)
+    output = run_application_tests(tmp_path, "--millstream-reset")
+    assert "5 passed in" in output, output
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("way", mostly_soak(["cluster run", "option", "fixture"]))
+def test_cluster_that_the_plugin_has_not_started_is_not_reset(way, broker, tmp_path):
+    own = f"@pytest.fixture(scope='session')\ndef kafka_bootstrap(): return {broker.bootstrap!r}"
+    (tmp_path / "test_application.py").write_text(TESTS_WITH_RESETS + (own if way == "fixture" else ""))
+    options = [f"--millstream-bootstrap={broker.bootstrap}"] if way == "option" else []
+    around = [sys.executable, "-m", "millstream", "cluster", "run", "--nodes=1", "--"] if way == "cluster run" else []
+
+    output = run_application_tests(tmp_path, "--millstream-reset", *options, around=around)
+
+    assert "3 passed, 2 errors" in output, output
+    assert "ClusterError: the cluster at 127.0.0.1" in output

@@ -1,0 +1,198 @@
+"""A node's part of `Cluster.reset`, which returns the cluster of a test to its set-up.
+
+Nodes do the work, because no ACL or quota of the last test applies to their own clients. The test calls these steps in
+order, while faults/holding.py keeps its clients waiting:
+
+| step | on | what it does |
+|---|---|---|
+| `hold` | each node | checks that a reset is possible |
+| `settings` | one node | restores users, ACLs, quotas and dynamic settings, which could block the later steps |
+| `coordinators` | each node | ends its transactions, deletes its groups, and resets the schemas if it leads them |
+| `topics` | the same one node | deletes all topics, and applies the set-up |
+| `release` | each node | only catches up |
+
+Each step begins when its node has the metadata that the previous step ended with. All steps can be repeated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
+from typing import TYPE_CHECKING
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError, Unreachable, check
+from millstream.broker.client.registry import RegistryRefused
+from millstream.broker.extensions.schemas.resetting import decide_reset
+from millstream.broker.extensions.setup import Setup, SetupError, removing
+from millstream.broker.extensions.setup.applying import apply_with
+from millstream.broker.extensions.setup.node_checks import StartSetup
+from millstream.broker.extensions.setup.node_setup import is_stored_password
+from millstream.broker.extensions.setup.own_client import OwnClient, OwnConnections, OwnRegistry
+from millstream.broker.extensions.setup.subjects import Subjects
+from millstream.broker.handler_support import Services
+from millstream.broker.metadata import SCHEMAS, MetadataImage, is_internal
+from millstream.broker.network import Dispatcher
+from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol.messages.groups import ListGroupsRequest
+
+if TYPE_CHECKING:
+    from millstream.broker.extensions.schemas.registry import SchemaRegistry
+
+logger = logging.getLogger(__name__)
+
+# How long a step waits for a state of the metadata.
+WAIT_S_MAX = 20.0
+
+
+class _Disturbed(Exception):
+    """The cluster has changed during the reset, or is not whole yet. The reset must begin again."""
+
+
+class NodeReset:
+    """Runs the steps. Create it on the event loop's thread."""
+
+    def __init__(
+        self, setup: StartSetup | None, services: Services, dispatcher: Dispatcher, registry: SchemaRegistry | None
+    ) -> None:
+        self._setup = Setup() if setup is None else setup.of_variable | setup.of_file
+        self._services = services
+        self._registry = registry
+        self._connections = OwnConnections(services, dispatcher)
+        self._registry_client = None if registry is None else OwnRegistry(self._connections, registry)
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="reset")
+        self._changed = asyncio.Event()
+        services.metadata.subscribe(lambda delta, image: self._changed.set())
+        # The result of `_coordinator_epochs` after the step `settings`.
+        self._epochs: Mapping[str, list[int]] = {}
+
+    async def run(self, step: str, metadata_offset: int) -> dict[str, object]:
+        """Returns the `metadata_offset` for the next step, or a `problem` and whether it `may_pass`."""
+        try:
+            await self._wait_until(lambda image: image.metadata_offset >= metadata_offset, "its metadata is behind")
+            await self._run(step)
+        except (_Disturbed, ClientError, KafkaError, SetupError) as error:
+            return {"problem": f"node {self._services.node_id}: {error}", "may_pass": _may_pass(error)}
+        return {"metadata_offset": self._image.metadata_offset}
+
+    def close(self) -> None:
+        self._connections.close()
+        self._thread.shutdown(wait=False)
+
+    async def _run(self, step: str) -> None:
+        match step:
+            case "hold":
+                if not self._services.config.delete_topic_enable:
+                    raise ClientError("a reset deletes all topics, so remove the setting delete.topic.enable=false")
+            case "settings":
+                await self._wait_until(_has_all_brokers, "a broker has not joined the cluster again")
+                await self._with_client(self._reset_settings)
+                self._epochs = _coordinator_epochs(self._image)
+            case "coordinators":
+                await self._with_client(removing.end_transactions)
+                await self._delete_groups()
+                await self._reset_schemas()
+            case "topics":
+                await self._with_client(self._reset_topics)
+                await self._wait_until(_is_in_sync, "a replica is not in sync")
+                epochs = _coordinator_epochs(self._image)
+                if any(epochs.get(name) != former for name, former in self._epochs.items()):
+                    raise _Disturbed("a coordinator has moved")
+            case "release":
+                logger.info("a test has reset the cluster")
+            case _:
+                raise ClientError(f"a reset has no step {step!r}")
+
+    def _reset_settings(self, client: Client) -> None:
+        self._apply(client, Setup(users=self._setup.users, acls=self._setup.acls))
+        removing.remove_access(client, self._image, self._setup)
+        removing.remove_settings(client, self._image, self._setup)
+
+    async def _delete_groups(self) -> None:
+        groups = self._services.groups.administration
+        listed = await groups.list_groups(ListGroupsRequest())
+        check(listed.error_code, None, about="cannot list the groups")
+        names = [each.group_id for each in listed.groups]
+        for name in names:
+            await groups.remove_all_members(name)
+        for result in await groups.delete_groups(names):
+            if result.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
+                check(result.error_code, result.error_message, about=f"group {result.group_id}")
+
+    async def _reset_schemas(self) -> None:
+        partition, schemas = self._image.partition(SCHEMAS, 0), self._setup.schemas
+        if self._registry is None or partition is None or partition.leader != self._services.node_id:
+            return
+        kept = await asyncio.wrap_future(self._thread.submit(Subjects(schemas, self._registry_client).first_versions))
+        levels = {name: each.compatibility for name, each in schemas.items() if each.compatibility}
+        await self._registry.change_as_leader(partial(decide_reset, kept=kept, levels=levels))
+
+    def _reset_topics(self, client: Client) -> None:
+        removing.remove_topics(client, self._image, _topics_of_users(self._image))
+        if created := _topics_of_users(self._image):
+            raise _Disturbed(f"topic {created[0]} was created again")
+        self._apply(client, self._setup)
+
+    def _apply(self, client: Client, setup: Setup) -> None:
+        matches = partial(is_stored_password, self._services)
+        outcome = apply_with(setup, client, self._registry_client, on_change=lambda change: None, matches=matches)
+        if outcome.conflicts:
+            raise _Disturbed(outcome.conflicts[0])
+
+    @property
+    def _image(self) -> MetadataImage:
+        return self._services.metadata.image
+
+    async def _with_client(self, work: Callable[[Client], None]) -> None:
+        address = self._image.brokers[self._services.node_id].endpoints[self._connections.name]
+
+        def run() -> None:
+            with closing(OwnClient(self._connections, address, self._services)) as client:
+                work(client)
+
+        await asyncio.wrap_future(self._thread.submit(run))
+
+    async def _wait_until(self, is_reached: Callable[[MetadataImage], bool], otherwise: str) -> None:
+        try:
+            async with asyncio.timeout(WAIT_S_MAX):
+                while not is_reached(self._image):
+                    self._changed.clear()
+                    await self._changed.wait()
+        except TimeoutError:
+            raise _Disturbed(otherwise) from None
+
+
+def _may_pass(error: Exception) -> bool:
+    if isinstance(error, RegistryRefused):
+        return error.is_failure
+    if isinstance(error, KafkaError | SetupError) and error.code is not None:
+        # A member may have joined just before the hold, and a broker may have been fenced for the last test's pause.
+        return error.code.retriable or error.code in (ErrorCode.NON_EMPTY_GROUP, ErrorCode.INVALID_REPLICATION_FACTOR)
+    return isinstance(error, _Disturbed | Unreachable)
+
+
+def _has_all_brokers(image: MetadataImage) -> bool:
+    return all(broker.is_active for broker in image.brokers.values())
+
+
+def _is_in_sync(image: MetadataImage) -> bool:
+    partitions = (each for topic in image.topics_by_name.values() for each in topic.partitions)
+    return _has_all_brokers(image) and all(each.leader >= 0 and {*each.isr} == {*each.replicas} for each in partitions)
+
+
+def _has_coordinator(topic: str) -> bool:
+    return is_internal(topic) or topic == SCHEMAS
+
+
+def _topics_of_users(image: MetadataImage) -> list[str]:
+    return [name for name in image.topics_by_name if not _has_coordinator(name)]
+
+
+def _coordinator_epochs(image: MetadataImage) -> dict[str, list[int]]:
+    """The leader epochs of the coordinators. One that moves during a reset may be missed by both of its nodes."""
+    topics = [topic for topic in image.topics_by_name.values() if _has_coordinator(topic.name)]
+    return {topic.name: [each.leader_epoch for each in topic.partitions] for topic in topics}

@@ -1,0 +1,78 @@
+"""Removes what a test has added to its cluster. `client` is a node's `OwnClient`, and `image` its metadata."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from millstream.broker.client.acls import delete_acls, only
+from millstream.broker.client.client import Client
+from millstream.broker.client.configs import Alterations, alter_configs
+from millstream.broker.client.errors import check
+from millstream.broker.client.mirrors import DeleteMirror, Outcome, send_command
+from millstream.broker.client.quotas import alter_quotas, comparable, describe_quotas
+from millstream.broker.client.topics import delete_topics
+from millstream.broker.client.users import alter_user, describe_users
+from millstream.broker.config import MIN_ISR
+from millstream.broker.extensions.setup.description import Setup
+from millstream.broker.metadata import MetadataImage
+from millstream.broker.metadata.node_settings import AUTOMATIC
+from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol.config_numbers import ResourceType
+from millstream.protocol.messages.transaction_states import ListTransactionsRequest, ListTransactionsResponse
+from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
+
+_UNFINISHED = ("Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence")
+
+
+def remove_access(client: Client, image: MetadataImage, setup: Setup) -> None:
+    """Remove the ACLs, users and quotas that `setup` does not have."""
+    if acls := image.acls - setup.acls.keys():
+        delete_acls(client, [only(acl) for acl in acls])
+    for name, mechanisms in describe_users(client).items():
+        if others := mechanisms.keys() - (setup.users[name].mechanisms if name in setup.users else ()):
+            alter_user(client, name, delete=sorted(others))
+    wanted = {comparable(entity): quota.values for entity, quota in setup.quotas.items()}
+    for entity, values in describe_quotas(client).items():
+        if others := values.keys() - wanted.get(comparable(entity), ()):
+            alter_quotas(client, entity, dict.fromkeys(others))
+
+
+def remove_settings(client: Client, image: MetadataImage, setup: Setup) -> None:
+    """Remove the dynamic settings of brokers, groups and client metrics that `setup` does not have."""
+    named = (ResourceType.GROUP, ResourceType.CLIENT_METRICS)
+    resources = [(ResourceType(kind), name) for kind, name in image.configs if kind in named]
+    resources += [(ResourceType.BROKER, name) for name in (*map(str, image.brokers), "")]
+    for kind, name in resources:
+        wanted = setup.groups[name].settings if kind is ResourceType.GROUP and name in setup.groups else {}
+        others = [
+            key
+            for key, value in image.resource_configs(kind, name).items()
+            if key not in wanted and not (key == MIN_ISR and value.startswith(AUTOMATIC))
+        ]
+        if others:
+            alter_configs(client, kind, name, Alterations(delete=others), validate_only=False)
+
+
+def end_transactions(client: Client) -> None:
+    """Abort the open transactions that this node coordinates, and wait for their markers. This fences producers."""
+
+    def end() -> None:
+        listed = client.any().send(ListTransactionsRequest(state_filters=list(_UNFINISHED)), ListTransactionsResponse)
+        check(listed.error_code, None, about="cannot list the transactions")
+        for each in listed.transaction_states:
+            if each.transaction_state == "Ongoing":
+                request = InitProducerIdRequest(transactional_id=each.transactional_id, transaction_timeout_ms=1)
+                response = client.any().send(request, InitProducerIdResponse)
+                check(response.error_code, None, about=f"transactional id {each.transactional_id}")
+        if listed.transaction_states:
+            raise KafkaError(ErrorCode.CONCURRENT_TRANSACTIONS, "a transaction has not ended yet")
+
+    client.retry(end)
+
+
+def remove_topics(client: Client, image: MetadataImage, topics: Sequence[str]) -> None:
+    """Delete these topics, and then all mirrors, which would create theirs again."""
+    for result in delete_topics(client, topics).responses if topics else ():
+        check(result.error_code, result.error_message, about=f"topic {result.name}")
+    for name in image.mirrors:
+        send_command(client, DeleteMirror(name), Outcome)

@@ -1,0 +1,15 @@
+"""The application with Avro and fixed names in examples/testing/shipping."""
+
+import shutil
+
+import pytest
+from style.source_files import ROOT
+from support.processes.application_tests import run_application_tests
+
+
+@pytest.mark.exhaustive
+def test_pytest_of_the_example_passes(tmp_path):
+    shutil.copytree(ROOT / "examples" / "testing" / "shipping", tmp_path / "example")
+    output = run_application_tests(tmp_path / "example")
+    assert " 3 passed" in output, output
+    assert "ERROR" not in output, output
