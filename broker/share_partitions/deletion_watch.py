@@ -15,6 +15,7 @@ from functools import partial
 from typing import NamedTuple
 
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.event_loop.task_failures import note_failure
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
@@ -163,6 +164,7 @@ class DeletionWatch:
         del self._checks[group_id]
         if not check.cancelled() and (error := check.exception()) is not None:
             logger.error("cannot look for deleted jobs of share group %s", group_id, exc_info=error)
+            note_failure(self._loop, "deleted jobs", error)
 
     # --- giving up ---------------------------------------------------------------------------------------------
 

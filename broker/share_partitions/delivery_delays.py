@@ -22,6 +22,7 @@ from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, Steps
+from millstream.broker.event_loop.task_failures import note_failure
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import DIFFERENCE_MS_MAX, ExpiryClock
 from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch, merge
@@ -297,6 +298,7 @@ class DeliveryDelays:
             return
         if not isinstance(error, KafkaError | StorageError):
             logger.error("cannot find the due times of %s", self._name, exc_info=error)
+            note_failure(self._loop, "delivery delays", error)
             error = KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, "the due times of the records are unknown")
         self._error = error
         self._on_free()
