@@ -52,6 +52,8 @@ def logical_doubt(schema: AvroType, value: Any) -> Doubt | None:
         return _time_text_doubt(logical, value) if isinstance(value, str) else _time_number_doubt(logical, value)
     if schema.kind == "string" and logical == "uuid" and not _UUID.fullmatch(value):
         return Doubt(f"is stored as it is, but consumers may fail to read it: {_UUID_FORM}")
+    if schema.kind == "fixed" and isinstance(value, dict) and any(isinstance(each, bool) for each in value.values()):
+        return Doubt("has true or false as a part of its duration, which is stored as 1 or 0: write whole numbers")
     if schema.kind not in ("bytes", "fixed") or not isinstance(value, str):
         return None
     if logical == "decimal":

@@ -22,9 +22,10 @@ _STANDARD_ALPHABET = bytes.maketrans(b"-_", b"+/")
 _BASE64_FORM = 'write bytes in Base64, such as "aGk=" for hi'
 _FLOATS = {FieldDescriptor.TYPE_FLOAT: "float", FieldDescriptor.TYPE_DOUBLE: "double"}
 _WRAPPERS, _STRUCTS = "google/protobuf/wrappers.proto", "google/protobuf/struct.proto"
-_ANY, _TIMESTAMP = "google.protobuf.Any", "google.protobuf.Timestamp"
-_WRITTEN_AS_TEXT = (_TIMESTAMP, "google.protobuf.Duration", "google.protobuf.FieldMask")
+_ANY, _TIMESTAMP, _DURATION = "google.protobuf.Any", "google.protobuf.Timestamp", "google.protobuf.Duration"
+_WRITTEN_AS_TEXT = (_TIMESTAMP, _DURATION, "google.protobuf.FieldMask")
 _SECONDS_AT_YEAR_10000 = 253_402_300_800
+_NANOS_MAX = 999_999_999
 
 Check = Callable[[Any], Iterable[Doubt]]
 
@@ -97,9 +98,9 @@ class MessageChecks:
             return partial(self._any_doubts, message.file.pool)
         if message.full_name in _WRITTEN_AS_TEXT:
             return None
-        # A Timestamp that is written as an object has a longer name, see protobuf_values.py.
-        is_timestamp = message.full_name.startswith(_TIMESTAMP)
-        return partial(self._timestamp_doubts if is_timestamp else self._object_doubts, message)
+        # A Timestamp or Duration that is written as an object has a longer name, see protobuf_values.py.
+        is_time = message.full_name.startswith((_TIMESTAMP, _DURATION))
+        return partial(self._time_doubts if is_time else self._object_doubts, message)
 
     def _any_doubts(self, pool: Any, value: dict[str, Any]) -> Iterator[Doubt]:
         if not value:
@@ -111,9 +112,13 @@ class MessageChecks:
         if (check := self._message_check(message)) is not None:
             yield from check(value.get("value") if has_own_form else value)
 
-    def _timestamp_doubts(self, message: Any, value: Any) -> Iterator[Doubt]:
+    def _time_doubts(self, message: Any, value: Any) -> Iterator[Doubt]:
         yield from self._object_doubts(message, value)
-        if value and float(value.get("seconds") or 0) >= _SECONDS_AT_YEAR_10000:
+        seconds, nanos = (float((value or {}).get(name) or 0) for name in ("seconds", "nanos"))
+        is_timestamp = message.full_name.startswith(_TIMESTAMP)
+        if abs(nanos) > _NANOS_MAX or (nanos < 0 if is_timestamp else nanos * seconds < 0):
+            yield Doubt('has "nanos" out of range, so consumers may fail to read it: write the fraction of one second')
+        if is_timestamp and seconds >= _SECONDS_AT_YEAR_10000:
             yield Doubt("is stored as a time after the year 9999: check that it counts seconds since 1970")
 
 

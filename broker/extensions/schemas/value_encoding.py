@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import Any, NamedTuple
 
 from millstream.broker.client.exact_json import read_number, write_exactly
@@ -20,6 +21,8 @@ from millstream.broker.extensions.schemas.value_schemas import ValueSchema, requ
 
 # How many other versions of its subject an encoder looks for.
 VERSIONS_MAX = 1000
+# The limit of `$ref` and `allOf` entries that are searched for the type of a JSON Schema. They can form a cycle.
+ROOT_PARTS_MAX = 100
 ID_MAX = 2**31 - 1
 _MODULES = {"JSON": ("jsonschema",), "PROTOBUF": ("google.protobuf", "grpc_tools")}
 _ONLY_REFUSALS = DoubtReport("value", lambda sentence: None)
@@ -186,7 +189,10 @@ def _json(text: str, references: Mapping[str, str]) -> _Format:
     except (TypeError, AttributeError):  # an imported schema was never checked
         raise ValueError("its $schema or $id is not a string") from None
     # "properties" and "required" do not apply to other values than objects.
-    lacks_type = isinstance(schema, dict) and "type" not in schema and schema.keys() & {"properties", "required"}
+    keywords: set[str] = set()
+    with suppress(Unresolvable, TypeError, AttributeError, LookupError, ValueError):  # `write` reports a wrong schema
+        keywords.update(_root_keywords(schema, listed.resolver_with_root(DRAFT7.create_resource(schema))))
+    lacks_type = "type" not in keywords and keywords & {"properties", "required"}
 
     def write(value: Any, doubts: list[Doubt]) -> tuple[bytes, bytes]:
         try:
@@ -210,6 +216,18 @@ def _json(text: str, references: Mapping[str, str]) -> _Format:
         return b"", data
 
     return _Format(write, isinstance(schema, dict) and "string" in str(schema.get("type")))
+
+
+def _root_keywords(schema: Any, resolver: Any) -> Iterator[str]:
+    """The keywords of a JSON Schema that apply to the whole value, also through `$ref` and `allOf`."""
+    parts = [(schema, resolver)]
+    for part, scope in islice(parts, ROOT_PARTS_MAX):
+        if isinstance(part, dict):
+            yield from part
+            parts += [(each, scope) for each in part.get("allOf", [])[:ROOT_PARTS_MAX]]
+            if "$ref" in part:
+                found = scope.lookup(part["$ref"])
+                parts.append((found.contents, found.resolver))
 
 
 def _protobuf(text: str, references: Mapping[str, str]) -> _Format:

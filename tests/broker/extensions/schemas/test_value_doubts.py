@@ -25,15 +25,18 @@ MONEY = logical("bytes", "decimal", precision=18, scale=2)
 DATE, TIME, MOMENT = logical("int", "date"), logical("int", "time-millis"), logical("long", "timestamp-millis")
 LOCAL = logical("long", "local-timestamp-millis")
 DURATION, RAW_UUID = logical("fixed", "duration", name="D", size=12), logical("fixed", "uuid", name="U", size=16)
+ONE_DAY = {"months": 0, "days": 1, "milliseconds": 0}
 STATE = {"type": "enum", "name": "State", "symbols": ["NEW"], "default": "NEW"}
 TEXTS = {"type": "map", "values": "string"}
 UUID = "123e4567-e89b-12d3-a456-426614174000"
-IMPORTS = " ".join([f'import "google/protobuf/{name}.proto";' for name in ("any", "struct", "timestamp", "wrappers")])
+WELL_KNOWN = ("any", "duration", "struct", "timestamp", "wrappers")
+IMPORTS = " ".join([f'import "google/protobuf/{name}.proto";' for name in WELL_KNOWN])
 PROTO = f"""syntax = "proto3"; {IMPORTS} enum State {{ NEW = 0; PAID = 1; }}
     message M {{
         bytes data = 1; float size = 2; int64 order_id = 3; State state = 4; M next = 5; repeated M parts = 6;
         map<int32, bytes> files = 7; google.protobuf.Timestamp at = 8; google.protobuf.Struct extra = 9;
         google.protobuf.BytesValue wrapped = 10; google.protobuf.Any any = 11; bool ok = 12;
+        google.protobuf.Duration took = 13;
     }}"""
 
 
@@ -62,6 +65,8 @@ def written(schema, text, kind="AVRO"):
         (MOMENT, "1701011200000", "quotation marks|milliseconds since"),
         (STATE, "new", "NEW"),
         ("boolean", "false", "true or false"),
+        ("long", "7", "whole number"),
+        (MONEY, "1.005", "scale 2"),
         ("long", 1.5, "whole number"),
         (record("Part", a="long"), {"b": 1}, "only a"),
     ],
@@ -80,8 +85,10 @@ def test_wrong_avro_is_refused_with_its_field_and_form(schema, value, advice):
         (MONEY, "", "0.00", "raw bytes"),
         (["null", MONEY], "d", "1.00", "raw bytes"),
         (MONEY, "\t1", "1.00", "read as a number"),
+        (MONEY, "1_0", "10.00", "read as a number"),
         (logical("bytes", "big-decimal"), "12.50", "12.50", "raw bytes"),
         (DURATION, "P1Y2M3DT4H5M", None, '"months"'),
+        (DURATION, ONE_DAY | {"days": True}, ONE_DAY, "1 or 0"),
         (RAW_UUID, UUID[:16], UUID[:16], "write a UUID"),
         (logical("string", "uuid"), "7", "7", "write a UUID"),
         (DATE, 20260131, 20260131, "counts days"),
@@ -149,6 +156,7 @@ def test_whole_value_gets_a_warning(schema, text, warning):
         (DATE, '"20260131"', "2026-01-31"),
         (TIME, "86399000", "23:59:59"),
         (logical("string", "uuid"), UUID, UUID),
+        (DURATION, json.dumps(ONE_DAY), ONE_DAY),
         ("float", "0.1", pytest.approx(0.1)),
         ("double", "0e5", 0),
         ("double", '"-Infinity"', "-Infinity"),
@@ -231,6 +239,9 @@ def test_wrong_protobuf_is_refused_with_its_field(value, field):
         ({"next": []}, "next", "write null"),
         ({"at": ""}, "at", "write null"),
         ({"at": {"seconds": 1_700_000_000_000}}, "at", "counts seconds"),
+        ({"at": {"seconds": 1, "nanos": 10**9}}, "at", "out of range"),
+        ({"at": {"nanos": "-1"}}, "at", "out of range"),
+        ({"took": {"seconds": -1, "nanos": 1}}, "took", "out of range"),
         ({"extra": {"ids": [2**53 + 1]}}, "extra", "rounded"),
         ({"any": {"@type": "x/google.protobuf.Int32Value", "value": 1, "unit": "m"}}, "any", "loses"),
     ],
@@ -248,7 +259,10 @@ def test_doubtful_protobuf_is_stored_with_a_warning(value, field, warning):
         *[("data", each, "+/8=") for each in ("+/8=", "-_8", "+/8=\n")],
         ("size", 1e18, 1e18),
         ("order_id", "9007199254740993", "9007199254740993"),
+        ("data", "test", "test"),
         ("state", 7, 7),
+        ("at", {"nanos": 10**9 - 1}, "1970-01-01T00:00:00.999999999Z"),
+        ("took", {"seconds": -1, "nanos": -5 * 10**8}, "-1.500s"),
         ("at", {"seconds": 1}, "1970-01-01T00:00:01Z"),
         ("extra", {"a": [True, 0.1, None, ""]}, {"a": [True, 0.1, None, ""]}),
         ("any", {"type_url": "x/Other", "value": "aGk="}, {"type_url": "x/Other", "value": "aGk="}),
@@ -266,6 +280,9 @@ def test_protobuf_with_a_clear_meaning_gets_no_warning(field, value, read):
     [
         ({"required": ["id"]}, "'{id: 7}'", "'{id: 7}'", 1),
         ({"required": ["id"]}, '{"id": 7, "other": 1}', {"id": 7, "other": 1}, 0),
+        ({"$ref": "#/definitions/a", "definitions": {"a": {"allOf": [{"required": ["id"]}]}}}, "7", 7, 1),
+        ({"$id": "urn:order", "$ref": "#/definitions/a", "definitions": {"a": {"properties": {}}}}, "7", 7, 1),
+        ({"required": ["id"], "allOf": [{"type": ["object", "integer"]}]}, "7", 7, 0),
         ({}, "id=7", "id=7", 0),
         ({"type": "string", "format": "date"}, "7", "7", 0),
     ],
@@ -274,3 +291,15 @@ def test_json_is_stored_as_typed_with_a_warning_if_an_object_was_expected(schema
     found, said = written(schema, text, "JSON")
 
     assert (found, len(said)) == (read, warnings)
+
+
+def test_json_gets_the_warning_if_its_root_is_in_another_subject():
+    schema = ValueSchema(1, None, "JSON", '{"$ref": "order.json"}', {"order.json": '{"required": ["id"]}'})
+
+    assert [len(Encoder(schema).encode(each).doubts) for each in ([], {"id": 7})] == [1, 0]
+
+
+@pytest.mark.parametrize("schema", [{"$ref": "#"}, {"$ref": "missing.json"}, {"$ref": 1}, {"allOf": 1}])
+def test_json_schema_without_a_usable_root_refuses_the_value(schema):
+    with pytest.raises(ValueError, match="does not match the schema"):
+        written(schema, "{}", "JSON")
