@@ -123,15 +123,14 @@ def _growing_state_topics(services: Services, request: CreatePartitionsRequest) 
 
 async def _objection(services: Services, topic: TopicImage, timeout_ms: int) -> str:
     """Why the topic must keep its number of partitions. Empty if it may get more."""
-    if topic.name == SCHEMAS:
-        is_in_use = len(topic.partitions) == 1 and _has_registry(services)
-        return (
-            "the schema registry needs exactly one partition while schema.registry.enable is true" if is_in_use else ""
-        )
+    if topic.name == SCHEMAS and (len(topic.partitions) > 1 or not _has_registry(services)):
+        return ""  # the registry does not use this topic
     has_records = await _has_records(services, topic, min(timeout_ms // 2, LEADERS_WAIT_MS))
     loss = f"more partitions would lose {STATE_OF[topic.name]}"
     if has_records is None:
         return f"{loss}, unless the topic is unused. Send the request to a broker while all partitions have a leader"
+    if has_records and topic.name == SCHEMAS:
+        return f"{loss}, because the schema registry needs exactly one partition"
     return f"{loss}. To accept that, delete the topic, and create it with more partitions" if has_records else ""
 
 

@@ -8,6 +8,7 @@ log. v2 is flexible.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Sequence
 
 from millstream.broker.event_loop.slices import Steps
@@ -15,7 +16,8 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_name
-from millstream.broker.metadata import SCHEMAS, is_internal
+from millstream.broker.metadata import is_internal
+from millstream.broker.metadata.state_topics import StateChange, warn_of_change
 from millstream.broker.request import RequestContext
 from millstream.broker.security import Resource
 from millstream.protocol.api_keys import ApiKey
@@ -28,6 +30,8 @@ from millstream.protocol.messages.topics import (
     DeleteRecordsTopic,
     DeleteRecordsTopicResult,
 )
+
+logger = logging.getLogger(__name__)
 
 TOPIC_PERMISSION = permission_of(ApiKey.DELETE_RECORDS, Resource.TOPIC)
 
@@ -76,13 +80,15 @@ async def _partition(
     result = DeleteRecordsPartitionResult(partition_index=requested.partition_index, low_watermark=-1)
     try:
         require(services, context, TOPIC_PERMISSION, topic)
-        if is_internal(topic) or (topic == SCHEMAS and services.config.schema_registry_enable):
+        if is_internal(topic):
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"{topic} is an internal topic")
         partition = find_by_name(services, topic, requested.partition_index)
         if partition.log.config.compact and not partition.log.config.delete:
             # As in Kafka: records of a log that is only compacted cannot be deleted by offset.
             raise KafkaError(ErrorCode.POLICY_VIOLATION, f"cleanup.policy of {topic} does not include delete")
         tiering, offset = services.tiering, partition.deletion_target(requested.offset)
+        if services.config.schema_registry_enable and offset > partition.log_start_offset:
+            warn_of_change(topic, StateChange.DELETE_RECORDS, _warn)
         if tiering is not None and await tiering.delete_records_before(partition, offset):
             result.low_watermark = partition.log_start_offset
         else:
@@ -90,3 +96,7 @@ async def _partition(
     except KafkaError as error:
         result.error_code = error.code
     return result
+
+
+def _warn(warning: str) -> None:
+    logger.warning("an internal topic was changed: %s", warning)

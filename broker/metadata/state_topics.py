@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from enum import Enum, auto
 
 from millstream.broker.metadata.topic_names import CONSUMER_OFFSETS, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE
 
@@ -38,8 +39,32 @@ _AFTER_DELETION = {
 }
 
 
-def deletion_warning(topic: str) -> str:
-    return f"deleting {topic} has also deleted {STATE_OF[topic]}. {_AFTER_DELETION[topic]}"
+class StateChange(Enum):
+    DELETE = auto()
+    DELETE_RECORDS = auto()
+    ADD_PARTITIONS = auto()
+
+
+# The changes that are accepted although they do harm. Others are harmless or refused.
+_WARNINGS = {
+    **{
+        (topic, StateChange.DELETE): f"deleting {topic} has also deleted {STATE_OF[topic]}. {result}"
+        for topic, result in _AFTER_DELETION.items()
+    },
+    (SCHEMAS, StateChange.DELETE_RECORDS): (
+        f"deleting records of {SCHEMAS} loses their schemas when the registry next loads the topic. "
+        f"{_AFTER_DELETION[SCHEMAS]}"
+    ),
+    (SCHEMAS, StateChange.ADD_PARTITIONS): (
+        f"a schema registry does not work while {SCHEMAS} has several partitions. If the topic is empty, delete it"
+    ),
+}
+
+
+def warn_of_change(topic: str, change: StateChange, warn: Callable[[str], None]) -> None:
+    """Call `warn` if the change harms the state in `topic`, which may be any topic."""
+    if warning := _WARNINGS.get((topic, change)):
+        warn(warning)
 
 
 def settings_warning(topic: str, settings: Mapping[str, str]) -> str:

@@ -17,7 +17,13 @@ from millstream.broker.config.definition import render
 from millstream.broker.config.topic_configs import topic_value
 from millstream.broker.groups import GroupCoordinator
 from millstream.broker.metadata import RESOURCE_TOPIC, SCHEMAS, MetadataDelta, MetadataImage, name_some
-from millstream.broker.metadata.state_topics import STATE_OF, WATCHED_SETTINGS, deletion_warning, settings_warning
+from millstream.broker.metadata.state_topics import (
+    STATE_OF,
+    WATCHED_SETTINGS,
+    StateChange,
+    settings_warning,
+    warn_of_change,
+)
 from millstream.broker.metadata_log import RaftQuorum
 from millstream.broker.network import Listener
 from millstream.broker.partition import Partition, PartitionTable
@@ -149,17 +155,23 @@ def warn_of_single_replicas(image: MetadataImage) -> None:
 
 
 def warn_of_lost_state(config: BrokerConfig, delta: MetadataDelta, image: MetadataImage) -> None:
-    """Warn if `delta` deletes an internal topic, or gives it settings that lose its state."""
+    """Warn if `delta` deletes an internal topic, or changes it in a way that harms its state."""
+
+    def warn(warning: str) -> None:
+        logger.warning("an internal topic was changed: %s", warning)
+
     for name in STATE_OF:
         if name == SCHEMAS and not config.schema_registry_enable:
             continue
-        warning = ""
-        if name not in image.topics_by_name:
-            warning = deletion_warning(name) if name in delta.base.topics_by_name else ""
-        elif name not in delta.base.topics_by_name or (RESOURCE_TOPIC, name) in delta.changed_configs:
+        before, topic = delta.base.topics_by_name.get(name), image.topics_by_name.get(name)
+        if topic is None:
+            if before is not None:
+                warn_of_change(name, StateChange.DELETE, warn)
+            continue
+        if len(topic.partitions) > (1 if before is None else len(before.partitions)):
+            warn_of_change(name, StateChange.ADD_PARTITIONS, warn)
+        if before is None or (RESOURCE_TOPIC, name) in delta.changed_configs:
             own = image.topic_configs(name)
-            warning = settings_warning(
-                name, {key: render(topic_value(config, own, key)) or "" for key in WATCHED_SETTINGS}
-            )
-        if warning:
-            logger.warning("an internal topic was changed: %s", warning)
+            values = {key: render(topic_value(config, own, key)) or "" for key in WATCHED_SETTINGS}
+            if warning := settings_warning(name, values):
+                warn(warning)

@@ -1,35 +1,6 @@
 """The changes that people can make in the console, by path. Each one is allowed to those who may do it in Kafka.
 
-| path | fields |
-|---|---|
-| /topics | `name`, `partitions`, `replicas`, `settings` |
-| /topics/NAME/partitions | `partitions`: the new number |
-| /topics/NAME/settings | `name`, `value`; without a value, the default applies again |
-| /topics/NAME/messages | `key`, `value`, `headers`, `partition`, `is_null`, `key_format`, `value_format` |
-| /topics/NAME/lines | `lines`, `file_name`, `as_written`, `format`, `key_separator`, and the formats |
-| /topics/NAME/copies | `partition` and `offset` of a message, `to`: a topic |
-| /topics/NAME/duplicate | `to`: a new topic with the same settings; `messages`: whether it gets the messages, too |
-| /topics/NAME/stop-copying | NAME is the new topic |
-| /topics/NAME/deletion | `offsets`: JSON, such as {"0": 120}; `confirm`: the name |
-| /topics/NAME/delete, /groups/NAME/delete | `confirm`: the name |
-| /nodes/ID/settings | `name`, `value`, `for`: `node` or `all` |
-| /groups/NAME/pause | `paused`: `true` or `false`; only for share groups |
-| /groups/NAME/redrive | `letter`: a failed job to give back, or empty for all |
-| /groups/NAME/forget | `topic`: the group loses its offsets of it |
-| /groups/NAME/offsets | `offsets`: JSON, such as {"orders": {"0": 120}} |
-| /connect/CLUSTER | `name`, `settings`: a new connector |
-| /connect/CLUSTER/NAME | `action`, see `ConnectClusters.change`; `task`, `settings`, `confirm` |
-| /schemas/SUBJECT/compatibility | `level` |
-| /schemas/SUBJECT/delete | `confirm`: the name |
-| /mirrors/NAME | `action`: `pause`, `resume`, `promote`, `failover` or `recover`; `topics`: an expression; `confirm` |
-| /moves | `replicas`: JSON, such as {"orders": {"0": [1, 2], "1": null}}, null cancels; `keep_number`, `throttle` |
-| /moves/limit | `throttle`: how many bytes per second each node copies; empty for no limit |
-| /schemas | `subject`, `type`, `schema` |
-| /access/users | `name`, `password` |
-| /access/users/delete | `name`, `confirm` |
-| /access/acls, /access/acls/delete | `principal`, `host`, `permission`, `operation`, `resource`, `pattern`, `name` |
-| /access/permissions | `sentence`, see permission_sentences.py; the fields of an ACL that it replaces |
-| /access/quotas | `user`, `client-id`, `ip`, `quota`, `value` |
+known_fields.py lists the fields of each change, and docs/reference/console-api.md explains them.
 """
 
 from __future__ import annotations
@@ -37,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 
+from millstream.broker.config.definition import render
 from millstream.broker.extensions.console.access.access import change_quota, change_user, delete_user
 from millstream.broker.extensions.console.access.permissions import change_permission, create_acl, delete_acl
 from millstream.broker.extensions.console.cluster.moves_page import change_limit, move_partitions
@@ -47,12 +19,18 @@ from millstream.broker.extensions.console.groups.queue_page import pause_queue
 from millstream.broker.extensions.console.messages.sending import copy_message, line_encoders, send_message
 from millstream.broker.extensions.console.mirror_pages import change_mirror
 from millstream.broker.extensions.console.pages import Pages
-from millstream.broker.extensions.console.parameters import form_warnings
 from millstream.broker.extensions.console.rendering.html import address
 from millstream.broker.extensions.console.schemas.subject_page import change_subject, register
 from millstream.broker.extensions.console.topics.record_deletion import delete_records
 from millstream.broker.extensions.console.topics.settings import change_setting
 from millstream.broker.extensions.console.topics.topic_actions import add_partitions, create_topic, delete_topic
+from millstream.broker.metadata.state_topics import (
+    STATE_OF,
+    WATCHED_SETTINGS,
+    StateChange,
+    settings_warning,
+    warn_of_change,
+)
 from millstream.broker.network.http import HttpError
 from millstream.protocol.config_numbers import ResourceType
 
@@ -63,14 +41,6 @@ ACCESS = {
     ("acls", "delete"): delete_acl,
     ("permissions",): change_permission,
     ("quotas",): change_quota,
-}
-_FORMATS = ("format", "key_format", "value_format")
-# The fields and the check boxes of the forms that write messages. Most have a default, which hides a misspelled name.
-_MESSAGE_FORMS = {
-    "messages": (("key", "value", "headers", "partition", *_FORMATS), ("is_null", "keeps_empty_key")),
-    "lines": (("lines", "file_name", "key_separator", *_FORMATS), ("as_written",)),
-    "copies": (("partition", "offset", "to"), ()),
-    "duplicate": (("to",), ("messages",)),
 }
 
 
@@ -87,7 +57,9 @@ async def change(
     groups = pages.groups
     match path:
         case ["topics"]:
-            return address("topics", await create_topic(visitor, form))
+            name = await create_topic(visitor, form)
+            _warn_of_settings(visitor, name, warn)
+            return address("topics", name)
         case ["topics", name, what]:
             return await _change_topic(name, what, form, visitor, pages, warn)
         case ["nodes", node_id, "settings"]:
@@ -140,15 +112,14 @@ async def _change_topic(
     name: str, what: str, form: Mapping[str, str], visitor: Visitor, pages: Pages, warn: Callable[[str], None]
 ) -> str:
     topic = pages.topic_image(name, visitor)
-    if what in _MESSAGE_FORMS:
-        for warning in form_warnings(form, *_MESSAGE_FORMS[what]):
-            warn(warning)
     match what:
         case "partitions":
             await add_partitions(visitor, topic, form)
+            warn_of_change(name, StateChange.ADD_PARTITIONS, warn)
             return address("topics", name) + "#partitions"
         case "settings":
             await change_setting(visitor, ResourceType.TOPIC, topic.name, form)
+            _warn_of_settings(visitor, name, warn)
             return address("topics", name) + "#settings"
         case "messages":
             partition, offset = await send_message(visitor, topic, form, warn)
@@ -167,8 +138,18 @@ async def _change_topic(
             return address("topics", name)
         case "deletion":
             await delete_records(visitor, topic, form)
+            warn_of_change(name, StateChange.DELETE_RECORDS, warn)
             return address("topics", name)
         case "delete":
             await delete_topic(visitor, topic, form)
+            warn_of_change(name, StateChange.DELETE, warn)
             return "/topics"
     raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")
+
+
+def _warn_of_settings(visitor: Visitor, topic: str, warn: Callable[[str], None]) -> None:
+    """Warn if the settings of an internal topic lose its state, and the visitor may read them."""
+    if topic in STATE_OF and (settings := visitor.view.topic_settings(topic)):
+        values = {key: render(settings.value(key)) or "" for key in WATCHED_SETTINGS}
+        if warning := settings_warning(topic, values):
+            warn(warning)

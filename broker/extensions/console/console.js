@@ -53,7 +53,9 @@ const note = (role, className, textContent) =>
 // succeeded, so they must not look like a refusal, which people would repeat.
 const warnings = JSON.parse(sessionStorage.getItem("warnings") ?? "[]").map((each) => note("status", "notice", each));
 if (warnings.length || sessionStorage.getItem("changed")) {
-  const section = (warnings.length && document.getElementById("messages")) || document.querySelector("main");
+  // The browser scrolls to the section that the address names.
+  const shown = warnings.length && document.getElementById(location.hash.slice(1));
+  const section = shown || document.querySelector("main");
   section.prepend(note("status", "fine", "The change was made."), ...warnings);
 }
 sessionStorage.removeItem("changed");

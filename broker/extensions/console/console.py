@@ -49,12 +49,13 @@ import msgspec
 from millstream.broker.extensions.console.actions import change
 from millstream.broker.extensions.console.gateway.gateway import Gateway
 from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.known_fields import FORMS, PAGES, field_warnings
 from millstream.broker.extensions.console.messages.downloads import FILES
 from millstream.broker.extensions.console.messages.tail import follow
 from millstream.broker.extensions.console.pages import Found, Pages
 from millstream.broker.extensions.console.parameters import message_query
 from millstream.broker.extensions.console.rendering.html import Html
-from millstream.broker.extensions.console.rendering.layout import as_sentence, error_page
+from millstream.broker.extensions.console.rendering.layout import as_sentence, error_page, with_warnings
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse
 from millstream.broker.security import READ_TOPIC
@@ -107,10 +108,12 @@ class Console:
                 return await self._change(path, request, visitor, wants_json=wants_json)
             if path[0] == "topics" and path[2:] == ["events"]:
                 return self._follow(path[1], request, visitor)
+            parameters = _parameters(request)
+            warnings = list(field_warnings(PAGES, path, parameters))
             if path[0] == "topics" and path[2:] == ["download"]:
                 async with self._pages.downloads:
-                    return await self._download(self._pages.topic_image(path[1], visitor), request, visitor)
-            found = await self._pages.find(path, _parameters(request), visitor, request.has_client_left)
+                    return await self._download(self._pages.topic_image(path[1], visitor), request, visitor, warnings)
+            found = await self._pages.find(path, parameters, visitor, request.has_client_left)
             if wants_json and found.refusal is not None:
                 raise found.refusal
         except HttpError as error:
@@ -122,9 +125,11 @@ class Console:
                 error.headers,
             )
         # On a thread, because rendering a page with many long messages would block the event loop.
-        return await asyncio.to_thread(_json if wants_json else _page, found)
+        return await asyncio.to_thread(_json if wants_json else _page, found, warnings)
 
-    async def _download(self, topic: TopicImage, request: HttpRequest, visitor: Visitor) -> HttpResponse:
+    async def _download(
+        self, topic: TopicImage, request: HttpRequest, visitor: Visitor, warnings: list[str]
+    ) -> HttpResponse:
         visitor.require(READ_TOPIC, topic.name)
         parameters = _parameters(request)
         kind = parameters.get("type", "json")
@@ -140,6 +145,9 @@ class Console:
         if messages.is_partial:
             ending = f"partial.{ending}"
         headers = {**HEADERS, "Content-Disposition": f'attachment; filename="{topic.name}.{ending}"'}
+        if warnings:
+            # JSON escapes line breaks, and all other characters that a header must not contain.
+            headers["Millstream-Warnings"] = json.dumps(warnings)
         return HttpResponse(await asyncio.to_thread(write, topic.name, messages.messages), media_type, headers=headers)
 
     def _follow(self, name: str, request: HttpRequest, visitor: Visitor) -> HttpResponse:
@@ -187,7 +195,7 @@ class Console:
             form = await asyncio.to_thread(_form, request.body, errors)
         except UnicodeDecodeError:
             raise HttpError(HTTPStatus.BAD_REQUEST, "the fields must be UTF-8") from None
-        warnings: list[str] = []
+        warnings = list(field_warnings(FORMS, path, form))
         location = await change(path, form, visitor, self._pages, lambda text: warnings.append(as_sentence(text)))
         if wants_json:
             answer = {"location": location, **({"warnings": warnings} if warnings else {})}
@@ -218,12 +226,12 @@ def _asset(name: str) -> HttpResponse:
     return HttpResponse(files(__package__).joinpath(name).read_bytes(), ASSETS[name], headers=HEADERS)
 
 
-def _page(found: Found) -> HttpResponse:
-    return _html(found.page())
+def _page(found: Found, warnings: list[str]) -> HttpResponse:
+    return _html(with_warnings(found.page(), warnings))
 
 
-def _json(found: Found) -> HttpResponse:
-    content = json.dumps(found.content(), default=msgspec.to_builtins)
+def _json(found: Found, warnings: list[str]) -> HttpResponse:
+    content = json.dumps(found.content() | ({"warnings": warnings} if warnings else {}), default=msgspec.to_builtins)
     return HttpResponse(content.encode() + b"\n", headers=HEADERS)
 
 

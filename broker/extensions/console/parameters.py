@@ -5,7 +5,7 @@ The functions that read them raise HttpError if a parameter is wrong."""
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from http import HTTPStatus
 from typing import TypeVar
 
@@ -20,8 +20,6 @@ from millstream.broker.times import check_milliseconds, iso_milliseconds
 OFFSET_MAX = 2**63 - 1
 _OFF = ("", "false", "0", "no", "off")
 _ON = ("true", "1", "yes", "on")
-# A warning names so many unknown fields, each with so many characters.
-UNKNOWN_FIELDS_MAX, NAME_LENGTH_MAX = 10, 50
 
 Parameters = Mapping[str, str]
 Choice = TypeVar("Choice", bound=str)
@@ -64,16 +62,6 @@ def is_checked(parameters: Parameters, name: str) -> bool:
 def is_true(parameters: Parameters, name: str) -> bool:
     """Like `is_checked`, but an unknown word means off."""
     return parameters.get(name, "").lower() in _ON
-
-
-def form_warnings(form: Parameters, fields: Sequence[str], check_boxes: Sequence[str]) -> Iterator[str]:
-    """Sentences about what a script has probably misspelled in a form with these fields and check boxes."""
-    known = (*fields, *check_boxes)
-    if unknown := [name[:NAME_LENGTH_MAX] for name in form if name and name not in known]:
-        yield f"unknown fields are ignored: {', '.join(unknown[:UNKNOWN_FIELDS_MAX])}. Use {', '.join(known)}"
-    for name in check_boxes:
-        if is_checked(form, name) and not is_true(form, name):
-            yield f"the field {name} is neither true nor false, so check the result"
 
 
 def whole_number(parameters: Parameters, name: str, most: int = OFFSET_MAX) -> int | None:

@@ -10,6 +10,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.setup import Change, Outcome, SetupError, apply_setup, plan_setup, read_setup
 from millstream.broker.text import with_full_stop
+from millstream.broker.tools.cli.coordinators import warn_of_settings
 from millstream.broker.tools.cli.options import Json, SchemaRegistry
 from millstream.broker.tools.cli.output import counted, say, show, show_json, warn
 
@@ -64,6 +65,8 @@ def apply(
             if made:
                 say(f"Stopped after {counted(len(made), 'change')}. The next run makes the others.")
             raise
+        for topic in dict.fromkeys(change.name for change in made if change.kind == "topic"):
+            warn_of_settings(client, topic)
     for warning in outcome.warnings:
         warn(warning)
     if as_json:

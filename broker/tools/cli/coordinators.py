@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
-from millstream.broker.metadata.state_topics import STATE_OF, WATCHED_SETTINGS, deletion_warning, settings_warning
+from millstream.broker.metadata.state_topics import STATE_OF, WATCHED_SETTINGS, settings_warning
 from millstream.broker.tools.cli.output import counted, warn
 
 
@@ -25,8 +25,3 @@ def warn_of_settings(client: Client, topic: str) -> None:
         described = describe_topics_configs(client, [topic], keys=list(WATCHED_SETTINGS), refused={}).get(topic, {})
         if warning := settings_warning(topic, {key: each.value for key, each in described.items() if each.value}):
             warn(warning)
-
-
-def warn_of_deletion(topic: str) -> None:
-    if topic in STATE_OF:
-        warn(deletion_warning(topic))

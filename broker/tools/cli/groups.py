@@ -44,7 +44,7 @@ from millstream.broker.tools.cli.output import (
 from millstream.broker.tools.cli.queues import pause, resume, sentences
 from millstream.broker.tools.cli.redrive import redrive
 from millstream.broker.tools.cli.reset_offsets import reset_offsets
-from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL, STREAMS_PROTOCOL
 
 app = typer.Typer(
@@ -187,7 +187,13 @@ def describe(
 
 def _described(client: Client, group: str) -> tuple[GroupDescription, list[Row], Queue | None, Uncommitted]:
     """The group, and a row for each partition that Kafka's tool lists. The `Queue` is None except for share groups."""
-    description = describe_group(client, group)
+    try:
+        description = describe_group(client, group)
+    except KafkaError as error:
+        if error.code is ErrorCode.GROUP_ID_NOT_FOUND:
+            # librdkafka does not join a classic group before one of its topics exists.
+            say("If a consumer of this group is running, check that the topics of its subscription exist.")
+        raise
     if description.protocol_type == SHARE_PROTOCOL:
         queue = describe_queue(client, group)
         return description, _share_rows(description, queue.partitions), queue, {}

@@ -30,6 +30,10 @@ class LineImport:
         # The last line that the producer has got, or that needs no record.
         self._added_line = 0
 
+    @property
+    def line_number(self) -> int:
+        return self._line
+
     def write(self, chunks: Iterable[Chunk], advance: Callable[[int], None]) -> None:
         """Write the lines of each chunk when it arrives. `advance` gets the size of each chunk.
 

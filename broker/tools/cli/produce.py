@@ -181,7 +181,13 @@ def produce(
         key_separator = None
     encoders = NO_SCHEMAS if schemas is None else _encoders(client, topic, schemas)
     parse = input_parser(
-        format, encoders, typed_separator=key_separator, key=key, tombstones=tombstones, like_kcat=like_kcat
+        format,
+        encoders,
+        typed_separator=key_separator,
+        key=key,
+        tombstones=tombstones,
+        like_kcat=like_kcat,
+        warn=lambda sentence: warn(f"{sentence} (first in line {lines.line_number})"),
     )
     if console_properties:
         if schemas or key or key_separator or tombstones or format is InputFormat.JSON:
@@ -209,7 +215,7 @@ def produce(
             partition=partition,
             warn=warn,
         )
-        lines = LineImport(producer, parse, headers=headers, skip=skip_lines)
+        lines: LineImport = LineImport(producer, parse, headers=headers, skip=skip_lines)
         size = os.path.getsize(file) if file else None
         with progress_bar("Producing", total=size) as advance:
             limit = partial(_line_limit, client, topic, compression)

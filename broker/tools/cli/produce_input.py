@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache, partial
 
 import typer
@@ -19,7 +19,6 @@ from millstream.broker.extensions.schemas.record_lines import (
     separator_forms,
 )
 from millstream.broker.tools.cli.console_properties import Properties
-from millstream.broker.tools.cli.output import warn
 from millstream.protocol.records import Header
 
 
@@ -31,6 +30,7 @@ def input_parser(
     key: str | None,
     tombstones: bool,
     like_kcat: bool,
+    warn: Callable[[str], None],
 ) -> LineParser:
     warn_once = cache(warn)
     parser = partial(line_parser, kind, tombstones=tombstones, encoders=encoders, key=key, warn=warn_once)

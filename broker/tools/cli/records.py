@@ -12,9 +12,10 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at
 from millstream.broker.client.records import delete_records
+from millstream.broker.metadata.state_topics import StateChange, warn_of_change
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json, Yes, confirm, named_partitions, parse_time_ms
-from millstream.broker.tools.cli.output import counted, raise_all, say, show_json, show_rows
+from millstream.broker.tools.cli.output import counted, raise_all, say, show_json, show_rows, warn
 from millstream.broker.tools.cli.reassignment_files import read_offsets
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
@@ -127,6 +128,8 @@ def _delete(client: Client, offsets: Mapping[TopicPartition, int], *, dry_run: b
     ]
     if not as_json:
         show_rows(rows, columns=COLUMNS, as_json=False, empty="There are no such records. Nothing was deleted.")
+    for topic in {topic for topic, _ in planned}:
+        warn_of_change(topic, StateChange.DELETE_RECORDS, warn)
     deleted: dict[TopicPartition, int] = {}
     failures: list[KafkaError] = []
     if planned and not dry_run:

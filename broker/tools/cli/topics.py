@@ -17,7 +17,8 @@ from millstream.broker.client.reassignments import reassignments
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.client.topics import create_topic as send_create
 from millstream.broker.client.topics import delete_topics as send_delete
-from millstream.broker.tools.cli.coordinators import warn_of_deletion, warn_of_settings
+from millstream.broker.metadata.state_topics import StateChange, warn_of_change
+from millstream.broker.tools.cli.coordinators import warn_of_settings
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.kafka_tools.topics_output import Moves, show_creation, show_topics
@@ -31,7 +32,7 @@ from millstream.broker.tools.cli.options import (
     suggesting,
     with_options,
 )
-from millstream.broker.tools.cli.output import raise_all, say, show, show_json, show_result, show_rows
+from millstream.broker.tools.cli.output import raise_all, say, show, show_json, show_result, show_rows, warn
 from millstream.broker.tools.cli.records import empty
 from millstream.broker.tools.cli.topic_filters import PartitionFilter, filter_options
 from millstream.broker.tools.cli.topic_patterns import (
@@ -345,6 +346,7 @@ def alter_topic(
         except KafkaError as error:
             failures.append(error)
             continue
+        warn_of_change(name, StateChange.ADD_PARTITIONS, warn)
         altered.append({"topic": name, "partitions": partitions})
         if not as_json:
             say(f"Topic {name} now has {partitions} partitions.")
@@ -385,7 +387,7 @@ def delete_topics(
             failures.append(KafkaError(error.code, f"{error.message}{question}"))
     deleted = [result.name for result in response.responses if result.error_code == 0]
     for name in deleted:
-        warn_of_deletion(name or "")
+        warn_of_change(name or "", StateChange.DELETE, warn)
     show_result(
         {"deleted": deleted},
         f"Deleted: {', '.join(str(name) for name in deleted)}." if deleted else "",

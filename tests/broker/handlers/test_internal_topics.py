@@ -1,6 +1,7 @@
 """No request silently loses the state in an internal topic."""
 
 import pytest
+from support.processes.console_client import ConsoleClient
 from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
 from support.thread_node import ThreadNode, controller_and_brokers
@@ -25,6 +26,7 @@ SAFE = {
     TRANSACTION_STATE: {"cleanup.policy": "compact"},
     SHARE_GROUP_STATE: {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"},
 }
+SCHEMA = {"subject": "orders-value", "schema": '"string"'}
 ORDERS = ("orders", 0)
 
 
@@ -47,12 +49,23 @@ def grow(node, *names, count=9, timeout_ms=30_000):
     return {each.name: each.error_code for each in results}
 
 
+def with_registry(directory):
+    admin, registry = map(str, free_ports(2))
+    return ThreadNode(
+        directory, {"admin.port": admin, "schema.registry.enable": "true", "schema.registry.port": registry}
+    )
+
+
+def console_of(node):
+    return ConsoleClient(f"http://127.0.0.1:{node.settings['admin.port']}")
+
+
 @pytest.fixture(scope="module")
 def used(tmp_path_factory):
-    settings = {"schema.registry.enable": "true", "schema.registry.port": str(free_ports(1)[0])}
-    with ThreadNode(tmp_path_factory.mktemp("node"), settings) as node:
+    with with_registry(tmp_path_factory.mktemp("node")) as node:
         node.create("orders", "ab")
         node.create(SCHEMAS, configs={"cleanup.policy": "compact,delete", "retention.ms": "-1"})
+        console_of(node).change("/schemas", **SCHEMA)
         store_state(node)
         yield node
 
@@ -84,7 +97,7 @@ def test_used_topics_get_no_partitions_but_others_of_the_request_do(used, said):
     assert_state_is_kept(used)
 
 
-@pytest.mark.parametrize("name", [*SAFE, SCHEMAS])
+@pytest.mark.parametrize("name", SAFE)
 def test_clients_neither_write_nor_delete_records(used, name):
     with pytest.raises(KafkaError) as written:
         used.write(name, "x")
@@ -108,11 +121,15 @@ def test_setting_that_loses_state_gets_a_warning_with_a_remedy(used, said, caplo
 
     assert f"of {name} will lose" in warning
     wait_until(lambda: f"of {name} will lose" in caplog.text)
+    key, value = setting.split("=")
+    assert f"of {name} will lose" in console_of(used).warnings(f"/topics/{name}/settings", name=key, value=value)
     assert "Warning" not in said(used, warning.split("`")[1].removeprefix("millstream "))
+    assert not console_of(used).warnings(f"/topics/{name}/settings", name="segment.ms", value=10**9)
 
 
 def test_tiered_storage_is_reported_to_have_no_effect():
     assert "no effect" in settings_warning(SHARE_GROUP_STATE, {"remote.storage.enable": "true"})
+    assert not settings_warning(SCHEMAS, {"remote.storage.enable": "true"})
 
 
 @pytest.mark.parametrize("name", SAFE)
@@ -150,10 +167,52 @@ def test_topic_that_is_created_with_retention_gets_a_warning_at_every_start(new,
     assert "will lose the committed offsets" in caplog.text
 
 
-def test_schemas_topic_is_an_ordinary_one_without_the_registry(new):
-    new.create(SCHEMAS, "ab")
-    new.delete_before(SCHEMAS, 1)
-    assert grow(new, SCHEMAS) == {SCHEMAS: ErrorCode.NONE}
+def test_setup_file_with_retention_gets_a_warning(new, said, tmp_path):
+    file = tmp_path / "setup.yaml"
+    file.write_text(f"topics: {{{CONSUMER_OFFSETS}: {{settings: {{cleanup.policy: delete}}}}, other: {{}}}}")
+
+    assert said(new, f"apply {file}").count("will lose") == 1
+
+
+def test_unused_schemas_topic_can_be_changed_with_warnings(tmp_path, said, caplog):
+    with with_registry(tmp_path) as node:
+        console, path = console_of(node), f"/topics/{SCHEMAS}"
+
+        assert "will lose" in console.warnings("/topics", name=SCHEMAS)
+        assert "deletes old schemas" in console.refusal("/schemas", SCHEMA)[1]
+        assert "several partitions" in said(node, f"topics alter {SCHEMAS} -p 2")
+        assert "several partitions" in console.warnings(f"{path}/partitions", partitions=3)
+        assert "several partitions" in console.refusal("/schemas", SCHEMA)[1]
+        assert "several partitions" in caplog.text
+        assert "also deleted the registered schemas" in console.warnings(f"{path}/delete", confirm=SCHEMAS)
+        assert not console.warnings("/schemas", **SCHEMA)
+        assert "will lose" in said(node, f"configs alter topic {SCHEMAS} --delete cleanup.policy")
+
+
+def test_schemas_are_deleted_with_a_warning_if_their_policy_allows_it(tmp_path, said, caplog):
+    with with_registry(tmp_path) as node:
+        console = console_of(node)
+        for subject in "ab":
+            console.change("/schemas", **SCHEMA | {"subject": subject})
+        with pytest.raises(KafkaError, match="INVALID_TOPIC"):
+            node.write(SCHEMAS, "x")
+        assert delete_records(node.client, {(SCHEMAS, 0): 1})[1][0].code is ErrorCode.POLICY_VIOLATION
+        said(node, f"configs alter topic {SCHEMAS} --append cleanup.policy=delete")
+        assert "loses their schemas" not in caplog.text
+
+        shown = console.warnings(f"/topics/{SCHEMAS}/deletion", offsets='{"0": 1}', confirm=SCHEMAS)
+        printed = said(node, f"topics empty {SCHEMAS} --yes")
+
+        assert all("loses their schemas" in each for each in (shown, printed, caplog.text))
+        assert node.start_offset(SCHEMAS) == node.end_offset(SCHEMAS)
+
+
+@pytest.mark.parametrize("name", [SCHEMAS, "__mirror_late_records"])
+def test_topic_without_a_coordinator_is_an_ordinary_one(new, caplog, name):
+    new.create(name, "ab")
+    new.delete_before(name, 1)
+    assert grow(new, name) == {name: ErrorCode.NONE}
+    assert "an internal topic" not in caplog.text
 
 
 def test_deletion_gets_a_warning_and_coordinators_begin_again(new, said, caplog):
@@ -169,6 +228,11 @@ def test_deletion_gets_a_warning_and_coordinators_begin_again(new, said, caplog)
 @pytest.mark.exhaustive
 def test_state_on_another_broker_is_protected_and_survives_a_reassignment(tmp_path):
     controller, asked, other = controller_and_brokers(tmp_path)
+    admin, *ports = map(str, free_ports(3))
+    asked.settings["admin.port"] = admin
+    for node, port in zip((asked, other), ports, strict=True):
+        node.settings |= {"schema.registry.enable": "true", "schema.registry.port": port}
+    names, console = [*SAFE, SCHEMAS], console_of(asked)
     with controller, asked:
         with other:
             asked.create("orders", "ab", assignment=[[2]])
@@ -176,11 +240,13 @@ def test_state_on_another_broker_is_protected_and_survives_a_reassignment(tmp_pa
                 asked.create(name, assignment=[[3]])
             wait_until(lambda: grow(asked, CONSUMER_OFFSETS, count=2) == {CONSUMER_OFFSETS: ErrorCode.NONE})
             store_state(asked)
-            partitions = [(name, index) for name in SAFE for index in asked.client.partitions(name)]
+            console.change("/schemas", **SCHEMA)
+            partitions = [(name, index) for name in names for index in asked.client.partitions(name)]
             for replicas in ([2], [3]):
                 move(asked, partitions, replicas)
                 assert_state_is_kept(asked)
-            assert grow(asked, *SAFE) == dict.fromkeys(SAFE, ErrorCode.POLICY_VIOLATION)
+                assert SCHEMA["subject"] in console.page("/schemas")
+            assert grow(asked, *names) == dict.fromkeys(names, ErrorCode.POLICY_VIOLATION)
             assert grow(controller, CONSUMER_OFFSETS, timeout_ms=500) == {CONSUMER_OFFSETS: ErrorCode.POLICY_VIOLATION}
 
         assert grow(asked, CONSUMER_OFFSETS, timeout_ms=500) == {CONSUMER_OFFSETS: ErrorCode.POLICY_VIOLATION}

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from millstream.broker.config import BrokerConfig, parse_super_users, topic_value
+from millstream.broker.config.definition import Value
 from millstream.broker.config.describe import DescribedConfig, describe_topic
 from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE
 from millstream.broker.event_loop.slices import Steps
@@ -37,7 +38,7 @@ class TopicSettings:
     own: Mapping[str, str]
     _inherited: BrokerConfig
 
-    def value(self, name: str) -> object:
+    def value(self, name: str) -> Value:
         return topic_value(self._inherited, self.own, name)
 
     def with_defaults(self) -> list[tuple[DescribedConfig, DescribedConfig]]:

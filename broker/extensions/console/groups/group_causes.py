@@ -74,7 +74,7 @@ async def group_causes(
         recent=recent,
         deleted=deleted,
         missing_topics=sorted(
-            name for name in group.subscribed if visitor.view.topic(name) is None and visitor.may(DESCRIBE_TOPIC, name)
+            name for name in group.subscribed if visitor.may(DESCRIBE_TOPIC, name) and visitor.view.topic(name) is None
         ),
     )
     return GroupCauses(lag_causes(facts), recent.rebalances, recent.timeouts)

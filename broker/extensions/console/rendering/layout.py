@@ -74,6 +74,13 @@ def page(title: str, *content: object, section: str | None = None, searched: str
 
 
 _DOCTYPE = Html("<!doctype html>\n")
+_MAIN = '<main id="content">'
+
+
+def with_warnings(whole: Html, warnings: Sequence[str]) -> Html:
+    """A result of `page`, with these sentences above its content."""
+    notices = join(*[element("p", each, class_="notice", role="status") for each in warnings])
+    return Html(whole.replace(_MAIN, _MAIN + notices, 1)) if warnings else whole
 
 
 ERROR_TITLES = {HTTPStatus.NOT_FOUND: "Not found", HTTPStatus.UNAUTHORIZED: "Log in"}

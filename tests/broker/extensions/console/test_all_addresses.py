@@ -1,4 +1,4 @@
-"""No page shows what its visitor may not see.
+"""No page shows what its visitor may not see, and none has a link or a form with fields that the console ignores.
 
 The addresses come from the table in console.py, so new ones are tested, too.
 """
@@ -8,16 +8,21 @@ from __future__ import annotations
 import re
 import urllib.error
 from collections.abc import Iterator
+from contextlib import closing
+from html import unescape
 from types import ModuleType
+from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from support.processes.broker_process import BrokerProcess
 from support.processes.console_client import ConsoleClient, console_url
+from support.waiting import wait_until
 
 from millstream.broker.cluster import write_first_users
 from millstream.broker.extensions.admin.admin_port import CONSOLE_PATHS
 from millstream.broker.extensions.console import console
+from millstream.broker.extensions.console.known_fields import FORMS, PAGES, field_warnings
 from millstream.wal import OsFilesystem
 
 pytestmark = pytest.mark.slow
@@ -33,7 +38,7 @@ ACL = {"principal": "User:observer", "host": "*", "permission": "allow", "patter
 
 
 @pytest.fixture(scope="module")
-def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     settings = {
         "admin.port": "0",
         "schema.registry.enable": "true",
@@ -49,7 +54,12 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with broker:
         address = console_url(broker.log_path)
         fill(ConsoleClient(address, ("admin", PASSWORD)), broker.bootstrap)
-        yield address
+        yield broker
+
+
+@pytest.fixture
+def url(broker: BrokerProcess) -> str:
+    return console_url(broker.log_path)
 
 
 def fill(admin: ConsoleClient, bootstrap: str) -> None:
@@ -103,3 +113,33 @@ def test_pages_have_all_secrets_for_a_super_user(url: str) -> None:
 @each_visitor
 def test_no_page_has_a_name_or_record_that_the_visitor_may_not_see(url: str, user: str) -> None:
     assert secrets_seen(ConsoleClient(url, (user, PASSWORD)), addresses(console)) == set()
+
+
+def test_group_is_shown_although_it_subscribes_to_a_hidden_topic(broker, url):
+    with closing(Consumer({"bootstrap.servers": broker.bootstrap, "group.id": KNOWN})) as member:
+        member.subscribe([KNOWN, "secret-topic"])
+        wait_until(lambda: member.poll(0.05) or member.assignment())
+
+        assert "secret" not in ConsoleClient(url, ("observer", PASSWORD)).page(f"/groups/{KNOWN}")
+
+
+def requests_of(path, page):
+    """The table, the path and the fields of each link and form."""
+    for link in map(urlsplit, map(unescape, re.findall(r'href="(/[^"]*)"', page))):
+        yield PAGES, link.path, dict(parse_qsl(link.query))
+    for tag, content in re.findall(r"(?s)<form([^>]*)>(.*?)</form>", page):
+        [target] = re.findall(r'action="([^"]*)"', tag) or [path]
+        fields = dict.fromkeys(re.findall(r' name="([^"]*)"', content), "")
+        yield FORMS if 'method="post"' in tag else PAGES, target, fields
+
+
+def test_links_and_forms_get_no_warning(url):
+    admin, requests = ConsoleClient(url, ("admin", PASSWORD)), []
+    query = urlencode({**ACL, "resource": "topic", "name": KNOWN, "to": "latest"})
+    for path in addresses(console):
+        if not path.endswith(("/events", "/queue", "/...")) and not path.startswith(("/connect/", "/mirrors/")):
+            requests += requests_of(path, admin.page(f"{path}?{query}"))
+
+    assert len({path for table, path, _ in requests if table is FORMS}) > len(FORMS) / 2
+    for table, path, fields in requests:
+        assert not list(field_warnings(table, path.strip("/").split("/"), fields)), path

@@ -107,6 +107,10 @@ def test_subscription_that_is_no_valid_name_is_shown_as_text(node, texts):
     assert "orders, &lt;b&gt;" in page
 
 
+def test_missing_group_gets_a_hint_at_its_subscription(said):
+    assert "topics of its subscription exist" in said("describe", "never-joined", status=1)
+
+
 def test_auto_offset_reset_is_mentioned_only_if_records_lack_a_committed_offset(node, texts, topic):
     node.create(topic, "a", partitions=2)
     commit_offsets(node.client, topic, {(topic, 0): 1})

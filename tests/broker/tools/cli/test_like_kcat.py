@@ -12,6 +12,7 @@ from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, InputF
 from millstream.broker.security.client_config import with_librdkafka_settings
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.kcat_options import spelled_out
+from millstream.broker.tools.cli.output import warn
 from millstream.broker.tools.cli.produce_input import input_parser
 from millstream.broker.tools.testing import ClusterClient
 
@@ -23,7 +24,7 @@ KCAT_LINE = (
 
 def parser(**options):
     defaults = {"typed_separator": None, "key": None, "tombstones": False, "like_kcat": True}
-    return input_parser(InputFormat.VALUE, NO_SCHEMAS, **defaults | options)
+    return input_parser(InputFormat.VALUE, NO_SCHEMAS, warn=warn, **defaults | options)
 
 
 @pytest.mark.parametrize(

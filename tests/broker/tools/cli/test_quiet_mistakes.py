@@ -2,6 +2,7 @@
 
 import json
 import shlex
+from urllib.request import urlopen
 from uuid import uuid4
 
 import pytest
@@ -100,11 +101,16 @@ def test_doubtful_value_gets_one_warning_everywhere(node, command, console, url,
     assert node.end_offset(topic) == 7
 
 
+def test_warning_of_produce_names_the_first_line(command, url, topic):
+    assert "(first in line 3)" in command("produce", topic, "-r", url, lines='{"total": 1}\n\n' + DOUBTFUL * 2).err
+
+
 def test_wrong_seed_data_does_not_stop_a_node_whose_topic_is_filled(tmp_path):
     file = set_up(tmp_path, "orders", DOUBTFUL)
     settings = {"schema.registry.enable": "true", "schema.registry.port": "0", "setup.file": str(file)}
-    with BrokerProcess(tmp_path, settings):
+    with BrokerProcess(tmp_path, settings) as broker:
         set_up(tmp_path, "orders", WRONG)
+    assert "line 1: the field 'total' of the value is no number" in broker.log_path.read_text()
 
     with BrokerProcess(tmp_path, settings) as broker, connected(broker.bootstrap) as client:
         assert end_offsets(client, [("orders", 0)]) == {("orders", 0): 1}
@@ -198,6 +204,7 @@ def test_consume_hints_at_the_registry_once_on_a_terminal(node, command, url, to
         ("lines", {"lines": "a:b", "separator": ":"}, "ignored: separator"),
         ("lines", {"lines": "[\n 1\n]", "as_written": "on"}, None),
         ("copies", {"topic": "other"}, "ignored: topic"),
+        ("settings", {"name": "retention.ms", "vaule": "1"}, "ignored: vaule. Use name, value"),
     ],
 )
 def test_console_warns_of_fields_that_it_cannot_use(node, console, topic, what, form, warning):
@@ -206,6 +213,30 @@ def test_console_warns_of_fields_that_it_cannot_use(node, console, topic, what, 
     said = console.warnings(f"/topics/{topic}/{what}", **form)
 
     assert warning in said if warning else not said
+
+
+@pytest.mark.parametrize(
+    ("path", "warning"),
+    [
+        ("/topics?order=down", "neither asc nor desc"),
+        ("/topics/NAME?committed=ture", "committed is neither true nor false"),
+        ("/topics/NAME/deletion?partiton=1", "ignored: partiton"),
+        ("/?<b>=1", "has no fields"),
+        ("/topics?order=desc&internal=No&filter=", None),
+    ],
+)
+def test_console_warns_of_parameters_that_it_cannot_use(console, topic, path, warning):
+    path = path.replace("NAME", topic)
+
+    said, page = console.view(path).get("warnings"), console.page(path)
+
+    assert warning in said[0] and warning in page if warning else said is None
+    assert "<b>" not in page
+
+
+def test_download_has_its_warnings_in_a_header(console, topic):
+    with urlopen(f"{console.url}/topics/{topic}/download?committed=ture") as response:
+        assert "neither true nor false" in json.loads(response.headers["Millstream-Warnings"])[0]
 
 
 def test_console_understands_other_words_for_true(node, console, topic):

@@ -49,6 +49,10 @@ def test_every_record_is_read_as_it_was_printed(record: InputRecord) -> None:
     assert parse_json(line) == record
 
 
+def test_whole_number_may_have_a_point() -> None:
+    assert parse_json(b'{"value": "x", "partition": 3.0}') == parse_json(b'{"value": "x", "partition": 3}')
+
+
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
