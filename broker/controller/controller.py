@@ -106,6 +106,7 @@ class Controller:
         # Running creations by topic name: proposals of this node, and forwarded requests, which have results.
         self._creating: dict[str, asyncio.Future[list[TopicResult] | None]] = {}
         self._producer_ids = ProducerIdDispenser(self._allocate_producer_ids)
+        self._first_leader_epoch = 0
 
     @property
     def leader_id(self) -> int | None:
@@ -236,11 +237,16 @@ class Controller:
         self._remember([topic.name for topic in topics], task)
         return await shared(task)
 
+    def raise_first_leader_epoch(self, leader_epoch: int) -> None:
+        """For the reset of a test's cluster: new partitions begin at least at this epoch, until this node stops."""
+        self._first_leader_epoch = max(self._first_leader_epoch, leader_epoch)
+
     def _topic_defaults(self) -> TopicDefaults:
         config = self._config()
         return TopicDefaults(
             config.num_partitions,
             config.default_replication_factor or default_replication_factor(self.image, config),
+            self._first_leader_epoch,
         )
 
     def _decide_create(
@@ -284,7 +290,7 @@ class Controller:
         results: list[TopicResult] = []
         results += await self.proposals.commit_each(
             unique_topics(topics, results),
-            decide_create_partitions,
+            partial(decide_create_partitions, leader_epoch=self._first_leader_epoch),
             size_of=lambda topic: partitions_added(image, topic),
             validate_only=validate_only,
         )

@@ -26,7 +26,7 @@ class NewPartitions:
 
 
 def decide_create_partitions(
-    image: MetadataImage, topics: Sequence[NewPartitions]
+    image: MetadataImage, topics: Sequence[NewPartitions], *, leader_epoch: int = 0
 ) -> tuple[list[MetadataRecord], list[TopicResult]]:
     """Returns the records of the added partitions, and one result per topic, in order.
 
@@ -35,7 +35,7 @@ def decide_create_partitions(
     results: list[TopicResult] = []
     for topic in topics:
         try:
-            added = _added_partitions(image, topic)
+            added = _added_partitions(image, topic, leader_epoch)
         except KafkaError as error:
             results.append(TopicResult(topic.name, error=error.with_traceback(None)))
             continue
@@ -59,7 +59,7 @@ def check_added_partitions(image: MetadataImage, topics: Iterable[NewPartitions]
         )
 
 
-def _added_partitions(image: MetadataImage, request: NewPartitions) -> list[PartitionRecord]:
+def _added_partitions(image: MetadataImage, request: NewPartitions, leader_epoch: int) -> list[PartitionRecord]:
     topic = image.topics_by_name.get(request.name)
     if topic is None:
         raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic '{request.name}' does not exist")
@@ -81,7 +81,7 @@ def _added_partitions(image: MetadataImage, request: NewPartitions) -> list[Part
         )
     else:
         assignments = _added_assignments(image, topic, request.assignments, added, replication_factor)
-    return partition_records(image, topic.topic_id, existing, assignments)
+    return partition_records(image, topic.topic_id, existing, assignments, leader_epoch)
 
 
 def _added_assignments(

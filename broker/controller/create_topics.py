@@ -45,6 +45,7 @@ class NewTopic:
 class TopicDefaults:
     num_partitions: int
     replication_factor: int
+    leader_epoch: int = 0
 
 
 def decide_create_topics(
@@ -79,7 +80,7 @@ def decide_create_topics(
             keys_of_request[key] = topic.name
         records.append(TopicRecord(topic.name, topic_id))
         records += [ConfigRecord(RESOURCE_TOPIC, topic.name, k, v) for k, v in configs.items()]
-        records += partition_records(image, topic_id, 0, assignments)
+        records += partition_records(image, topic_id, 0, assignments, defaults.leader_epoch)
         results.append(TopicResult(topic.name, topic_id, None, len(assignments), len(assignments[0]), configs))
     return records, results
 

@@ -192,7 +192,7 @@ def check_assignment(image: MetadataImage, partition: int, replicas: Sequence[in
 
 
 def partition_records(
-    image: MetadataImage, topic_id: bytes, first_partition: int, assignments: Sequence[list[int]]
+    image: MetadataImage, topic_id: bytes, first_partition: int, assignments: Sequence[list[int]], leader_epoch: int
 ) -> list[PartitionRecord]:
     records = []
     # Caches the in-sync set and the leader for each replica list, because thousands of partitions share a few lists.
@@ -204,5 +204,5 @@ def partition_records(
             # The log is empty, so every active replica is in sync.
             isr = active_replicas(replicas, image.brokers)
             known = isr_and_leader[key] = isr, choose_leader(replicas, isr)
-        records.append(PartitionRecord(topic_id, partition, replicas, *known))
+        records.append(PartitionRecord(topic_id, partition, replicas, *known, leader_epoch))
     return records

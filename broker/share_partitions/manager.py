@@ -150,6 +150,10 @@ class SharePartitionManager:
         """For tests: make the locks, backoffs and delays of existing records end `ms` earlier."""
         self._share_partitions.pass_time(ms)
 
+    def forget_passed_time(self) -> None:
+        """For the reset of a test's cluster: `pass_time` must not affect later records with an old timestamp."""
+        self._share_partitions.forget_passed_time()
+
     # Errors of a whole request are raised as KafkaError.
 
     async def fetch(

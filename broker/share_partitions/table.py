@@ -195,6 +195,9 @@ class SharePartitionTable:
         for share_partition in tuple(self._by_id.values()):
             share_partition.pass_time(ms)
 
+    def forget_passed_time(self) -> None:
+        self._skipped.clear()
+
     def close_group(self, group_id: str) -> None:
         """Close the share partitions of a group whose last session on this broker has ended.
 

@@ -7,7 +7,7 @@ order, while faults/holding.py keeps its clients waiting:
 |---|---|---|
 | `hold` | each node | checks that a reset is possible |
 | `settings` | one node | restores users, ACLs, quotas and dynamic settings, which could block the later steps |
-| `coordinators` | each node | ends its transactions, deletes its groups, and resets the schemas if it leads them |
+| `coordinators` | each node | resets its transactions, groups, schemas and queue time, and notes the leader epochs |
 | `topics` | the same one node | deletes all topics, and applies the set-up |
 | `release` | each node | only catches up |
 
@@ -96,6 +96,7 @@ class NodeReset:
                 await self._with_client(removing.end_transactions)
                 await self._delete_groups()
                 await self._reset_schemas()
+                self._prepare_for_new_topics()
             case "topics":
                 await self._with_client(self._reset_topics)
                 await self._wait_until(_is_in_sync, "a replica is not in sync")
@@ -130,6 +131,14 @@ class NodeReset:
         kept = await asyncio.wrap_future(self._thread.submit(Subjects(schemas, self._registry_client).first_versions))
         levels = {name: each.compatibility for name, each in schemas.items() if each.compatibility}
         await self._registry.change_as_leader(partial(decide_reset, kept=kept, levels=levels))
+
+    def _prepare_for_new_topics(self) -> None:
+        # librdkafka ignores a leader with a lower epoch than it has seen for that name, even if the topic is new.
+        topics = [self._image.topics_by_name[name] for name in _topics_of_users(self._image)]
+        highest = max((each.leader_epoch for topic in topics for each in topic.partitions), default=0)
+        self._services.controller.raise_first_leader_epoch(highest)
+        if (share_partitions := self._services.share_partitions_in_use()) is not None:
+            share_partitions.forget_passed_time()
 
     def _reset_topics(self, client: Client) -> None:
         removing.remove_topics(client, self._image, _topics_of_users(self._image))

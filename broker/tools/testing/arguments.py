@@ -20,7 +20,7 @@ _USE_A_LIST = "For one record with a key, pass [(key, value)]. For several recor
 def warn(text: str) -> None:
     """Warn at the line of the test. Even with `-W error` this raises nothing, because the call may be intended."""
     frame, level = sys._getframe(), 1
-    while frame.f_back is not None and frame.f_globals.get("__package__") == __package__:
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("millstream.broker."):
         frame, level = frame.f_back, level + 1
     try:
         warnings.warn(text, stacklevel=level)

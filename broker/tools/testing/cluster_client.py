@@ -115,7 +115,7 @@ class ClusterClient:
             parts = plain_records(records)
 
         def write(client: Client) -> None:
-            require_topic(client, topic, lambda: min(self._serving(client)))
+            require_topic(client, topic, lambda: self._serving(client))
             producer = Producer(client, topic)
             for number, (key, value, own) in enumerate(parts):
                 producer.add(key, value, own + shared, number=number)
@@ -165,7 +165,7 @@ class ClusterClient:
     def wait_until_consumed(self, group: str, *topics: str, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until a group has committed or acknowledged all records: `cluster.wait_until_consumed("billing")`.
 
-        Without `topics`, this waits for the topics of the group's offsets and assigned partitions."""
+        Without `topics`, this waits for the topics of the group's subscriptions, assignments and offsets."""
         from millstream.broker.tools.testing.group_progress import is_at_end, why_not_at_end
 
         if not all(isinstance(topic, str) for topic in topics):

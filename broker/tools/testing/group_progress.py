@@ -10,7 +10,7 @@ from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.groups import GroupDescription, describe_group, list_groups
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.broker.client.share_groups import share_offsets
-from millstream.broker.health.groups import REBALANCING
+from millstream.broker.health.groups import REBALANCING, start_text
 from millstream.broker.metadata.topic_names import name_some
 from millstream.broker.tools.cli.group_causes import explain
 from millstream.broker.tools.cli.options import did_you_mean
@@ -33,7 +33,7 @@ class _Lag:
 
 
 def is_at_end(client: Client, group: str, topics: Sequence[str]) -> bool:
-    """Without `topics`, those count that the group has offsets or assigned partitions of. It must have some."""
+    """Without `topics`, the topics of the group's subscriptions, assignments and offsets count. One must exist."""
     lag = _lag(client, group, topics)
     if lag is None or (not topics and lag.group.state in REBALANCING):  # it may be about to get further topics
         return False
@@ -48,10 +48,12 @@ def why_not_at_end(client: Client, group: str, topics: Sequence[str]) -> str:
         return missing_topic(client, lag.unknown_topics[0])
     places = [_place(key, lag.positions[key], end) for key, end in lag.unread.items()]
     found = name_some(places) or ("it has no lag so far" if lag.positions else "it has no partitions and no offsets")
-    causes = explain(client, lag.group, lag.positions, list(lag.unread)).causes
+    causes = [each.text for each in explain(client, lag.group, lag.positions, list(lag.unread)).causes]
     if lag.unread and not causes:
-        return f"{found}. Its members have not finished these records, or have not committed them"
-    return " ".join([f"{found}.", *(cause.text for cause in causes)])
+        causes.append("Its members have not finished these records, or have not committed them.")
+    if any(lag.positions[key] is None for key in lag.unread):
+        causes.append(start_text(is_shared=lag.group.protocol_type == SHARE_PROTOCOL))
+    return " ".join([f"{found}.", *causes])
 
 
 def _place(key: TopicPartition, position: int | None, end: int) -> str:
@@ -77,7 +79,7 @@ def _lag(client: Client, name: str, topics: Sequence[str]) -> _Lag | None:
         known, finished = committed_offsets(client, name), set()
     assigned = [key for member in group.members for key in member.assignment]
     counts = {each.name: len(each.partitions) for each in client.topics(None)}
-    wanted = topics or sorted({topic for topic, _ in (*known, *assigned)})
+    wanted = topics or sorted({topic for topic, _ in (*known, *assigned)} | group.subscribed)
     positions = {(topic, index): known.get((topic, index)) for topic in wanted for index in range(counts.get(topic, 0))}
     unread = _unread(client, {key: at for key, at in positions.items() if key not in finished})
     return _Lag(group, positions, unread, [topic for topic in topics if topic not in counts])

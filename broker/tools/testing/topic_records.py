@@ -2,25 +2,18 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Sequence
 
-from millstream.broker.client.client import RETRY_BACKOFF_S, Client
-from millstream.broker.client.configs import describe_configs
+from millstream.broker.client.auto_creation import AUTO_CREATE, is_missing, stays_missing
+from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.offsets import end_offsets, first_offsets
-from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.text import count_text
 from millstream.broker.tools.testing.stored_record import StoredRecord
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
-from millstream.protocol.config_numbers import ResourceType
 
-# How long `produce` waits for a topic that the broker will not create. The tested program may be creating it.
-TOPIC_WAIT_S = 3.0
 SHOWN_RECORDS_MAX = 5
 SHOWN_CHARACTERS_MAX = 200
-_AUTO_CREATE = "auto.create.topics.enable"
 
 
 class TopicReader:
@@ -54,7 +47,7 @@ class TopicReader:
 
 def arrivals_text(client: Client, topic: str, records: Sequence[StoredRecord]) -> str:
     """What has arrived in a topic, for the error at a timeout."""
-    if not _exists(client, topic):
+    if is_missing(client, topic):
         return missing_topic(client, topic)
     shown = [repr(each.value if each.key is None else (each.key, each.value)) for each in records[:SHOWN_RECORDS_MAX]]
     shown = [each if len(each) <= SHOWN_CHARACTERS_MAX else f"{each[:SHOWN_CHARACTERS_MAX]}..." for each in shown]
@@ -66,31 +59,14 @@ def arrivals_text(client: Client, topic: str, records: Sequence[StoredRecord]) -
     return text
 
 
-def require_topic(client: Client, topic: str, node_id: Callable[[], int]) -> None:
-    """Raises KafkaError if the topic does not appear soon, and that node says that it creates no topics."""
-    deadline = monotonic_s() + TOPIC_WAIT_S
-    while not _exists(client, topic, create=True):
-        if monotonic_s() > deadline:
-            if _may_create_topics(client, node_id()):
-                return
-            reason = f"{_AUTO_CREATE} is false, and {missing_topic(client, topic)}"
-            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, reason)
-        time.sleep(RETRY_BACKOFF_S)
+def require_topic(client: Client, topic: str, brokers: Callable[[], Collection[int]]) -> None:
+    """Raises KafkaError if the topic does not appear soon, and the brokers create no topics."""
+    if stays_missing(client, topic, brokers):
+        reason = f"{AUTO_CREATE} is false, and {missing_topic(client, topic)}"
+        raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, reason)
 
 
 def missing_topic(client: Client, topic: str) -> str:
     from millstream.broker.tools.cli.options import did_you_mean  # slow to import
 
     return f"topic {topic} does not exist{did_you_mean(topic, [each.name or '' for each in client.topics(None)])}"
-
-
-def _exists(client: Client, topic: str, *, create: bool = False) -> bool:
-    [found] = client.retry(lambda: client.metadata([topic], create=create)).topics
-    return found.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-
-
-def _may_create_topics(client: Client, node_id: int) -> bool:
-    with suppress(KafkaError):  # the user may lack the permission
-        found = describe_configs(client, ResourceType.BROKER, str(node_id), keys=[_AUTO_CREATE])
-        return all(each.value != "false" for each in found)
-    return True

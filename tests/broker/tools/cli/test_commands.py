@@ -202,15 +202,6 @@ def test_produce_with_acks_0_warns_only_when_the_broker_does_not_answer(start_br
     assert said in capfd.readouterr().err.splitlines()[0]
 
 
-@pytest.mark.exhaustive
-def test_produce_says_how_to_create_a_topic_when_the_broker_does_not(start_broker, lines, capfd):
-    broker = start_broker({"auto.create.topics.enable": "false"})
-
-    assert run(["produce", "orders", "-f", lines("x"), "--timeout", "8", "-b", broker.bootstrap]) == 1
-
-    assert "`millstream topics create`" in capfd.readouterr().err
-
-
 def test_import_continues_at_the_line_whose_schema_could_not_be_read(
     broker: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -1,5 +1,6 @@
 """Records with schemas, the waits for records and groups, and arguments that can be misread."""
 
+import asyncio
 import json
 import warnings
 from concurrent.futures import ThreadPoolExecutor
@@ -8,6 +9,7 @@ from datetime import date
 from decimal import Decimal
 from types import MappingProxyType
 
+import aiokafka
 import pytest
 from confluent_kafka import ShareConsumer
 from support.processes.confluent import DEADLINE_S, deliver, producer
@@ -124,8 +126,9 @@ def test_warnings_about_values_seed_data_and_settings_reach_the_test(cluster, tm
 
     with pytest.warns(UserWarning, match="'price'"):
         apply_to_running(setup, cluster.bootstrap, cluster.schema_registry)
-    with pytest.warns(UserWarning, match="'price'"):
+    with pytest.warns(UserWarning, match="'price'") as caught:
         cluster.produce("orders", order, encode=True)
+    assert caught.pop(UserWarning).filename == __file__
     with pytest.warns(UserWarning, match="'price'"), pytest.warns(UserWarning, match=r"num\.io\.threads"):
         millstream.Cluster(setup=setup, settings={"schema.registry.enable": True, "num.io.threads": 4}).start().close()
 
@@ -173,7 +176,7 @@ def test_waits_explain_an_open_transaction_and_ignore_an_aborted_one(cluster, cl
     ("arguments", "reason"),
     [
         (["billing"], "orders-0 is at offset 1 and ends at 2. .*The group has no members"),
-        (["billing", "other"], "other-0 has no committed offset"),
+        (["billing", "other"], "other-0 has no committed offset.*auto.offset.reset"),
         (["biling"], "Did you mean billing"),
         (["billing", "oders"], "Did you mean orders"),
     ],
@@ -185,6 +188,22 @@ def test_timeout_says_why_a_group_lags(cluster, client, arguments, reason):
     commit_offsets(client, "billing", {("orders", 0): 1})
     with pytest.raises(ClusterError, match=reason):
         cluster.wait_until_consumed(*arguments, timeout_s=0)
+
+
+def test_group_is_not_at_the_end_before_it_has_noticed_a_subscribed_topic(cluster):
+    async def scenario():
+        options = {"bootstrap_servers": cluster.bootstrap, "group_id": "billing", "enable_auto_commit": False}
+        async with aiokafka.AIOKafkaConsumer(**options) as reader:
+            reader.subscribe(["orders", "refunds"])
+            await asyncio.to_thread(cluster.wait_until_consumed, "billing")
+
+            cluster.create_topic("refunds")
+            cluster.produce("refunds", "one")
+
+            with pytest.raises(ClusterError, match="refunds-0 has no committed offset"):
+                cluster.wait_until_consumed("billing", timeout_s=0)
+
+    asyncio.run(scenario())
 
 
 def test_share_group_is_at_the_end_when_it_has_acknowledged(cluster, client):

@@ -3,13 +3,16 @@
 import asyncio
 import json
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
 import aiokafka
 import kafka
 import pytest
-from confluent_kafka import KafkaException, TopicPartition
+from confluent_kafka import KafkaException, ShareConsumer, TopicPartition
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroDeserializer
 from support.exhaustive import mostly_soak
 from support.processes.confluent import DEADLINE_S, consumer, deliver, poll_until, producer, take
 from support.waiting import wait_until
@@ -187,6 +190,8 @@ def test_schema_ids_keep_their_meaning_and_subjects_begin_at_version_1(cluster):
 
     cluster.produce("carts", with_cached_id)
     assert cluster.records("carts", decode=True)[0].value == {"item": {"count": 7}}
+    deserialize = AvroDeserializer(SchemaRegistryClient({"url": cluster.schema_registry.split(",")[0]}))
+    assert deserialize(with_cached_id[0]) == {"item": {"count": 7}}
     assert register("long")[0] == first[0]
 
 
@@ -361,6 +366,46 @@ def test_killed_stopped_and_paused_nodes_return(setup_file):
         cluster.kill(cluster.leader("orders"))
         deliver(writer, "orders", [{"value": b"new"}])
         assert values(cluster) == [b"seed", b"new"]
+
+
+@pytest.mark.exhaustive
+def test_open_producer_finds_the_leaders_of_new_topics_after_a_failover():
+    def epochs():
+        with client_of(cluster) as client:
+            return [each.leader_epoch for each in client.topics(["orders"])[0].partitions]
+
+    records = [{"value": b"one", "partition": index} for index in range(3)]
+    with millstream.Cluster(3) as cluster:
+        cluster.create_topic("orders", partitions=3)
+        cluster.stop(1)
+        writer = producer(cluster.bootstrap)
+        deliver(writer, "orders", records)
+        seen = max(epochs())
+
+        cluster.reset()
+        cluster.reset()  # no topic is left that has the epoch
+        cluster.create_topic("orders", partitions=2)
+        with client_of(cluster) as client:
+            add_partitions(client, "orders", 3)
+
+        assert [each.offset() for each in deliver(writer, "orders", records[:2])] == [0, 0]
+        assert min(wait_until(lambda: len(found := epochs()) == 3 and found, "the partition is added")) >= seen > 0
+
+
+def test_passed_queue_time_does_not_shorten_the_delays_of_the_next_test(cluster, client):
+    before_ms = time.time_ns() // 1_000_000
+    cluster.pass_queue_time(7200)
+
+    cluster.reset()
+
+    delays = Alterations(set={"share.delivery.delay.enable": "true"})
+    alter_configs(client, ResourceType.GROUP, "jobs", delays, validate_only=False)
+    delayed = {"value": b"later", "timestamp": before_ms, "headers": {"deliver-after": "60m"}}
+    deliver(producer(cluster.bootstrap), "photos", [delayed])
+    cluster.produce("photos", "now")
+    with closing(ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": "jobs"})) as worker:
+        worker.subscribe(["photos"])
+        assert wait_until(lambda: [each.value() for each in worker.poll(0.1)], "the worker has a job") == [b"now"]
 
 
 @pytest.mark.exhaustive
