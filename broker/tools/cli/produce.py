@@ -12,7 +12,6 @@ from typing import Annotated
 
 import typer
 
-from millstream.broker.client.auto_creation import AUTO_CREATE, stays_missing
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError, InvalidArgument
@@ -20,10 +19,8 @@ from millstream.broker.client.line_files import LineChecks, LineLimit, read_line
 from millstream.broker.client.producer import Producer
 from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat
 from millstream.broker.tools.cli.console_properties import Properties
-from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.line_import import LineImport
 from millstream.broker.tools.cli.options import (
-    DEFAULT_TIMEOUT_S,
     ConsoleProperties,
     Json,
     SchemaRegistry,
@@ -161,9 +158,6 @@ def produce(
 
     Records are sent as soon as their lines are read. A key goes to the same partition as with Kafka's Java client.
 
-    If the topic is missing and the brokers create no topics, the command fails after 3 seconds. To wait for another
-    program that creates the topic, change --timeout.
-
     With --format json, records keep their key, value, headers and timestamp. They also keep their partition, unless it
     is missing in the line or --partition is given.
 
@@ -285,15 +279,7 @@ def _encoders(client: Client, topic: str, schemas: Schemas) -> Encoders:
 
 def _require_topic(client: Client, topic: str) -> None:
     """Wait until the topic exists. Raises KafkaError, with a similar name if the topic stays missing."""
-    # Scripts rely on the full wait if they choose a timeout, or call this command by the name of Kafka's tool.
-    fails_early = client.bootstrap.timeout_s == DEFAULT_TIMEOUT_S and current_tool() is None
     try:
-        if fails_early and stays_missing(client, topic, client.brokers):
-            raise KafkaError(
-                ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-                f"topic {topic}: it does not exist, and {AUTO_CREATE} is false: see `millstream topics create`, or "
-                "wait for the topic with --timeout 60",
-            )
         client.topics([topic], create=True)
     except KafkaError as error:
         if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:

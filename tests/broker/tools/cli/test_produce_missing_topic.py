@@ -1,11 +1,7 @@
 """`millstream produce` to a topic that does not exist."""
 
-import subprocess
-import sys
-
 import pytest
 from support.thread_node import ThreadNode
-from support.waiting import DEADLINE_S
 
 from millstream.broker.client.acls import create_acls
 from millstream.broker.client.auto_creation import stays_missing
@@ -32,20 +28,8 @@ def command(node, tmp_path):
     return ["produce", "oders", "-f", str(tmp_path / "lines"), "-b", node.bootstrap]
 
 
-@pytest.mark.slow
-def test_produce_fails_early_with_the_nearest_name_unless_it_has_a_timeout(node, command, capfd):
-    with subprocess.Popen([sys.executable, "-m", "millstream", *command, "--timeout", str(DEADLINE_S)]) as patient:
-        code = run(command)
-        node.create("oders")
-
-    said = capfd.readouterr().err
-    assert (code, patient.returncode) == (1, 0)
-    assert "auto.create.topics.enable is false" in said
-    assert "Did you mean orders?" in said
-
-
 @pytest.mark.exhaustive
-def test_produce_with_a_timeout_ends_with_the_nearest_name_too(command, capfd):
+def test_produce_suggests_the_nearest_name_after_its_timeout(command, capfd):
     assert run([*command, "--timeout", "8"]) == 1
     assert "has not created it: see `millstream topics create`. Did you mean orders?" in capfd.readouterr().err
 
