@@ -5,7 +5,8 @@ one partition. The metadata says which objects count. Each broker repeats that i
 on which the metadata is lost or replaced by a backup. The file is JSON after a length and a checksum.
 
 Metadata from a backup lacks the latest uploads. So a lineage keeps its runs after the listed segments until the present
-cluster begins an upload, which it does only after its search for lost segments.
+cluster begins an upload, which it does only after its search for lost segments. That search may be an outdated
+leader's, so a node also keeps the runs while records that it has deleted from its disk are not listed.
 """
 
 from __future__ import annotations
@@ -50,11 +51,12 @@ class Lineage(msgspec.Struct, frozen=True, omit_defaults=True):
     listed_end_offset: int | None = None
     next_owner: int | None = None
 
-    def following(self, log: RemoteLog, owner: int) -> Lineage:
+    def following(self, log: RemoteLog, owner: int, local_start: int) -> Lineage:
         """The lineage after the metadata of the cluster `owner` has listed these segments."""
         listed = [Run(each.owner, each.start_offset, each.end_offset) for each in log.segments]
         later = self.between(log.next_offset, OFFSET_MAX)
-        if any(each.owner == owner for each in log.copying) or {each.owner for each in later} == {owner}:
+        is_search_over = local_start <= log.next_offset and any(each.owner == owner for each in log.copying)
+        if is_search_over or {each.owner for each in later} == {owner}:
             return Lineage(_joined([*listed, Run(owner, log.next_offset)]), log.start_offset)
         return Lineage(_joined([*listed, *later]), log.start_offset, log.next_offset, owner)
 
@@ -110,12 +112,12 @@ def is_tiered_topic(image: MetadataImage, topic: TopicImage) -> bool:
     return setting.strip().lower() == "true" and not is_internal(topic.name)
 
 
-def renewed(former: Lineage, image: MetadataImage, topic_id: bytes, index: int) -> Lineage:
+def renewed(former: Lineage, image: MetadataImage, topic_id: bytes, index: int, local_start: int = 0) -> Lineage:
     """A partition's lineage according to `image`. What `recover` has written stays until the search has used it."""
     log = image.remote_logs.get((topic_id, index), EMPTY_REMOTE_LOG)
     if not (log.end_offset or log.copying) and recovered_end_offset(image, topic_id, index) is not None:
         return former
-    return former.following(log, owner_of(image))
+    return former.following(log, owner_of(image), local_start)
 
 
 def _joined(runs: Iterable[Run]) -> tuple[Run, ...]:

@@ -390,7 +390,7 @@ def build_tiering(core: NodeCore, partitions: PartitionTable, metadata: Metadata
         rng=core.platform.rng,
         publisher=core.publisher,
         partitions=partitions,
-        lineage=LineageCheckpoint(core.platform.filesystem, directory, core.publisher, core.loop),
+        lineage=LineageCheckpoint(core.platform.filesystem, directory, core.publisher, partitions, core.loop),
         memory=core.platform.memory,
     )
 

@@ -28,6 +28,7 @@ from millstream.broker.metadata import (
     TopicImage,
     owner_of,
 )
+from millstream.broker.partition import PartitionTable
 from millstream.wal import Filesystem, StorageError
 
 logger = logging.getLogger(__name__)
@@ -35,11 +36,17 @@ logger = logging.getLogger(__name__)
 
 class LineageCheckpoint:
     def __init__(
-        self, filesystem: Filesystem, directory: str, publisher: MetadataPublisher, loop: asyncio.AbstractEventLoop
+        self,
+        filesystem: Filesystem,
+        directory: str,
+        publisher: MetadataPublisher,
+        partitions: PartitionTable,
+        loop: asyncio.AbstractEventLoop,
     ) -> None:
         self._filesystem = filesystem
         self._directory = directory
         self._publisher = publisher
+        self._partitions = partitions
         self._lineages: Lineages = {}
         self._is_changed = False
         self._has_failed = False
@@ -95,7 +102,7 @@ class LineageCheckpoint:
     def _renew_topic(self, image: MetadataImage, topic: TopicImage) -> None:
         topic_id, count = topic.topic_id, len(topic.partitions)
         if is_tiered_topic(image, topic):
-            listed = [renewed(self.of(topic_id, index), image, topic_id, index) for index in range(count)]
+            listed = [self._renewed(image, topic_id, index) for index in range(count)]
             self._set(topic_id, (*listed, *self._lineages.get(topic_id, ())[count:]))
         else:
             self._set(topic_id, ())
@@ -103,11 +110,15 @@ class LineageCheckpoint:
     def _renew_partition(self, image: MetadataImage, topic_id: bytes, index: int, log: RemoteLog) -> None:
         lineages = list(self._lineages[topic_id])
         if not lineages[index].is_continued_by(log, owner_of(image)):
-            lineages[index] = renewed(lineages[index], image, topic_id, index)
+            lineages[index] = self._renewed(image, topic_id, index)
             self._set(topic_id, tuple(lineages))
         elif lineages[index].start_offset != log.start_offset:
             lineages[index] = lineages[index].after_deletion(log)
             self._lineages[topic_id], self._is_changed = tuple(lineages), True
+
+    def _renewed(self, image: MetadataImage, topic_id: bytes, index: int) -> Lineage:
+        own = self._partitions.find_by_id(topic_id, index)
+        return renewed(self.of(topic_id, index), image, topic_id, index, own.log.log_start_offset if own else 0)
 
     def _set(self, topic_id: bytes, lineages: tuple[Lineage, ...]) -> None:
         if lineages != self._lineages.pop(topic_id, ()):

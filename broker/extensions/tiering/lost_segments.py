@@ -74,12 +74,18 @@ class LostSegments:
         self._described: dict[bytes, RemoteSegment] = {}
         # Each doubt with a function that says whether it still holds.
         self._doubts: dict[Doubt, Callable[[RemoteLog], bool]] = {}
+        self._has_progressed = False
         self.is_done = False
         # The last attempt ended in doubt. Uploads wait meanwhile, because they would close the search for good.
         self.is_paused = False
 
     def resume(self) -> None:
         self.is_paused = False
+
+    def take_progress(self) -> bool:
+        """Whether a segment was found or taken back since the last call."""
+        has_progressed, self._has_progressed = self._has_progressed, False
+        return has_progressed
 
     def doubts(self, remote_log: RemoteLog) -> list[Doubt]:
         return [doubt for doubt, holds in self._doubts.items() if holds(remote_log)]
@@ -104,6 +110,7 @@ class LostSegments:
         if segments := self._before_log(remote_log):
             for segment in segments:
                 await self._requests.send(self._leadership, RemoteChange.TAKE_BACK, segment=segment)
+                self._has_progressed = True
             first, end = segments[0].start_offset, segments[-1].end_offset
             logger.warning("%s: took the offsets %d to %d back from the object store", partition, first, end - 1)
         if not self.is_paused:
@@ -171,6 +178,7 @@ class LostSegments:
                 try:
                     objects = SegmentObjects.of(topic_id, index, replace(each, copied_ms=now_ms))
                     self._described[each.segment_id] = await describe_objects(self._store, objects)
+                    self._has_progressed = True
                 except (ObjectMissing, CorruptionError) as error:
                     logger.error("%s cannot take a remote segment back: %s", self._partition, error)
 

@@ -142,14 +142,8 @@ class RemoteReader:
 
     async def batch_at(self, partition: Partition, offset: int) -> bytes | memoryview:
         """See `RemoteRecords`."""
-        if (segment := self._log_of(partition).find(offset)) is None:
-            return b""
-        with self._errors_for_clients(partition, offset):
-            remote = self._segment_objects(partition, segment)
-            records, _ = await self._objects.read(
-                remote, offset, 1, segment.end_offset, at_least_one_batch=True, following=None
-            )
-        return records
+        segment = self._log_of(partition).find(offset)
+        return b"" if segment is None else await self.unlisted_batch(partition, segment, offset)
 
     def _read_locally(
         self, partition: Partition, offset: int, max_bytes: int, isolation: IsolationLevel, at_least_one_batch: bool
@@ -269,7 +263,7 @@ class RemoteReader:
             return await history.up_to(segment)
 
     async def unlisted_batch(self, partition: Partition, segment: RemoteSegment, offset: int) -> bytes:
-        """The batch with this offset, from a segment that the metadata does not list yet."""
+        """The batch with this offset, from a segment that the metadata need not list yet."""
         with self._errors_for_clients(partition, offset):
             remote = self._segment_objects(partition, segment)
             records, _ = await self._objects.read(remote, offset, 1, segment.end_offset, at_least_one_batch=True)

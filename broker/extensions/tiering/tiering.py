@@ -54,8 +54,8 @@ logger = logging.getLogger(__name__)
 
 # Partitions checked before the event loop serves requests again.
 PARTITIONS_PER_STEP = 50
-# For how many periodic checks consumers wait for segments that the metadata has lost: by default, one hour. While
-# health reports a doubt of the search, they wait for the operator, as they do at any lost object.
+# For how many periodic checks consumers wait for segments that the metadata has lost, after the search has last found
+# one: by default, one hour. While health reports a doubt, they wait for the operator, as they do at any lost object.
 HELD_START_CHECKS_MAX = 120
 
 
@@ -229,8 +229,7 @@ class Tiering:
 
     def _role_changed(self, partition: Partition) -> None:
         self._led.pop(partition, None)
-        held_ms = HELD_START_CHECKS_MAX * self._config().remote_log_manager_task_interval_ms
-        self._held_until_ms.setdefault(partition, self._clock.monotonic_ms() + held_ms)
+        self._held_until_ms.setdefault(partition, self._end_of_hold_ms())
         self._apply(partition, self.remote_log_of(partition))
 
     def _metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> None:
@@ -245,9 +244,14 @@ class Tiering:
         partition.remote_log_changed(remote_log)
         partition.delete_below(remote_log.log_start_offset)
 
+    def _end_of_hold_ms(self) -> int:
+        return self._clock.monotonic_ms() + HELD_START_CHECKS_MAX * self._config().remote_log_manager_task_interval_ms
+
     def _hold_start(self, partition: Partition, remote_log: RemoteLog) -> None:
         """Keep the log start offset while lost segments may return. Else consumers skip, and mirrors delete, them."""
         led = self._led.get(partition)
+        if led and led.lost.take_progress():
+            self._held_until_ms[partition] = self._end_of_hold_ms()
         if (
             partition.is_leader
             and not (led and led.lost.is_done)

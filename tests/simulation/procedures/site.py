@@ -41,7 +41,8 @@ SETTINGS = {
     "replica.high.watermark.checkpoint.interval.ms": None,
 }
 # Each record fills a segment.
-TIERED = {"remote.storage.enable": "true", "internal.segment.bytes": "200", "local.retention.bytes": "400"}
+SIZES = {"internal.segment.bytes": "200", "local.retention.bytes": "400"}
+TIERED = {"remote.storage.enable": "true", **SIZES}
 
 
 class Site:

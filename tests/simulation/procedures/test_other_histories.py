@@ -179,3 +179,29 @@ def test_joining_node_keeps_only_what_it_can_compare(site, is_deleted, set_aside
     site.settle()
 
     assert site.set_aside(node) == set_aside
+
+
+@pytest.mark.exhaustive
+def test_replica_that_takes_over_finds_its_uploads_although_the_outdated_leader_has_uploaded(site):
+    outdated, newest, third = nodes = site.begin()
+    site.create("orders", "1:2", TIERED)
+    backups = {node: site.copy(node, METADATA) for node in nodes}
+    site.write(ORDERS, "ab")
+    outdated.kill()
+    site.write(ORDERS, "cdefgh")
+    site.until("old records are only in the store", lambda: newest.table.find(*ORDERS).log.log_start_offset >= 5)
+    site.kill(*nodes)
+    for node, files in backups.items():
+        site.replace(node, METADATA, files)
+    site.world.network.close_port("node-2", "node-1", CLIENT_PORT)
+    site.start(outdated, third)
+    assert site.leader(ORDERS) is outdated
+    site.world.object_store.refused.add("put")
+    site.start(newest)
+    site.world.object_store.refused.clear()
+    site.until("it has uploaded", lambda: outdated.table.find(*ORDERS).whole.remote.segments)
+
+    site.world.network.open_port("node-2", "node-1", CLIENT_PORT)
+    site.settle()
+
+    assert "".join(site.read(ORDERS).values()) == "abcdefgh"

@@ -46,7 +46,7 @@ class TieredNode:
             rng=random.Random(1),
             publisher=metadata.publisher,
             partitions=node.partitions,
-            lineage=LineageCheckpoint(node.disk, "/", metadata.publisher, metadata.loop),
+            lineage=LineageCheckpoint(node.disk, "/", metadata.publisher, node.partitions, metadata.loop),
         )
         node.services.tiering = self.tiering
         self.partition = self._create()

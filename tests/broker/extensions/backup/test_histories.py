@@ -78,7 +78,8 @@ class Tiered(ThreadNode):
         def has_ended():
             led = self.services.tiering._led.get(one := self.services.partitions.find(TOPIC, partition))
             remote_log = led and self.services.tiering.remote_log_of(one)
-            return led and (led.lost.doubts(remote_log) or not led.lost.is_due(remote_log))
+            is_released = one.held_start_offset is None  # at the first check after the search
+            return led and (led.lost.doubts(remote_log) or (is_released and not led.lost.is_due(remote_log)))
 
         wait_until(has_ended, "the search has ended")
 

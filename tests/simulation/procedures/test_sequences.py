@@ -1,0 +1,35 @@
+"""A cluster keeps one history through sequences of procedures, see `model.py`."""
+
+import pytest
+from support.exhaustive import mostly_soak
+
+from simulation.procedures.model import Model
+
+pytestmark = pytest.mark.exhaustive
+
+PROCEDURES = 5
+SEQUENCES = [
+    (1, "write upload back_up write write write upload restore recover"),
+    (1, "write write upload back_up drill write write upload recover"),
+    (1, "back_up write write write upload take_metadata_from_backup"),
+    (3, "write restart write recover_first_node write write write rejoin"),
+    (1, "write work write write upload recover"),
+    (3, "write back_up write restore_as_new_cluster write write rejoin"),
+    (3, "write work back_up lose_a_node write write upload take_metadata_from_backup"),
+    (3, "back_up write lose_a_node write write upload take_metadata_from_backup"),
+]
+
+
+@pytest.mark.parametrize(("nodes", "steps"), mostly_soak(SEQUENCES, in_ci=4))
+def test_sequence_keeps_one_history(site, nodes, steps):
+    Model(site, nodes).perform(*steps.split(), "write", "work")
+
+
+@pytest.mark.parametrize("seed", mostly_soak(range(2, 42), in_ci=2))
+def test_random_sequence_keeps_one_history(site, seed):
+    Model(site, nodes=3 if seed % 3 else 1).perform_at_random(PROCEDURES)
+
+
+def test_queue_waits_for_a_long_search_while_that_finds_segments(site):
+    """The store loses requests, so this search outlasts the limit for one that finds nothing."""
+    Model(site, nodes=1).perform("write", "work", *["write"] * 12, "upload", "recover", "work")
