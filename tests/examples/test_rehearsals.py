@@ -87,7 +87,9 @@ def elect_unclean(site, *partitions):
 
 
 def correct_positions(site):
+    """The page says to repeat the command while a partition has too few in-sync replicas."""
     with site.section("disaster-recovery.md", "Correct the positions of groups") as page:
+        wait_until(lambda: "OFFSET_NOT_AVAILABLE" not in page.run_from_text(CORRECT_POSITIONS, codes=(0, 1)))
         page.run_from_text(CORRECT_POSITIONS)
 
 
@@ -266,17 +268,22 @@ def test_disaster_recovery_keeps_what_is_left(site):
 
 
 def accept_the_loss(site):
-    """Nodes 3 and 4 lose their disks while node 2 is behind. The groups have processed records that node 2 lacks."""
+    """Nodes 3 and 4 lose their disks while node 2 is behind. The groups have processed records that node 2 lacks.
+
+    Node 3 alone acknowledges these records, because an operator has lowered min.insync.replicas for a while."""
     behind, *failing = site.others
     failing_ids = [node.broker_ids[-1] for node in failing]
     site.move({("remote", 0): failing_ids} | dict.fromkeys([ORDERS, JOBS], (*failing_ids, behind.broker_ids[-1])))
     behind.stop()
+    site.configure("broker", {"min.insync.replicas": "1"})
     site.wait_until_applied()
     with site.client() as client:
         kept_ends = end_offsets(client, [ORDERS, JOBS])
         site.serve("orders", "jobs")
         for _ in range(3):
             site.model.expire(client, "expired")
+    site.run("configs alter broker --delete min.insync.replicas")
+    site.wait_until_applied()
     site.model.inventory = take_inventory(site)
     site.lose_disks(*failing)
     site.start()
@@ -502,9 +509,10 @@ def test_mirrors_fail_over_fail_back_and_copy(site):
     copy_in_other_ways(site, standby, places)
 
 
-def wait_until_copied(cluster, name):
+def wait_until_copied(cluster, name, *, without=()):
     def states():
-        return {(each.state, each.lag) for topic in describe_mirror(client, name).topics for each in topic.partitions}
+        topics = describe_mirror(client, name).topics
+        return {(each.state, each.lag) for one in topics if one.name not in without for each in one.partitions}
 
     with cluster.client() as client:
         wait_until(lambda: states() == {("MIRRORING", 0)}, f"{name} has copied everything")
@@ -554,10 +562,12 @@ def fail_back(site, standby, places):
     with standby.section("mirrors.md", "Fail back", places) as page:
         said = page.run_through("--existing")
         assert f"single-0 loses the offsets 0 to 3 and {last - BATCH_RECORDS + 1} to {last}," in said
-        wait_until_copied(site, "failback")
+        # Without node 2, the topics with two replicas are below min.insync.replicas, and copy nothing.
+        wait_until_copied(site, "failback", without=("remote", "expired") if site.others else ())
         if site.others:
             site.start()
             site.wait_until_healthy()
+            wait_until_copied(site, "failback")
             site.run("partitions move remote:0 partly expired --to 2 --replicas 1 --execute")
         page.run_through("delete failback")
     site.check(*NOT_MIRRORED)

@@ -14,6 +14,7 @@ from millstream.broker.config.node_settings import NODE_ID_STEP, PROCESSES_DIREC
 from millstream.broker.security.client import ClientSecurity, login_with
 from millstream.broker.tools.processes.moves import SPREAD_FILE
 from millstream.protocol.messages.quorum import DescribeQuorumRequest, DescribeQuorumResponse
+from support.manual import PAGES, settings_of
 from support.mirrors import connected
 from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_run_of_ports
@@ -24,6 +25,10 @@ HOST = "127.0.0.1"
 VOTERS_MAX = 3
 MECHANISM, PASSWORD = "SCRAM-SHA-256", "secret"
 ADMIN, APPLICATION = "alice", "bob"
+# The replication factors and min.insync.replicas that the manual gives to the nodes of a cluster.
+REPLICATION = {
+    name: text for name, text in settings_of((PAGES / "cluster.md").read_text("utf-8")).items() if "replica" in name
+}
 
 
 class Shape(NamedTuple):
@@ -92,6 +97,7 @@ class Cluster(ExitStack):
     def __init__(self, directory, shape, settings):
         super().__init__()
         directory.mkdir()
+        settings = (REPLICATION if shape.nodes > 1 else {}) | settings
         self.directory, self.shape, self.settings, self.nodes = directory, shape, settings, {}
         voters = [self.new_node(node_id) for node_id in range(1, min(shape.nodes, VOTERS_MAX) + 1)]
         if shape.nodes > 1:

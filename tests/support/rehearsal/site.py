@@ -84,8 +84,9 @@ class Site(Cluster):
         self._producer, self._uncommitted = None, []
 
     def other_site(self, name, processes=1):
-        """A stopped, empty node with the same store."""
-        return self.enter_context(Site(self.directory.parent / name, Shape(1, processes), self._store))
+        """A stopped, empty node with the same store and the same min.insync.replicas."""
+        minimum = {key: text for key, text in self.settings.items() if key == "min.insync.replicas"}
+        return self.enter_context(Site(self.directory.parent / name, Shape(1, processes), self._store | minimum))
 
     # --- the state --------------------------------------------------------------------------------------------------
 
