@@ -32,8 +32,8 @@ _OTHER_SERVER = (
     "the node without the variable."
 )
 _OTHER_CREDENTIALS = (
-    "Uploads use the credentials of the settings. Restart the node without the variable, or move its value into the "
-    "settings if the store needs it."
+    "The node uses the variable only if the store refuses the credentials of the settings. Move its value into the "
+    "settings if the store needs it. Then restart the node without the variable."
 )
 
 _FAILURES = {

@@ -29,6 +29,7 @@ from millstream.broker.extensions.tiering.object_store import (
     ObjectsRefused,
     ObjectStore,
     ObjectStoreError,
+    rejoined,
 )
 from millstream.broker.installation import how_to_install_extra
 
@@ -85,7 +86,7 @@ class CloudStore:
                 return
             async with self._upload_limit:
                 try:
-                    await self._put(key, _chain(first, second, parts))
+                    await self._put(key, rejoined(first, second, parts))
                 except Exception:
                     # Halve the concurrent uploads: on a slow link, this one may have failed because of the others.
                     self._uploads_max = max(1, self._uploads_max // 2)
@@ -177,13 +178,6 @@ def _explain(error: BaseException) -> tuple[str, str]:
     dump = re.sub(r"(?s)\burl: .*?\bsource:", "", dump.partition(_TRANSPORT)[2])
     transport = list(dict.fromkeys(text or name for text, name in _TRANSPORT_WORDS.findall(dump)))
     return ": ".join([summary, *given, *transport]), ": ".join([*_STATUS.findall(summary), *given[:1], *transport])
-
-
-async def _chain(first: bytes, second: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    yield first
-    yield second
-    async for part in rest:
-        yield part
 
 
 def open_object_store(url: str, options: Mapping[str, str]) -> ObjectStore:

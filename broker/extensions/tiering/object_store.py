@@ -90,6 +90,14 @@ async def one_part(data: bytes) -> AsyncIterator[bytes]:
     yield data
 
 
+async def rejoined(first: bytes, second: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """All parts of an object, after the caller has read two of them."""
+    yield first
+    yield second
+    async for part in rest:
+        yield part
+
+
 # How a remote segment is laid out in the object store.
 #
 # Every remote segment has two objects:

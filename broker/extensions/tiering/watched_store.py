@@ -1,11 +1,12 @@
 """Notices that an object store hangs, minutes before its calls fail.
 
 The time limits of calls allow for a slow link, and for retries. Health does not wait for them. A call is overdue when
-no call of its kind has made progress for `ANSWER_S`, plus the time that its bytes need on the slowest link.
+no call of its kind has made progress for `ANSWER_S`, plus the time that it needs with its share of the slowest link.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -33,7 +34,8 @@ class _Call:
     key: str
     # Since when the call has waited for the store. Infinite while an upload waits for its next part instead.
     since_s: float
-    transfer_s: float
+    size_bytes: int
+    extra_s: float
 
 
 class WatchedStore:
@@ -49,21 +51,27 @@ class WatchedStore:
     def overdue(self) -> dict[StoreWork, list[str]]:
         """The keys or prefixes of the overdue calls."""
         found: dict[StoreWork, list[str]] = {}
+        waiting_bytes = Counter[StoreWork]()
+        counts = Counter(call.work for call in self._calls)
         for call in self._calls:
-            if self._now_s() - max(call.since_s, self._progress_s[call.work]) > ANSWER_S + call.transfer_s:
+            waiting_bytes[call.work] += call.size_bytes
+        for call in self._calls:
+            # Concurrent transfers share the link. A small one still ends soon, and so shows a hang early.
+            shared_bytes = min(waiting_bytes[call.work], counts[call.work] * call.size_bytes)
+            allowed_s = ANSWER_S + call.extra_s + shared_bytes / SLOWEST_LINK_BYTES_PER_S
+            if self._now_s() - max(call.since_s, self._progress_s[call.work]) > allowed_s:
                 found.setdefault(call.work, []).append(call.key)
         return found
 
     async def put(self, key: str, parts: AsyncIterator[bytes]) -> None:
-        with self._watching(StoreWork.WRITE, key, 0) as call:
+        with self._watching(StoreWork.WRITE, key) as call:
             await self._store.put(key, self._watched_parts(call, parts))
 
     async def _watched_parts(self, call: _Call, parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         size_bytes, call.since_s = 0, inf
         async for part in parts:
             size_bytes += len(part)
-            buffered_bytes = min(size_bytes, UPLOAD_PARTS_MAX * UPLOAD_PART_BYTES)
-            call.since_s, call.transfer_s = self._now_s(), buffered_bytes / SLOWEST_LINK_BYTES_PER_S
+            call.since_s, call.size_bytes = self._now_s(), min(size_bytes, UPLOAD_PARTS_MAX * UPLOAD_PART_BYTES)
             if size_bytes > len(part):  # a store may take the first part before it sends anything
                 self._progress_s[call.work] = call.since_s
             yield part
@@ -71,24 +79,24 @@ class WatchedStore:
         call.since_s = self._now_s()
 
     async def get_range(self, key: str, start: int, end: int) -> bytes:
-        with self._watching(self._reads, key, (end - start) / SLOWEST_LINK_BYTES_PER_S):
+        with self._watching(self._reads, key, size_bytes=end - start):
             return await self._store.get_range(key, start, end)
 
     async def head(self, key: str) -> int | None:
-        with self._watching(self._reads, key, 0):
+        with self._watching(self._reads, key):
             return await self._store.head(key)
 
     async def delete(self, keys: Sequence[str]) -> None:
-        with self._watching(StoreWork.DELETE, keys[0] if keys else "", len(keys) * DELETION_S_PER_KEY):
+        with self._watching(StoreWork.DELETE, keys[0] if keys else "", extra_s=len(keys) * DELETION_S_PER_KEY):
             await self._store.delete(keys)
 
     async def list(self, prefix: str) -> list[str]:
-        with self._watching(StoreWork.LIST, prefix, LISTING_S):
+        with self._watching(StoreWork.LIST, prefix, extra_s=LISTING_S):
             return await self._store.list(prefix)
 
     @contextmanager
-    def _watching(self, work: StoreWork, key: str, transfer_s: float) -> Iterator[_Call]:
-        call = _Call(work, key, self._now_s(), transfer_s)
+    def _watching(self, work: StoreWork, key: str, *, size_bytes: int = 0, extra_s: float = 0) -> Iterator[_Call]:
+        call = _Call(work, key, self._now_s(), size_bytes, extra_s)
         self._calls[call] = None
         try:
             yield call

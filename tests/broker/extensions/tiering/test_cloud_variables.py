@@ -19,10 +19,12 @@ from millstream.broker.extensions.tiering.object_store import (
     ObjectStoreError,
     get_object,
     one_part,
+    rejoined,
 )
 
 HEADERS = "Connection: close\r\nETag: a\r\nLast-Modified: Wed, 01 Jan 2020 00:00:00 GMT"
 STORED = answer(b"", header=HEADERS)
+STORED_IN_PARTS = [answer(b"<R><UploadId>1</UploadId><ETag>a</ETag></R>", header=HEADERS)] * 3
 FOUND = answer(b"x", "206 Partial Content", f"{HEADERS}\r\nContent-Range: bytes 0-0/1")
 MISSING = answer(b"<Error><Code>NoSuchKey</Code></Error>", "404 Not Found", HEADERS)
 REFUSED = answer(b"", "403 Forbidden", HEADERS)
@@ -125,7 +127,45 @@ def test_token_of_the_variable_is_sent_only_after_a_refusal(monkeypatch):
         with pytest.raises(ObjectMissing):
             read(store)
         assert read(store) == b"x"
-    assert [each.headers["x-amz-security-token"] for each in server.requests] == [None, None, "token"]
+    assert tokens_at(server) == [None, None, "token"]
+
+
+def tokens_at(server):
+    return [each.headers["x-amz-security-token"] for each in server.requests]
+
+
+def test_every_call_works_when_the_key_of_the_settings_needs_the_token_of_the_variable(monkeypatch):
+    monkeypatch.setenv("AWS_SESSION_TOKEN", "token")
+    with serving(REFUSED, STORED, *STORED_IN_PARTS, REFUSED, MISSING, REFUSED, STORED) as server:
+        store = open_object_store(*provider("s3", server.url))
+        asyncio.run(store.delete([]))
+        put(store)
+        asyncio.run(store.put("t/large", rejoined(b"a", b"b", one_part(b"c"))))
+        with pytest.raises(ObjectMissing):
+            read(store)
+        asyncio.run(store.delete(["t/new"]))
+    assert tokens_at(server) == [None, *["token"] * 4, None, "token", None, "token"]
+    assert [each.body for each in server.requests if each.command == "PUT"] == [b"x", b"x", b"abc"]
+
+
+def test_variable_gives_no_permission_to_write_or_delete_when_the_credentials_of_the_settings_are_valid(monkeypatch):
+    monkeypatch.setenv("AWS_SESSION_TOKEN", "token")
+    with serving(FOUND, REFUSED, REFUSED) as server:
+        store = open_object_store(*provider("s3", server.url))
+        read(store)
+        with pytest.raises(ObjectsRefused):
+            put(store)
+        with pytest.raises(ObjectsRefused):
+            asyncio.run(store.delete(["t/old"]))
+    assert tokens_at(server) == [None] * 3
+
+
+def test_upload_does_not_go_to_the_other_server_when_that_of_the_setting_refuses_it(monkeypatch):
+    with serving(REFUSED) as chosen, serving(STORED) as other:
+        monkeypatch.setenv(ENDPOINT, other.url)
+        with pytest.raises(ObjectsRefused):
+            put(open_object_store(*provider("s3", chosen.url)))
+    assert not other.requests
 
 
 def two_servers():

@@ -51,3 +51,15 @@ def test_throttled_upload_is_not_overdue():
             yield b"x"
 
     assert not overdue_during(lambda store: store.put("b", parts()))
+
+
+@pytest.mark.parametrize(
+    ("durations_s", "overdue"),
+    [([10] * 10, False), ([5] * 10, True), ([1000, 1], True)],
+    ids=["slow", "hangs", "small"],
+)
+def test_concurrent_reads_get_the_time_that_they_need_on_a_shared_link(durations_s, overdue):
+    def reads(store):
+        return asyncio.gather(*(store.get_range("a", 0, each * SLOWEST_LINK_BYTES_PER_S) for each in durations_s))
+
+    assert bool(overdue_during(reads, latency_s=100)) == overdue
