@@ -22,6 +22,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from millstream.broker.cluster.wait_log import WaitLog
+from millstream.broker.event_loop.task_failures import report_crash
 from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata_log import OwnNode, needs_legacy_port
 from millstream.broker.network import Address, PeerConnector, PeerUnreachable
@@ -123,6 +124,7 @@ class QuorumJoiner:
         if self._is_configured_voter and self._quorum.began_empty:
             self._missing_vote.expect()
         self._task = self._loop.create_task(self._run(), name="quorum-joiner")
+        self._task.add_done_callback(report_crash)
 
     async def stop(self) -> None:
         if self._task is not None:

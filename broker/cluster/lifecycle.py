@@ -40,6 +40,7 @@ from millstream.broker.cluster.tagged_fields import (
 from millstream.broker.cluster.wait_log import WaitLog
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.task_failures import report_crash
 from millstream.broker.metadata import (
     NO_LEADER,
     SUPPORTED,
@@ -180,6 +181,7 @@ class BrokerLifecycle:
         if not joined.done():
             joined.cancel()
             self._task.result()
+        self._task.add_done_callback(report_crash)
         self._status.joined(self._sent_s)
 
     @property

@@ -23,6 +23,7 @@ from millstream.broker.controller.leadership import (
     still_in_sync,
 )
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.event_loop.task_failures import report_crash
 from millstream.broker.metadata import BrokerChangeRecord, BrokerRegistration, MetadataRecord
 from millstream.broker.metadata_log import LeadershipWatch
 
@@ -203,6 +204,7 @@ class BrokerFailures:
             return
         if self._to_ask():
             self._asking = self._loop.create_task(self._ask_and_fence(), name="fence-failed-brokers")
+            self._asking.add_done_callback(report_crash)
         else:
             self._fence_all()
 

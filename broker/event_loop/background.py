@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextvars import ContextVar, copy_context
 from typing import Any, ParamSpec, TypeAlias, TypeVar
 
-from millstream.broker.event_loop.task_failures import failures_of, note_failure, raise_if_stopping
+from millstream.broker.event_loop.task_failures import failures_of, note_failure, raise_if_stopping, report_crash
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -52,7 +52,9 @@ class BackgroundTasks:
         self._tasks: list[asyncio.Task[None]] = []
 
     def every(self, period_s: float | Callable[[], float], name: str, run: Callable[[], Awaitable[None]]) -> None:
-        self._tasks.append(asyncio.get_running_loop().create_task(_repeat(period_s, name, run), name=name))
+        task = asyncio.get_running_loop().create_task(_repeat(period_s, name, run), name=name)
+        task.add_done_callback(report_crash)
+        self._tasks.append(task)
 
     async def stop(self) -> None:
         """Cancel all tasks. Waits for work that was started with `in_worker`."""

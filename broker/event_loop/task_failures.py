@@ -1,7 +1,7 @@
 """Remembers the unexpected exceptions of background work, so that health can report those that recur.
 
 Periodic tasks report their failures and successes. The event loop's exception handler reports every other task and
-callback whose exception nobody has handled.
+callback whose exception nobody has handled. A task that nothing restarts fails only once, so it needs `report_crash`.
 """
 
 from __future__ import annotations
@@ -32,10 +32,12 @@ class _Failure:
 
 
 class TaskFailures:
-    """The failures of one node. The names of tasks are constants of the code, which limits their number."""
+    """The failures of one node. The names of tasks are constants or contain a node id, which limits their number."""
 
     def __init__(self) -> None:
         self._failures: dict[str, _Failure] = {}
+        # The cause of each crash, by the name of the task.
+        self.crashed: dict[str, str] = {}
 
     def failed(self, name: str, error: BaseException, now_s: float, *, kept_s: float = inf) -> None:
         """The failure is kept until `succeeded`, or for `kept_s`."""
@@ -74,6 +76,16 @@ def note_unhandled(loop: asyncio.AbstractEventLoop, context: Mapping[str, Any]) 
     error = context.get("exception")
     if error is not None and ("handle" in context or isinstance(context.get("future"), asyncio.Task)):
         note_failure(loop, _origin_of(error), error)
+
+
+def report_crash(task: asyncio.Task[None]) -> None:
+    """The done callback of a task that nothing awaits or restarts. Health reports its exception until the node stops.
+
+    asyncio would not even log the exception while the task's owner keeps a reference to it."""
+    if not task.cancelled() and (error := task.exception()) is not None:
+        loop, name = task.get_loop(), task.get_name()
+        failures_of(loop).crashed[name] = _cause_of(error)
+        loop.call_exception_handler({"message": f"background task {name!r} has crashed", "exception": error})
 
 
 def raise_if_stopping(error: BaseException) -> None:

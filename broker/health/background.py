@@ -10,7 +10,16 @@ from millstream.broker.health.findings import Finding, Kind, Severity
 
 
 def task_findings(node_id: int, loop: asyncio.AbstractEventLoop) -> Iterator[Finding]:
-    for name, cause in sorted(failures_of(loop).recurring(loop.time()).items()):
+    failures = failures_of(loop)
+    for name, cause in sorted(failures.crashed.items()):
+        yield Finding(
+            Kind.BACKGROUND_TASK_FAILS,
+            Severity.WARNING,
+            f"The background task '{name}' of node {node_id} has crashed",
+            f"Cause: {cause}. The node's log has the traceback. Restart the node to run the task again.",
+            node_id,
+        )
+    for name, cause in sorted(failures.recurring(loop.time()).items()):
         yield Finding(
             Kind.BACKGROUND_TASK_FAILS,
             Severity.WARNING,

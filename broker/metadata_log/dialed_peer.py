@@ -13,6 +13,7 @@ import logging
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 
+from millstream.broker.event_loop.task_failures import report_crash
 from millstream.broker.metadata import KRAFT_VERSION, SUPPORTED, FeatureRange
 from millstream.broker.metadata_log.member_addresses import NO_ADDRESS, MemberAddresses
 from millstream.broker.metadata_log.own_node import MESSAGES_KEPT_MAX, PROBE_TIMEOUT_MS, ConnectionObserver, OwnNode
@@ -85,6 +86,7 @@ class DialedPeer:
         self._kept_before: list[bytes] = []
         self._logged: set[str] = set()
         self.task = self._loop.create_task(self._keep_connected(), name=f"raft-peer-{node_id}")
+        self.task.add_done_callback(report_crash)
 
     @property
     def is_connected(self) -> bool:
@@ -178,6 +180,7 @@ class DialedPeer:
             self._legacy_port = await self._own.open_legacy_port()
         elif self._own.fetches and self._fetching is None and self._is_controller():
             self._fetching = self._loop.create_task(self._keep_fetching(), name=f"fetch-raft-{self._node_id}")
+            self._fetching.add_done_callback(report_crash)
         answer = await self._ask()
         self.incarnation_id = answer.incarnation_id
         self._learn_cluster(answer.cluster_id)

@@ -15,7 +15,7 @@ from functools import partial
 from typing import NamedTuple
 
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.event_loop.task_failures import note_failure
+from millstream.broker.event_loop.task_failures import note_failure, report_crash
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
@@ -109,6 +109,7 @@ class DeletionWatch:
             self._groups.setdefault(group_id, {}).setdefault(place, _Watched()).until_ms = until_ms
         if self._watching is None:
             self._watching = self._loop.create_task(self._watch(), name="watch-deleted-jobs")
+            self._watching.add_done_callback(report_crash)
 
     async def check_now(self, group_id: str) -> None:
         """Returns when the deleted jobs of a group are given up, or after WAIT_S."""

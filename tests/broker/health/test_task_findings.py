@@ -1,15 +1,28 @@
 """Exceptions of background work reach health if they recur, whatever their type."""
 
 import asyncio
+import socket
+import threading
 from contextlib import closing
 from itertools import cycle
 
 import pytest
 import uvloop
 from support.groups.loop import VirtualTimeLoop
+from support.mirrors.on_threads import TopicMirror
+from support.processes.health import warnings_of
+from support.processes.node_logs import node_logs
+from support.thread_node import ThreadNode
+from support.waiting import wait_until
 
 from millstream.broker.event_loop.background import BackgroundTasks, Drainer
-from millstream.broker.event_loop.task_failures import QUIET_S, RECURS_AFTER_S, failures_of, note_unhandled
+from millstream.broker.event_loop.task_failures import (
+    QUIET_S,
+    RECURS_AFTER_S,
+    failures_of,
+    note_unhandled,
+    report_crash,
+)
 from millstream.broker.health.background import task_findings
 
 
@@ -85,3 +98,51 @@ def test_unhandled_exceptions_of_tasks_and_callbacks_count_but_not_those_of_conn
 
         assert failures.recurring(loop.time()) == {"drain": "Panic", "tick": "Panic"}
         assert not failures.recurring(loop.time() + QUIET_S)
+
+
+def test_crashed_task_is_logged_and_stays_reported(loop, caplog):
+    async def scenario():
+        background = BackgroundTasks()
+        background.every(tick, "retention", drain)  # its period raises
+        await asyncio.sleep(2 * QUIET_S)
+        await background.stop()
+
+    loop.set_exception_handler(None)
+    loop.run(scenario())
+
+    [finding] = task_findings(1, loop)
+    assert "'retention' of node 1 has crashed. Cause: Panic" in finding.text
+    assert [each.exc_info[0] for each in caplog.records] == [Panic]
+
+
+def test_task_that_returns_or_is_cancelled_has_not_crashed(loop):
+    tasks = [loop.create_task(asyncio.sleep(0)) for _ in range(2)]
+    for task in tasks:
+        task.add_done_callback(report_crash)
+    tasks[0].cancel()
+    loop.settle()
+
+    assert not list(task_findings(1, loop))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("direction", "thread", "task"),
+    [("in", "mirror-main", "refresh of mirrors"), ("out", "mirror-main-groups", "groups of mirrors")],
+)
+def test_recurring_exception_on_a_thread_of_a_mirror_is_reported(direction, thread, task, tmp_path, monkeypatch):
+    def send(*arguments, usual=socket.socket.sendall):
+        if threading.current_thread().name == thread:
+            raise Panic
+        return usual(*arguments)
+
+    node_logs.expect("Panic")
+    with ThreadNode(tmp_path / "other") as other, ThreadNode(tmp_path / "node") as node:
+        (other if direction == "in" else node).create("copied", "A")
+        with TopicMirror(other, node, "copied") as mirror, monkeypatch.context() as patches:
+            mirror.create("copied", mirror_direction=direction)
+            mirror.wait_for_partitions("copied")
+            patches.setattr(socket.socket, "sendall", send)
+
+            words = f"'{task}' of node 1 keeps failing. Cause: Panic"
+            wait_until(lambda: any(words in each.text for each in warnings_of(node.bootstrap)))

@@ -586,3 +586,16 @@ def test_many_dead_letters_are_written_in_parts(queue: Queue, monkeypatch: pytes
     assert [letter.value for letter in queue.letters()] == [b"r%d" % number for number in range(5)]
     assert queue.queues.counts.requests[GROUP] == 3
     assert queue.queues.counts.records[GROUP] == 5
+
+
+def test_internal_error_reaches_health_when_it_recurs(queue):
+    queue.create_queue()
+    queue.take()
+    queue.fail_reads(MemoryError)
+
+    queue.answer(0, 0, REJECT)
+    queue.loop.advance(10_000)
+    assert not queue.failing_tasks()
+    queue.answer(1, 1, REJECT)
+
+    assert queue.failing_tasks() == ["The background task 'dead letters' of node 1 keeps failing"]

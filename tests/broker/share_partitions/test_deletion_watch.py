@@ -5,6 +5,7 @@ from support.share_groups.leader import QUEUE, RECORDS, LeaderWorld, headers_of
 from support.share_groups.states import GROUP, PARTITION
 
 from millstream.broker.event_loop.slices import Slices
+from millstream.broker.log import LogConfig
 from millstream.broker.share_partitions.deletion_watch import RETRY_MS, WATCHED_MS, DeletionWatch
 from millstream.broker.share_partitions.holes import Holes
 from millstream.broker.share_partitions.record_locks import ACCEPT, RELEASE, Acknowledgement
@@ -178,3 +179,14 @@ def test_group_is_forgotten_without_reminders(queue):
     queue.loop.advance(WATCHED_MS + 1000)
 
     assert queue.watch.groups == []
+
+
+def test_internal_error_of_a_check_reaches_health_when_it_recurs(queue):
+    queue.source.log.update_config(LogConfig(segment_bytes=200))
+    queue.append(queue.source)  # only closed segments are searched
+    queue.source.log.update_config(LogConfig(cleanup_policy=("compact",)))
+    queue.fail_reads(MemoryError)
+
+    queue.loop.advance(3 * RETRY_MS)
+
+    assert queue.failing_tasks() == ["The background task 'deleted jobs' of node 1 keeps failing"]

@@ -18,7 +18,7 @@ from millstream.broker.share_partitions.holes import Holes
 from millstream.broker.share_partitions.record_locks import ACCEPT, RELEASE, Acknowledgement
 from millstream.broker.share_partitions.record_ranges import Span
 from millstream.broker.share_partitions.share_partition import FetchLimits, SharePartition
-from millstream.protocol.errors import ErrorCode
+from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import Compression, Header, Record, build_batch
 
 HOUR_MS = 3_600_000
@@ -632,3 +632,16 @@ def test_no_job_is_early_lost_or_delivered_after_it_was_accepted(jobs: Jobs, see
         jobs.answer(ACCEPT, *sorted(held)) if held else None
         accepted.update(held)
     assert accepted == set(range(len(due_ms)))
+
+
+def test_internal_error_reaches_health_when_it_recurs(jobs):
+    jobs.write(None)
+    jobs.fail_reads(MemoryError)
+
+    for _ in range(2):
+        assert not jobs.failing_tasks()
+        with pytest.raises(KafkaError, match="due times"):
+            jobs.take()
+        jobs.loop.advance(10_000)
+
+    assert jobs.failing_tasks() == ["The background task 'delivery delays' of node 1 keeps failing"]

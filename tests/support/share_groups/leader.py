@@ -10,6 +10,7 @@ from simulation import SimulatedFilesystem
 from millstream.broker.config.group_configs import group_config
 from millstream.broker.durability import PageCache
 from millstream.broker.event_loop.slices import Slices
+from millstream.broker.health.background import task_findings
 from millstream.broker.log import LogConfig, LogManager
 from millstream.broker.metadata import ConfigRecord, PartitionRecord, TopicRecord
 from millstream.broker.partition import IsolationLevel, Partition
@@ -83,6 +84,17 @@ class LeaderWorld(StateWorld):
     def append(self, partition: Partition, *values: bytes) -> None:
         partition.append(batch(*(values or [b"x"] * RECORDS)), now_ms=NOW_MS)
         self.loop.settle()
+
+    def fail_reads(self, error: type[BaseException]) -> None:
+        def fail(operation: str, path: str) -> None:
+            if "read" in operation:
+                raise error
+
+        self.filesystem.before_operation = fail
+
+    def failing_tasks(self) -> list[str]:
+        """The problems that health reports."""
+        return [each.problem for each in task_findings(1, self.loop)]
 
     # --- dead letters ------------------------------------------------------------------------------------------
 
