@@ -131,15 +131,16 @@ def check_tiered_topic(topic: Mapping[str, Any], existing: Mapping[str, str], *,
     `topic` has the effective values of all topic settings, `existing` the present text of those that the topic has now.
     """
     key = "remote.storage.enable"
+    was_tiered = existing.get(key, "").strip().lower() == "true"
     if not topic[key]:
-        if existing.get(key, "").strip().lower() == "true" and not topic["remote.log.delete.on.disable"]:
+        if was_tiered and not topic["remote.log.delete.on.disable"]:
             raise ConfigError(
                 "the topic has records in the object store. To keep them and copy no more, set "
                 "remote.log.copy.disable=true instead. To delete them, also set remote.log.delete.on.disable=true",
                 key=key,
             )
         return
-    if not is_available:
+    if not (is_available or was_tiered):  # `recover` turns it on, also for a node that then runs without its store
         raise ConfigError(
             f"{key}=true is refused: this cluster has no tiered storage (remote.log.storage.system.enable)", key=key
         )

@@ -244,7 +244,7 @@ def _lost_metadata(found: DataDirectory, *, has_others: bool) -> str:
         ways.append(f"{first}, so that this node joins its running cluster with its partitions")
     elif found.cluster_id and os.path.isdir(copy := f"{path}/{PROCESSES_DIRECTORY}/1/{METADATA}"):
         ways.append(f"copy {copy} to {path}/{METADATA}, which keeps all settings, users and ACLs")
-    when = "no controller has it any more" if has_others else "the cluster has other nodes"
+    when = "most controllers lack it" if has_others else "the cluster has other nodes"
     ways.append(f"copy {METADATA}/ from a stopped broker if {when} (each broker has a complete copy)")
     ways.append(f"restore {missing} from a backup, which lacks newer topics")
     if count:

@@ -8,7 +8,10 @@ acknowledges only what it has compared. If it has records that the leader lacks:
 |---|---|---|
 | old metadata | continue the leader's log, or are known to be committed | keeps them, see `require_accepted` |
 | old metadata | are any others | saves them in a `*-diverged-stray` directory, and truncates its log |
-| unknown cluster | are any | the same. If no equal batch proves that its other records are shared, it saves them, too |
+| unknown cluster | are any | the same |
+
+A follower outside the ISR saves all its records, and copies the whole log, if a truncation would not make the two
+logs equal, or if that cannot be proven.
 
 A replica that becomes the leader needs no comparison, because its log is then the history of the partition.
 Neither does a mirrored partition, which has the leader epochs of its source.
@@ -93,19 +96,16 @@ class HistoryChecks:
 
         Cancel it when the follower's role ends. Raises KafkaError and StorageError."""
         log, doubt = partition.log, self._unverified.doubts[str(partition)]
-        if log.log_start_offset < log.log_end_offset and not partition.mirror:
+        if log.log_end_offset and not partition.mirror:
             shared = await self._compare(partition)
             offset = shared.end_offset
             if doubt is DoubtCause.OLD_METADATA:
                 kept_end = log.log_end_offset if offset == shared.leader_end_offset else 0
                 require_accepted(partition, offset, shared.leader_high_watermark, acknowledged_end=kept_end)
-            # Compaction may have removed shared records because of newer ones that the leader lacks.
-            is_compacted = log.config.compact and offset < min(log.active.base_offset, partition.high_watermark)
-            is_in_sync = partition.following is not None and partition.following.is_in_sync
-            if not is_in_sync and (is_compacted or (doubt is DoubtCause.UNKNOWN_CLUSTER and not shared.is_proven)):
-                offset = log.log_start_offset
+            if _must_start_over(partition, doubt, shared):
+                offset = 0
             if offset < log.log_end_offset:
-                await self._set_aside(partition, max(offset, log.log_start_offset))
+                await self._give_up(partition, max(offset, log.log_start_offset))
                 return
         self._unverified.discard(str(partition))
 
@@ -133,9 +133,18 @@ class HistoryChecks:
                 message = f"its records cannot be compared with those of leader {leader_id}: {error}"
                 raise KafkaError(ErrorCode.REPLICA_NOT_AVAILABLE, message) from error
 
-    async def _set_aside(self, partition: Partition, offset: int) -> None:
+    async def _give_up(self, partition: Partition, offset: int) -> None:
         log = partition.log
         self._partitions.files.follower_is_level(partition.key)
+        if offset < log.log_end_offset:
+            await self._set_aside(partition, offset)
+        if offset <= log.log_start_offset:
+            restart_at(partition, 0)  # the start offset and the producers belong to the other history, too
+        else:
+            partition.truncate(Truncation(log, log.truncation_offset(offset), refuses_gaps=partition.may_lose_records))
+
+    async def _set_aside(self, partition: Partition, offset: int) -> None:
+        log = partition.log
         async with self._saving:
             directory = await save_diverged(log, offset)
         logger.error(
@@ -146,10 +155,6 @@ class HistoryChecks:
             log.log_end_offset - 1,
             directory,
         )
-        if offset <= log.log_start_offset:
-            restart_at(partition, 0)  # the start offset and the producers belong to the other history, too
-        else:
-            partition.truncate(Truncation(log, log.truncation_offset(offset), refuses_gaps=partition.may_lose_records))
 
 
 class _Shared(NamedTuple):
@@ -157,8 +162,20 @@ class _Shared(NamedTuple):
 
     end_offset: int
     is_proven: bool
+    lacks_start: bool
     leader_end_offset: int
     leader_high_watermark: int
+
+
+def _must_start_over(partition: Partition, doubt: DoubtCause, shared: _Shared) -> bool:
+    log = partition.log
+    if partition.following is not None and partition.following.is_in_sync:
+        return False
+    # Compaction may have removed shared records because of newer ones that the leader lacks.
+    is_compacted = log.config.compact and shared.end_offset < min(log.active.base_offset, partition.high_watermark)
+    # Retention soon removes a batch that the leader has deleted. Compaction would keep another history's keys.
+    needs_proof = doubt is DoubtCause.UNKNOWN_CLUSTER or log.config.compact
+    return shared.lacks_start or is_compacted or (needs_proof and not shared.is_proven)
 
 
 class _Comparison:
@@ -185,10 +202,21 @@ class _Comparison:
         if is_equal is False:
             end_offset = await self._first_difference(end_offset - 1)
             is_equal = await self._is_equal(end_offset - 1)
+        lacks_start = await self._lacks_start()
         state = await self._read(end_offset, end_offset)
         # This also confirms that all answers came from the leader of this epoch.
         _, leader_end = await self._end_of_epoch(self._partition.leader_epoch)
-        return _Shared(end_offset, bool(is_equal), leader_end, leader_end if state is None else state.high_watermark)
+        high_watermark = leader_end if state is None else state.high_watermark
+        return _Shared(end_offset, bool(is_equal), lacks_start, leader_end, high_watermark)
+
+    async def _lacks_start(self) -> bool:
+        """Whether the follower has deleted records that the leader still keeps. No fetch would bring them back."""
+        log, start_offset = self._log, self._log.log_start_offset
+        # Each replica applies `retention.bytes` by itself. All other deletions begin at the leader.
+        is_full = log.config.delete and 0 <= log.config.retention_bytes <= sum(each.size_bytes for each in log.segments)
+        if is_full or start_offset <= self._partition.whole.remote.next_offset:
+            return False
+        return await self._read(start_offset - 1, start_offset) is not None
 
     async def _end_of_shared_epochs(self) -> int:
         """Where the truncations of KIP-279 would end."""
@@ -265,8 +293,13 @@ def _batch_at(offset: int, records: bytes | memoryview) -> BatchHeader | None:
     return header if header is not None and header.base_offset <= offset else None
 
 
-def _is_same_but_compacted(one: BatchHeader, other: BatchHeader) -> bool:
-    """Compaction removes records from a batch, or sets its delete horizon. It keeps the offsets and the producer."""
-    if (one.record_count, one.attributes) == (other.record_count, other.attributes) and not one.has_delete_horizon:
+def _is_same_but_compacted(one: BatchHeader, other: BatchHeader) -> bool | None:
+    """Compaction removes records from a batch, or sets its delete horizon. It keeps the offsets and the producer.
+
+    None if only the offsets and the leader epoch are left to compare, because another history can have the same."""
+    if all(each.record_count > each.last_offset_delta and not each.has_delete_horizon for each in (one, other)):
         return one == other
-    return _KEPT_BY_COMPACTION(one) == _KEPT_BY_COMPACTION(other)
+    if _KEPT_BY_COMPACTION(one) != _KEPT_BY_COMPACTION(other):
+        return False
+    has_same_time = one.base_timestamp == other.base_timestamp >= 0 or one.max_timestamp == other.max_timestamp >= 0
+    return True if has_same_time or one.producer_id >= 0 else None

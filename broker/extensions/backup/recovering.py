@@ -80,6 +80,7 @@ from millstream.broker.metadata_log import (
 )
 from millstream.broker.platform.data_directory import LOCK_FILE, DirectoryLock
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
+from millstream.broker.replication import DoubtCause, UnverifiedReplicas
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader, iterate_batches
 from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError, remove_own_files
 
@@ -132,7 +133,8 @@ class Recovered:
 
     `cluster_id` is "" if the directory was only checked. `missing` are partitions that are empty in the cluster.
     `former_logs` are the places of the metadata logs that other processes still had.
-    `lineage_problem` says why the owners of remote segments are unknown, or is empty."""
+    `lineage_problem` says why the owners of remote segments are unknown, or is empty.
+    `unverified` are partitions that the node had brought into its last cluster, and never compared with a leader."""
 
     node_id: int
     cluster_id: str
@@ -142,6 +144,7 @@ class Recovered:
     tiered: Sequence[str]
     lineage_problem: str
     users: Sequence[str]
+    unverified: Sequence[str]
 
     @property
     def left_out(self) -> list[str]:
@@ -187,6 +190,7 @@ def recover_partitions(
             tiered=sorted({found.topic for found in partitions if found.topic_id in lineages}),
             lineage_problem=problem,
             users=sorted({each.name for each in first_records if isinstance(each, UserScramCredentialRecord)}),
+            unverified=sorted(name for directory in nodes for name in _unverified(directory, partitions)),
         )
         if only_check:
             return checked
@@ -313,6 +317,12 @@ def _best_replicas(replicas: Sequence[FoundPartition]) -> list[FoundPartition]:
         if chosen is not replica:
             chosen.replicas += replica.replicas
     return sorted(best.values(), key=lambda partition: (partition.topic, partition.index))
+
+
+def _unverified(data: str, partitions: Sequence[FoundPartition]) -> list[str]:
+    names = [found.directory.removeprefix(f"{data}/") for found in partitions if found.end_offset]
+    doubts = UnverifiedReplicas(ReadOnlyFilesystem(), data, names).doubts
+    return [name for name, cause in doubts.items() if cause is DoubtCause.UNKNOWN_CLUSTER]
 
 
 def _topic_id(disk: Disk, directory: str) -> bytes | None:

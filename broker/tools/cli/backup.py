@@ -295,6 +295,11 @@ def recover(
     if recovered.missing:
         missing = counted(len(recovered.missing), "partition")
         say(f"{missing} of these topics will be empty: {name_partitions(recovered.missing)}.")
+    if recovered.unverified:
+        say(
+            "This node joined its last cluster with these partitions, so they may have the records of an earlier "
+            f"cluster: {name_partitions(recovered.unverified)}. Prefer another node, even with lower end offsets."
+        )
     _say_remote_records(recovered)
     _say_left_out(recovered.left_out)
     _say_users(recovered.users, data)
@@ -322,20 +327,29 @@ def _say_users(users: Sequence[str], data: str) -> None:
         say(
             f"These users get their first passwords again, even if you had changed or deleted them: {', '.join(users)}."
         )
-    say(f"With SCRAM, give a super user a password before the start: millstream users set NAME --data {data}")
+    say(
+        "With SCRAM, give a super user and the nodes' own user their passwords before the start: "
+        f"millstream users set NAME --data {data}"
+    )
 
 
 def _say_remote_records(recovered: Recovered) -> None:
+    shortened = [found for found in recovered.partitions if found.may_have_remote_records]
+    for found in shortened:
+        say(
+            f"{found.topic}-{found.index} has no records before offset {found.start_offset} on this disk. With tiered "
+            f"storage, they are in the folder {found.topic_id.hex()}/{found.index} of the object store."
+        )
     if recovered.tiered:
         say(f"Start the node with its object store. Tiered storage is on for: {name_some(recovered.tiered)}.")
-    if recovered.lineage_problem:
+    problem = recovered.lineage_problem
+    if not problem and (others := sorted({found.topic for found in shortened} - set(recovered.tiered))):
+        problem = f"no uploads are recorded for {name_some(others)}"
+    if problem:
         say(
-            f"If you use tiered storage: {recovered.lineage_problem}. Set remote.storage.enable=true on the topics "
+            f"If you use tiered storage: {problem}. Set remote.storage.enable=true on the topics "
             'that had it, and see "Remote records do not return" in the manual. Queues may skip their remote jobs.'
         )
-        for found in recovered.partitions:
-            if found.may_have_remote_records:
-                say(f"{found.topic}-{found.index} has no records before offset {found.start_offset} on this disk.")
     say("Keep the directories of other nodes: they may have topics and partitions that this node lacks.")
 
 
@@ -348,6 +362,7 @@ def _recovered_as_object(recovered: Recovered) -> dict[str, object]:
         "left_out": recovered.left_out,
         "former_metadata": recovered.former_logs,
         "users": recovered.users,
+        "unverified": recovered.unverified,
         "tiered": recovered.tiered,
         "lineage_problem": recovered.lineage_problem or None,
         "possibly_remote": [

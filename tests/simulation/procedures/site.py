@@ -96,6 +96,9 @@ class Site:
             settings["controller.quorum.bootstrap.servers"] = address
         node.config = BrokerConfig.from_properties(settings)
 
+    def change(self, node, settings):
+        node.config = BrokerConfig.from_properties({**_settings_of(node), **settings})
+
     def twin_of(self, node, host):
         """A node with the same id and settings on another machine."""
         settings = {name: text.replace(node.machine.name, host) for name, text in _settings_of(node).items()}
@@ -176,14 +179,15 @@ class Site:
 
     def write(self, partition, keys, acks=-1):
         """Write each record in a batch of its own. Returns the offsets."""
-        offsets = []
-        for key in keys:
-            batch = build_batch([Record(0, self._clock.now_ms(), key.encode(), key.encode().ljust(100))])
-            request = produce_request({partition: batch}, acks=acks, timeout_ms=30_000)
-            answer = self._call(self.leader(partition), request, 9).responses[0].partition_responses[0]
-            assert ErrorCode(answer.error_code) is ErrorCode.NONE
-            offsets.append(answer.base_offset)
-        return offsets
+        return [self.write_batch(partition, [key], acks) for key in keys]
+
+    def write_batch(self, partition, keys, acks=-1):
+        now_ms = self._clock.now_ms()
+        records = [Record(index, now_ms, key.encode(), key.encode().ljust(100)) for index, key in enumerate(keys)]
+        request = produce_request({partition: build_batch(records)}, acks=acks, timeout_ms=30_000)
+        answer = self._call(self.leader(partition), request, 9).responses[0].partition_responses[0]
+        assert ErrorCode(answer.error_code) is ErrorCode.NONE
+        return answer.base_offset
 
     def read(self, partition):
         """What a consumer gets, by offset."""

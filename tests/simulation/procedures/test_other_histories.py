@@ -14,6 +14,7 @@ ORDERS = ("orders", 0)
 # A crash then always comes before the high watermark is stored.
 RARE_CHECKPOINTS = {"replica.high.watermark.checkpoint.interval.ms": "3600000"}
 COMPACTED = {"cleanup.policy": "compact"}
+COMPACTED_SOON = COMPACTED | {"internal.segment.bytes": "300", "min.cleanable.dirty.ratio": "0"}
 
 
 def keys(node):
@@ -205,3 +206,111 @@ def test_replica_that_takes_over_finds_its_uploads_although_the_outdated_leader_
     site.settle()
 
     assert "".join(site.read(ORDERS).values()) == "abcdefgh"
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("deleted", "set_aside"), [(1, ["b"]), (2, [])])
+def test_node_that_joins_a_restored_cluster_gets_the_records_that_it_had_deleted(site, deleted, set_aside):
+    first, joining, third = nodes = site.begin()
+    site.create("orders", "1:2")
+    site.write(ORDERS, "ab")
+    backups = {node: site.copy(node, DATA_DIRECTORY) for node in (first, third)}
+    site.run(f"records delete orders:0 --to-offset {deleted} --yes")
+    site.kill(*nodes)
+    for node, files in backups.items():
+        site.replace(node, DATA_DIRECTORY, files)
+    site.start(first, third)
+    site.write(ORDERS, "x")
+
+    site.remove(joining, METADATA, IDENTITY)
+    site.start(joining)
+    site.until("it is in sync", lambda: len(first.image.partition(*ORDERS).isr) == 2)
+    first.kill()
+
+    assert "".join(site.read(ORDERS).values()) == "abx"
+    assert site.set_aside(joining) == set_aside
+
+
+@pytest.mark.exhaustive
+def test_follower_that_applied_the_size_limit_before_its_leader_sets_nothing_aside(site):
+    leader, node, _ = site.begin({"log.retention.check.interval.ms": "3600000"})
+    site.create("orders", "1:2", {"internal.segment.bytes": "200", "retention.bytes": "400"})
+    site.write(ORDERS, "abcdef")
+    site.settle()
+    node.kill()
+    site.change(node, {"log.retention.check.interval.ms": "500"})
+    site.start(node)
+    site.until("it has deleted records", lambda: node.table.find(*ORDERS).log.log_start_offset)
+    site.world.run_for(6)
+    node.kill()
+
+    site.remove(node, METADATA, IDENTITY)
+    site.start(node)
+    site.until("the doubt has ended", lambda: not node.machine.disk.exists("data/unverified-replicas"))
+
+    assert (keys(leader), keys(node), site.set_aside(node)) == ("abcdef", "def", [])
+
+
+@pytest.mark.exhaustive
+def test_batch_from_which_the_leader_has_compacted_a_record_counts_as_shared(site):
+    leader, node, _ = site.begin()
+    site.create("orders", "1:2", COMPACTED_SOON)
+    site.write_batch(ORDERS, "ab")
+    node.kill()
+    site.write(ORDERS, "bc")
+    site.until("it has compacted", lambda: keys(leader) == "abc")
+
+    site.remove(node, METADATA, IDENTITY)
+    site.start(node)
+    site.settle()
+
+    assert (set(keys(node)), site.set_aside(node)) == (set("abc"), [])
+
+
+@pytest.mark.exhaustive
+def test_recover_names_the_partitions_that_a_node_has_brought_from_an_earlier_cluster(site):
+    first, joining, _ = nodes = site.begin()
+    site.create("orders", "1:2")
+    site.write(ORDERS, "ab")
+    site.kill(*nodes)
+    site.remove(first, METADATA)
+    assert "earlier cluster" not in site.run_on_files(first, "recover")
+    site.remove(joining, METADATA, IDENTITY)
+    for node in (first, joining):
+        site.configure(node, first=first)
+        site.start(node)
+
+    joining.kill()
+    site.remove(joining, METADATA)
+
+    assert "earlier cluster: orders-0." in site.run_on_files(joining, "recover --check")
+
+
+@pytest.mark.exhaustive
+def test_records_are_set_aside_when_the_outdated_leader_has_compacted_their_offsets(site):
+    outdated, newest = restore_metadata_with_outdated_isr(site, COMPACTED_SOON)
+    site.write(ORDERS, "xyxyzz")
+    site.until("it has compacted", lambda: keys(outdated).count("y") == 1)
+
+    site.start(newest)
+    site.settle()
+
+    assert (set(keys(newest)), site.set_aside(newest)[-2:]) == (set("abxyz"), ["c", "d"])
+
+
+@pytest.mark.exhaustive
+def test_follower_waits_for_the_disk_space_to_set_records_aside(site):
+    outdated, newest = restore_metadata_with_outdated_isr(site)
+    site.write(ORDERS, "xyz")
+    site.world.network.close_port("node-2", "node-1", CLIENT_PORT)
+    site.start(newest)
+    disk = newest.machine.disk
+    disk.capacity_bytes = disk.names.used_bytes() + 100
+    site.world.network.open_port("node-2", "node-1", CLIENT_PORT)
+
+    site.until("health says why", lambda: any("free space to save records" in each.text for each in site.problems()))
+    assert (keys(newest), outdated.image.partition(*ORDERS).isr) == ("abcd", (1,))
+
+    disk.capacity_bytes = None
+    site.settle()
+    assert (keys(newest), site.set_aside(newest)) == ("abxyz", ["c", "d"])

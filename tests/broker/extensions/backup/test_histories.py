@@ -220,6 +220,21 @@ def test_topic_whose_tiering_was_turned_off_stays_local(live):
     assert recover_partitions(str(live.data)).tiered == []
 
 
+def test_recovered_node_without_its_store_accepts_topic_settings_and_gets_the_records_later(live):
+    live.upload("ab")
+    live.stop()
+    shutil.rmtree(live.data / "metadata")
+    recover_partitions(str(live.data))
+
+    live.settings["remote.log.storage.system.enable"] = "false"
+    live.start().alter("retention.bytes=1000000")
+    live.stop()
+
+    live.settings["remote.log.storage.system.enable"] = "true"
+    live.start().wait_for_search()
+    assert live.read(TOPIC) == "ab"
+
+
 def test_start_replaces_a_damaged_lineage(live):
     live.upload("ab")
     live.stop()
@@ -239,6 +254,20 @@ def test_offsets_return_if_only_one_cluster_has_uploaded_each(live):
 
     assert "damaged" in live.recover(damage_lineage).lineage_problem
     assert (live.read(TOPIC), live.doubts()) == ("ab", "")
+
+
+def test_second_recovery_names_remote_records_that_the_first_has_not_brought_back(live, message):
+    live.upload("ab")
+    live.stop()
+    remove_lineage(live.data)
+    [folder] = live.store.glob("*/0")
+
+    for problem in ("has no file object-lineage", "no uploads are recorded for orders"):
+        shutil.rmtree(live.data / "metadata")
+        said = message("recover", "--data", live.data)
+        assert problem in said
+        assert f"in the folder {folder.relative_to(live.store)} " in said
+        live.start().stop()
 
 
 def test_later_uploads_replace_no_local_record(live):
