@@ -101,6 +101,7 @@ class PartitionServices:
             unverified,
             connect=metadata.connection_to,
             partitions=self.table,
+            publisher=publisher,
             remote_records=lambda: None if self.tiering is None else self.tiering.reader,
             slices=core.slices,
         )

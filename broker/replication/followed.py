@@ -84,7 +84,7 @@ class State(Enum):
     STORING = auto()  # the disk, until the whole log is durable
     TRUNCATING = auto()  # the same, after it has removed some or all records
     RESTARTING = auto()  # the object store, which has the state of the records before the leader's disk
-    COMPARING = auto()  # `HistoryChecks`, before the first fetch of an unverified replica
+    COMPARING = auto()  # `HistoryChecks`, before the first fetch of a replica that may have another history
     DELAYED = auto()  # the end of its back-off
     CLOSED = auto()
 

@@ -13,17 +13,20 @@ acknowledges only what it has compared. If it has records that the leader lacks:
 A follower outside the ISR saves all its records, and copies the whole log, if a truncation would not make the two
 logs equal, or if that cannot be proven.
 
-A replica that becomes the leader needs no comparison, because its log is then the history of the partition.
-Neither does a mirrored partition, which has the leader epochs of its source.
+A replica that becomes the leader is not compared, because its log is then the history of the partition. An unclean
+election can choose an unverified one. So after such an election, each follower compares the last batch that the leader
+epochs would let it keep. Only if that batch differs does it act like a replica of an unknown cluster.
+
+A mirrored partition needs no comparison, because it has the leader epochs of its source.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import defaultdict
-from collections.abc import Callable
-from contextlib import suppress
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
@@ -31,6 +34,7 @@ from typing import NamedTuple
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.log import Truncation, save_diverged
+from millstream.broker.metadata import CHECKED_STORAGE_MIN_LEVEL, METADATA_VERSION, MetadataPublisher, finalized
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import (
     Partition,
@@ -50,7 +54,7 @@ from millstream.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 from millstream.protocol.records import BatchHeader, read_batch_header
-from millstream.wal import StorageError
+from millstream.wal import CorruptionError, StorageError
 
 logger = logging.getLogger(__name__)
 
@@ -69,19 +73,24 @@ class HistoryChecks:
         *,
         connect: Callable[[int, str], PeerConnection],
         partitions: PartitionTable,
+        publisher: MetadataPublisher,
         remote_records: Callable[[], RemoteRecords | None],
         slices: Slices,
     ) -> None:
         self._unverified = unverified
         self._connect = connect
         self._partitions = partitions
+        self._publisher = publisher
         self._remote_records = remote_records
         self._slices = slices
         self._peers: dict[int, PeerConnection] = {}
         self._comparing: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._saving = asyncio.Lock()
-        if unverified.doubts:
-            partitions.on_role(self._role_changed)
+        # How many comparisons use or await the connection to each leader.
+        self._users = Counter[int]()
+        self._after_election: set[Partition] = set()
+        partitions.on_role(self._role_changed)
+        partitions.before_adding(lambda name: unverified.doubts.get(name) is DoubtCause.UNKNOWN_CLUSTER)
 
     def start(self, background: BackgroundTasks) -> None:
         if self._unverified.has_file:
@@ -89,15 +98,19 @@ class HistoryChecks:
 
     def is_due(self, partition: Partition) -> bool:
         doubts = self._unverified.doubts
-        return bool(doubts) and str(partition) in doubts
+        return partition in self._after_election or (bool(doubts) and str(partition) in doubts)
 
     async def check(self, partition: Partition) -> None:
         """Verify a follower, or begin the truncation after which it must be checked again.
 
         Cancel it when the follower's role ends. Raises KafkaError and StorageError."""
-        log, doubt = partition.log, self._unverified.doubts[str(partition)]
-        if log.log_end_offset and not partition.mirror:
-            shared = await self._compare(partition)
+        log, doubt = partition.log, self._unverified.doubts.get(str(partition))
+        if doubt is None and _predates_unclean_election(partition):
+            async with self._comparison(partition) as comparison:
+                doubt = DoubtCause.UNKNOWN_CLUSTER if await comparison.contradicts_epochs() else None
+        if doubt is not None and log.log_end_offset and not partition.mirror:
+            async with self._comparison(partition) as comparison:
+                shared = await comparison.run()
             offset = shared.end_offset
             if doubt is DoubtCause.OLD_METADATA:
                 kept_end = log.log_end_offset if offset == shared.leader_end_offset else 0
@@ -107,31 +120,43 @@ class HistoryChecks:
             if offset < log.log_end_offset:
                 await self._give_up(partition, max(offset, log.log_start_offset))
                 return
+        self._after_election.discard(partition)
         self._unverified.discard(str(partition))
 
     async def tidy(self) -> None:
-        """Close idle connections, and store which replicas are verified. Call it when the fetchers have stopped."""
-        for leader_id in [each for each in self._peers if not self._comparing[each].locked()]:
-            self._peers.pop(leader_id).close()
+        """Store which replicas are verified. Call it when the fetchers have stopped."""
         with suppress(StorageError):  # the next call tries again, and a second comparison does no harm
             await self._unverified.store()
 
     def _role_changed(self, partition: Partition) -> None:
+        if _predates_unclean_election(partition) and self._can_read_leaders():
+            self._after_election.add(partition)
+        else:
+            self._after_election.discard(partition)
         if partition.is_leader:
             self._unverified.discard(str(partition))
 
-    async def _compare(self, partition: Partition) -> _Shared:
+    def _can_read_leaders(self) -> bool:
+        """At a lower metadata.version, the leader may run a release without ReadReplica."""
+        return finalized(self._publisher.image)[METADATA_VERSION] >= CHECKED_STORAGE_MIN_LEVEL
+
+    @asynccontextmanager
+    async def _comparison(self, partition: Partition) -> AsyncIterator[_Comparison]:
         assert partition.following is not None
         leader_id, node_id = partition.following.leader_id, self._partitions.node_id
-        async with self._comparing[leader_id]:
-            if leader_id not in self._peers:
-                self._peers[leader_id] = self._connect(leader_id, f"broker-{node_id}-history")
-            comparison = _Comparison(partition, node_id, self._peers[leader_id], self._remote_records(), self._slices)
-            try:
-                return await comparison.run()
-            except (PeerUnreachable, KafkaError) as error:
-                message = f"its records cannot be compared with those of leader {leader_id}: {error}"
-                raise KafkaError(ErrorCode.REPLICA_NOT_AVAILABLE, message) from error
+        self._users[leader_id] += 1
+        try:
+            async with self._comparing[leader_id]:
+                if leader_id not in self._peers:
+                    self._peers[leader_id] = self._connect(leader_id, f"broker-{node_id}-history")
+                yield _Comparison(partition, node_id, self._peers[leader_id], self._remote_records(), self._slices)
+        except (PeerUnreachable, KafkaError) as error:
+            message = f"its records cannot be compared with those of leader {leader_id}: {error}"
+            raise KafkaError(ErrorCode.REPLICA_NOT_AVAILABLE, message) from error
+        finally:
+            self._users[leader_id] -= 1
+            if not self._users[leader_id] and leader_id in self._peers:
+                self._peers.pop(leader_id).close()
 
     async def _give_up(self, partition: Partition, offset: int) -> None:
         log = partition.log
@@ -165,6 +190,14 @@ class _Shared(NamedTuple):
     lacks_start: bool
     leader_end_offset: int
     leader_high_watermark: int
+
+
+def _predates_unclean_election(partition: Partition) -> bool:
+    """Whether this is a follower outside the ISR whose records are all older than the last unclean election."""
+    role, log = partition.following, partition.log
+    if role is None or role.is_in_sync or partition.mirror or log.log_start_offset == log.log_end_offset:
+        return False
+    return 0 <= log.leader_epochs.latest < role.unclean_leader_epoch <= role.leader_epoch
 
 
 def _must_start_over(partition: Partition, doubt: DoubtCause, shared: _Shared) -> bool:
@@ -209,6 +242,24 @@ class _Comparison:
         high_watermark = leader_end if state is None else state.high_watermark
         return _Shared(end_offset, bool(is_equal), lacks_start, leader_end, high_watermark)
 
+    async def contradicts_epochs(self) -> bool:
+        """Whether the last batch of the shared leader epochs differs. A missing or unreadable one proves nothing."""
+        try:
+            offset = await self._end_of_shared_epochs() - 1
+            own = await self._own_batch(offset)
+        except CorruptionError:
+            return False
+        try:
+            response = None if own is None else await self._read(offset, own.next_offset)
+        except KafkaError as error:
+            if error.code in (ErrorCode.CORRUPT_MESSAGE, ErrorCode.KAFKA_STORAGE_ERROR):
+                return False
+            raise
+        other = None if response is None else _batch_at(offset, response.records)
+        if own is None or other is None or not (own.record_count and other.record_count):
+            return False
+        return _is_same_but_compacted(own, other) is False
+
     async def _lacks_start(self) -> bool:
         """Whether the follower has deleted records that the leader still keeps. No fetch would bring them back."""
         log, start_offset = self._log, self._log.log_start_offset
@@ -243,11 +294,7 @@ class _Comparison:
     async def _is_equal(self, offset: int) -> bool | None:
         """Compare the batches with this offset. None if retention or compaction has removed one of them."""
         log, partition = self._log, self._partition
-        if offset < log.log_start_offset:
-            return None
-        read = partial(log.read, offset, max_bytes=1, max_offset=log.log_end_offset)
-        own = _batch_at(offset, (await self._slices.run(log.without_blocking(read))).records)
-        if own is None:
+        if (own := await self._own_batch(offset)) is None:
             return None
         remote = partition.whole.remote
         if (response := await self._read(offset, own.next_offset)) is not None:
@@ -259,6 +306,13 @@ class _Comparison:
         if log.config.compact:
             return None if other is None else _is_same_but_compacted(own, other)
         return own == other
+
+    async def _own_batch(self, offset: int) -> BatchHeader | None:
+        log = self._log
+        if offset < log.log_start_offset:
+            return None
+        read = partial(log.read, offset, max_bytes=1, max_offset=log.log_end_offset)
+        return _batch_at(offset, (await self._slices.run(log.without_blocking(read))).records)
 
     async def _end_of_epoch(self, epoch: int) -> tuple[int, int]:
         """The leader's last epoch up to `epoch`, and its end offset."""

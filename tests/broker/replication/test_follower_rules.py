@@ -10,7 +10,8 @@ from support.log.batches import batch
 from support.scripted.peers import copied
 
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages.internal import CheckLogRequest
+from millstream.protocol.messages import offset_for_leader_epoch as epochs
+from millstream.protocol.messages.internal import CheckLogRequest, ReadReplicaRequest, ReadReplicaResponse
 
 
 @pytest.fixture
@@ -282,8 +283,26 @@ def test_follower_replaces_a_leader_that_lacks_a_committed_record(orders):
     assert (orders.stored(), orders.assigned.leader) == ([b"a", b"b"], 1)
 
 
-def test_high_watermark_follows_the_truncation_after_an_unclean_election(orders):
+def elect_uncleanly(orders, end_offset):
+    """Broker 3 leads with the records before `end_offset`."""
+    end = epochs.EpochEndOffset(leader_epoch=0, end_offset=end_offset)
+    response = epochs.OffsetForLeaderEpochResponse(topics=[epochs.OffsetForLeaderTopicResult(partitions=[end])])
+    orders.node.leaders[3].handlers[epochs.OffsetForLeaderEpochRequest] = lambda request: response
     orders.change(leader=3, isr=[3], is_unclean=True)
+
+
+@pytest.mark.parametrize("error", ["CORRUPT_MESSAGE", "KAFKA_STORAGE_ERROR", "OFFSET_OUT_OF_RANGE"])
+def test_follower_fetches_after_an_unclean_election_when_the_leader_cannot_read_their_last_batch(orders, error):
+    response = ReadReplicaResponse(error_code=ErrorCode[error])
+    orders.node.leaders[3].handlers[ReadReplicaRequest] = lambda request: response
+
+    elect_uncleanly(orders, 2)
+
+    assert (orders.stored(), orders.leader.acknowledged) == ([b"a", b"b"], 2)
+
+
+def test_high_watermark_follows_the_truncation_after_an_unclean_election(orders):
+    elect_uncleanly(orders, 0)
 
     orders.leader.respond(diverges_at=(0, 0))
     orders.leader.respond(copied(0, b"x", epoch=1))

@@ -17,6 +17,11 @@ from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.cluster import DescribeClusterRequest
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from millstream.protocol.messages.topics import (
+    CreatePartitionsAssignment,
+    CreatePartitionsRequest,
+    CreatePartitionsTopic,
+)
 from millstream.protocol.records import Record, build_batch
 from simulation.clients import Connection
 from simulation.cluster import CLIENT_PORT, CONTROLLER_PORT, SimulatedCluster
@@ -169,6 +174,12 @@ class Site:
         options = "".join(f" --config {name}={value}" for name, value in (configs or {}).items())
         self.run(f"topics create {topic} --replica-assignment {assignment}{options}")
         self.settle()
+
+    def add_partition(self, partition, replicas):
+        assignments = [CreatePartitionsAssignment(broker_ids=replicas)]
+        topic = CreatePartitionsTopic(name=partition[0], count=partition[1] + 1, assignments=assignments)
+        response = self._call(self.cluster.running[0], CreatePartitionsRequest(topics=[topic], timeout_ms=30_000), 3)
+        assert ErrorCode(response.results[0].error_code) is ErrorCode.NONE
 
     def leader(self, partition):
         def leaders():

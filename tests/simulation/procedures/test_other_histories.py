@@ -10,15 +10,15 @@ from simulation.cluster import CLIENT_PORT
 from simulation.procedures.site import IDENTITY, METADATA, TIERED
 from simulation.simulated_broker import DATA_DIRECTORY
 
-ORDERS = ("orders", 0)
+ORDERS, ADDED = ("orders", 0), ("orders", 1)
 # A crash then always comes before the high watermark is stored.
 RARE_CHECKPOINTS = {"replica.high.watermark.checkpoint.interval.ms": "3600000"}
 COMPACTED = {"cleanup.policy": "compact"}
 COMPACTED_SOON = COMPACTED | {"internal.segment.bytes": "300", "min.cleanable.dirty.ratio": "0"}
 
 
-def keys(node):
-    return "".join(each.key.decode() for each in node.records(*ORDERS))
+def keys(node, partition=ORDERS):
+    return "".join(each.key.decode() for each in node.records(*partition))
 
 
 def losses(site):
@@ -40,6 +40,30 @@ def restore_metadata_with_outdated_isr(site, configs=None, settings=RARE_CHECKPO
     site.start(outdated, third)
     site.until("it leads alone", lambda: outdated.leads(*ORDERS) and outdated.image.partition(*ORDERS).isr == (1,))
     return outdated, newest
+
+
+def restore_without_node_2(site, configs, written):
+    """Both histories continue the backup in the same leader epoch."""
+    first, joining, third = nodes = site.begin()
+    site.create("orders", "1:2", configs and configs | {"local.retention.bytes": "700"})
+    site.write(ORDERS, "ab")
+    site.kill(*nodes)
+    backups = {node: site.copy(node, DATA_DIRECTORY) for node in (first, third)}
+    site.start(first, third)
+    site.leader(ORDERS)
+    site.start(joining)
+    site.write(ORDERS, "cd")
+    site.settle()
+    epoch = first.table.find(*ORDERS).leader_epoch
+    site.kill(*nodes)
+    for node, files in backups.items():
+        site.replace(node, DATA_DIRECTORY, files)
+    site.start(first, third)
+    site.write(ORDERS, written)
+    replica = site.leader(ORDERS).table.find(*ORDERS)
+    assert replica.leader_epoch == epoch
+    site.until("old records are only in the store", lambda: configs is not TIERED or replica.log.log_start_offset >= 4)
+    return first, joining
 
 
 def test_replica_with_acknowledged_records_takes_over_from_an_outdated_leader(site):
@@ -102,26 +126,7 @@ def test_follower_keeps_its_records_and_its_doubt_until_it_can_save_them(site):
     ("configs", "written"), mostly_soak([({}, "xyz"), ({}, ""), (TIERED, "stuvwxyz"), (COMPACTED, "xyz")], in_ci=3)
 )
 def test_node_that_joins_a_restored_cluster_sets_the_discarded_records_aside(site, configs, written):
-    """Both histories continue the backup in the same leader epoch."""
-    first, joining, third = nodes = site.begin()
-    site.create("orders", "1:2", configs and configs | {"local.retention.bytes": "700"})
-    site.write(ORDERS, "ab")
-    site.kill(*nodes)
-    backups = {node: site.copy(node, DATA_DIRECTORY) for node in (first, third)}
-    site.start(first, third)
-    site.leader(ORDERS)
-    site.start(joining)
-    site.write(ORDERS, "cd")
-    site.settle()
-    epoch = first.table.find(*ORDERS).leader_epoch
-    site.kill(*nodes)
-    for node, files in backups.items():
-        site.replace(node, DATA_DIRECTORY, files)
-    site.start(first, third)
-    site.write(ORDERS, written)
-    replica = site.leader(ORDERS).table.find(*ORDERS)
-    assert replica.leader_epoch == epoch
-    site.until("old records are only in the store", lambda: configs is not TIERED or replica.log.log_start_offset >= 4)
+    first, joining = restore_without_node_2(site, configs, written)
 
     site.remove(joining, METADATA, IDENTITY)
     site.start(joining)
@@ -314,3 +319,134 @@ def test_follower_waits_for_the_disk_space_to_set_records_aside(site):
     disk.capacity_bytes = None
     site.settle()
     assert (keys(newest), site.set_aside(newest)) == ("abxyz", ["c", "d"])
+
+
+def elect_joining_node(site, first, joining):
+    """The leader fails before the joining node can compare its records."""
+    site.world.network.close_port("node-2", "node-1", CLIENT_PORT)
+    site.remove(joining, METADATA, IDENTITY)
+    site.start(joining)
+    site.world.run_for(5)
+    first.kill()
+    elect_uncleanly(site, joining)
+    site.world.network.open_port("node-2", "node-1", CLIENT_PORT)
+
+
+def elect_uncleanly(site, node):
+    site.until("there is no leader", lambda: node.image.partition(*ORDERS).leader == -1)
+    site.world.run_for(2)
+    site.run("partitions elect-leaders orders:0 --unclean --yes")
+    assert site.leader(ORDERS) is node
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("configs", "written"), mostly_soak([({}, "xyz"), ({}, "x"), (COMPACTED, "xy")]))
+def test_follower_sets_its_records_aside_when_an_unclean_election_chooses_another_history(site, configs, written):
+    first, joining = restore_without_node_2(site, configs, written)
+    elect_joining_node(site, first, joining)
+    site.write(ORDERS, "e")
+
+    site.start(first)
+    site.settle()
+
+    assert (keys(first), keys(joining), site.set_aside(first)) == ("abcde", "abcde", list(written))
+    site.until("health names the loss", lambda: losses(site) == [("orders-0",)])
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("configs", "written"), mostly_soak([({}, "xyz"), ({}, ""), (COMPACTED_SOON, "ababab")]))
+def test_ordinary_unclean_election_sets_nothing_aside(site, configs, written):
+    former, elected, _ = site.begin()
+    site.create("orders", "1:2", configs)
+    site.write(ORDERS, "ab")
+    elected.kill()
+    site.write(ORDERS, "cd")
+    former.kill()
+    site.start(elected)
+    elect_uncleanly(site, elected)
+    site.write(ORDERS, written)
+
+    site.start(former)
+    site.settle()
+
+    assert (set(keys(former)), site.set_aside(former)) == (set("ab" + written), [])
+
+
+def add_partition_after_backup(site, path, replicas=(1, 2, 3)):
+    """Returns the stopped nodes with their backups. The added partition has "pq"."""
+    nodes = site.begin()
+    site.create("orders", ":".join(map(str, replicas)))
+    backups = {node: site.copy(node, path) for node in nodes}
+    site.add_partition(ADDED, list(replicas))
+    site.write(ADDED, "pq")
+    site.world.run_for(6)
+    site.kill(*nodes)
+    return backups
+
+
+def join_restored_cluster_with_added_partition(site, replicas=(1, 2, 3)):
+    first, joining, third = backups = add_partition_after_backup(site, DATA_DIRECTORY, replicas)
+    for node in (first, third):
+        site.replace(node, DATA_DIRECTORY, backups[node])
+    site.start(first, third)
+    site.remove(joining, METADATA, IDENTITY)
+    site.start(joining)
+    return joining
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("replicas", "written"), mostly_soak([([2, 1, 3], "x"), ([2, 1, 3], ""), ([1, 2, 3], "xyz")]))
+def test_added_partition_sets_the_directory_of_a_discarded_history_aside(site, replicas, written):
+    joining = join_restored_cluster_with_added_partition(site)
+    site.settle()
+
+    site.add_partition(ADDED, replicas)
+    site.write(ADDED, written)
+    assert site.read(ADDED) == dict(enumerate(written))
+    joining.power_loss()
+    site.start(joining)
+    site.settle()
+
+    assert (keys(joining, ADDED), site.set_aside(joining)) == (written, ["p", "q"])
+    site.until("health names the loss", lambda: losses(site) == [("orders-1",)])
+
+
+@pytest.mark.exhaustive
+def test_added_partition_gets_its_records_back_when_only_the_metadata_was_old(site):
+    backups = add_partition_after_backup(site, METADATA)
+    for node, files in backups.items():
+        site.replace(node, METADATA, files)
+    site.start(*backups)
+
+    site.add_partition(ADDED, [2, 1, 3])
+    site.settle()
+
+    assert [(keys(node, ADDED), site.set_aside(node)) for node in backups] == [("pq", [])] * 3
+
+
+@pytest.mark.soak
+@pytest.mark.xfail(reason="a start cannot tell that the partition is newer than its directory", strict=True)
+def test_added_partition_stays_empty_after_a_restart_when_the_former_directory_could_not_be_renamed(site):
+    joining = join_restored_cluster_with_added_partition(site, [2])
+    joining.machine.disk.fail("rename", errno.EACCES, path_part="orders-1", times=1)
+    site.add_partition(ADDED, [2])
+    site.until("it has failed", lambda: any("cannot be set aside" in each for each in joining.process.error_lines))
+
+    joining.kill()
+    site.start(joining)
+
+    assert site.read(ADDED) == {}
+
+
+@pytest.mark.soak
+@pytest.mark.xfail(reason="compaction has removed the batch that would show the other history", strict=True)
+def test_replicas_agree_when_the_elected_replica_of_another_history_has_compacted_its_log(site):
+    first, joining = restore_without_node_2(site, COMPACTED_SOON, "xy")
+    elect_joining_node(site, first, joining)
+    site.write(ORDERS, "cdcdzz")
+    site.until("it has compacted", lambda: keys(joining).count("d") == 1)
+
+    site.start(first)
+    site.settle()
+
+    assert set(keys(first)) == set(keys(joining))
