@@ -73,11 +73,11 @@ class OptionalParts:
 
         `metadata` is what the data directory contains, which is current if the node `is_alone`. Raises ConfigError."""
         config = self._config
+        self._former_metadata = metadata
         if not config.is_broker or not (config.setup_file or config.create_topics):
             return
         from millstream.broker.extensions.setup.node_checks import checked_setup
 
-        self._former_metadata = metadata
         self._setup = checked_setup(
             config,
             metadata=metadata if is_alone else None,
@@ -100,7 +100,7 @@ class OptionalParts:
         self, core: NodeCore, metadata: MetadataServices, partitions: PartitionTable
     ) -> TieredStorage | None:
         """Build tiered storage, if it is on. `PartitionServices` starts and stops it, together with replication."""
-        self._tiering = build_tiering(core, partitions, metadata)
+        self._tiering = build_tiering(core, partitions, metadata, self._former_metadata)
         return self._tiering
 
     def add_coordinators(self, core: NodeCore, metadata: MetadataServices) -> list[Coordinator]:
@@ -372,7 +372,9 @@ def build_object_store(config: BrokerConfig, platform: Platform) -> ObjectStore 
     return store
 
 
-def build_tiering(core: NodeCore, partitions: PartitionTable, metadata: MetadataServices) -> Tiering | None:
+def build_tiering(
+    core: NodeCore, partitions: PartitionTable, metadata: MetadataServices, former: MetadataImage
+) -> Tiering | None:
     store = build_object_store(core.dynamic_config.static, core.platform)
     if store is None:
         return None
@@ -390,7 +392,7 @@ def build_tiering(core: NodeCore, partitions: PartitionTable, metadata: Metadata
         rng=core.platform.rng,
         publisher=core.publisher,
         partitions=partitions,
-        lineage=LineageCheckpoint(core.platform.filesystem, directory, core.publisher, partitions, core.loop),
+        lineage=LineageCheckpoint(core.platform.filesystem, directory, core.publisher, partitions, core.loop, former),
         memory=core.platform.memory,
     )
 

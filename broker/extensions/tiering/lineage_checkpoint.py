@@ -2,6 +2,9 @@
 
 The file has all tiered partitions of the cluster, because `recover` also creates those without a replica on its node.
 It is written when a partition or an owner is new. An upload changes nothing, and an expiry waits for the next `flush`.
+
+Metadata from a backup may not know that a topic is tiered. If this node has deleted uploaded records of such a topic,
+its lineage stays for `recover`, until the operator gives these records up.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from millstream.broker.extensions.object_lineage import (
     write_lineages,
 )
 from millstream.broker.metadata import (
+    EMPTY_IMAGE,
     RESOURCE_TOPIC,
     MetadataDelta,
     MetadataImage,
@@ -28,7 +32,7 @@ from millstream.broker.metadata import (
     TopicImage,
     owner_of,
 )
-from millstream.broker.partition import PartitionTable
+from millstream.broker.partition import Partition, PartitionTable
 from millstream.wal import Filesystem, StorageError
 
 logger = logging.getLogger(__name__)
@@ -42,12 +46,16 @@ class LineageCheckpoint:
         publisher: MetadataPublisher,
         partitions: PartitionTable,
         loop: asyncio.AbstractEventLoop,
+        former_metadata: MetadataImage = EMPTY_IMAGE,
     ) -> None:
+        """`former_metadata` is what the data directory had before this start."""
+        self._former_metadata = former_metadata
         self._filesystem = filesystem
         self._directory = directory
         self._publisher = publisher
         self._partitions = partitions
         self._lineages: Lineages = {}
+        self._unlisted: dict[bytes, list[Partition]] = {}
         self._is_changed = False
         self._has_failed = False
         self._is_closed = False
@@ -65,6 +73,7 @@ class LineageCheckpoint:
             stored = {}
         self._lineages = {key: each for key, each in stored.items() if may_lack_topics or key in image.topics_by_id}
         for topic in image.topics_by_id.values():
+            self._find_unlisted(image, topic)
             self._renew_topic(image, topic)
         self._publisher.subscribe(self._metadata_updated)
         self._is_changed = True
@@ -72,6 +81,10 @@ class LineageCheckpoint:
 
     def of(self, topic_id: bytes, index: int) -> Lineage:
         return lineage_of(self._lineages, topic_id, index)
+
+    def unlisted(self) -> list[Partition]:
+        """The replicas with records that are only in the store, although the metadata does not call them tiered."""
+        return [partition for of_topic in self._unlisted.values() for partition in of_topic]
 
     async def flush(self) -> None:
         """Wait until the file has all changes. A failure is only logged, and the next call tries again."""
@@ -83,10 +96,27 @@ class LineageCheckpoint:
         self._is_closed = True
         await self.flush()
 
+    def _find_unlisted(self, image: MetadataImage, topic: TopicImage) -> None:
+        former = self._former_metadata
+        # If the former metadata agrees with the file, tiering was turned off while this node was down.
+        if topic.topic_id not in former.topics_by_id or is_tiered_topic(former, topic) or _is_decided(image, topic):
+            return
+        for index, partition in self._partitions.of_topic(topic.name).items():
+            start_offset, end_offset = self.of(topic.topic_id, index).start_offset, partition.log.log_start_offset
+            if start_offset is not None and start_offset < end_offset:
+                self._unlisted.setdefault(topic.topic_id, []).append(partition)
+                logger.error(
+                    "%s cannot take remote records back: the metadata is from before its topic was tiered, and lacks "
+                    "the uploads from offset %d on",
+                    partition,
+                    start_offset,
+                )
+
     def _metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> None:
         if self._is_closed:
             return
         for topic in delta.deleted_topics:
+            self._unlisted.pop(topic.topic_id, None)
             self._set(topic.topic_id, ())
         names = {topic.name for topic in delta.created_topics}
         names.update(change.topic.name for change in delta.partition_changes if change.previous is None)
@@ -96,11 +126,14 @@ class LineageCheckpoint:
         for topic in filter(None, map(image.topics_by_name.get, sorted(names))):
             self._renew_topic(image, topic)
         for (topic_id, index), log in delta.changed_remote_logs.items():
-            if index < len(self._lineages.get(topic_id, ())):
+            if index < len(self._lineages.get(topic_id, ())) and topic_id not in self._unlisted:
                 self._renew_partition(image, topic_id, index, log)
 
     def _renew_topic(self, image: MetadataImage, topic: TopicImage) -> None:
         topic_id, count = topic.topic_id, len(topic.partitions)
+        if topic_id in self._unlisted and not _is_decided(image, topic):
+            return
+        self._unlisted.pop(topic_id, None)
         if is_tiered_topic(image, topic):
             listed = [self._renewed(image, topic_id, index) for index in range(count)]
             self._set(topic_id, (*listed, *self._lineages.get(topic_id, ())[count:]))
@@ -139,3 +172,9 @@ class LineageCheckpoint:
                 self._is_changed = self._has_failed = True
                 return
             self._has_failed = False
+
+
+def _is_decided(image: MetadataImage, topic: TopicImage) -> bool:
+    """Whether an operator has turned the topic's tiering on, or has given its remote records up."""
+    gives_up = image.topic_configs(topic.name).get("remote.log.delete.on.disable", "").strip().lower() == "true"
+    return gives_up or is_tiered_topic(image, topic)
