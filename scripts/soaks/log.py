@@ -6,8 +6,7 @@
     scripts/soak log --side-files                  damage each file beside the records in turn
 
 Each seed crashes and restarts one data directory on a simulated disk several times (tests/support/log/scenario.py). A
-failing seed is printed and ends the run with exit code 1. Add it to SAFEGUARD_SEEDS in
-tests/broker/log/test_crashes.py.
+failing seed is printed and ends the run with exit code 1. Keep its case as a scripted test.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
     scripts/soak raft --seeds 10000 --first 0 --processes 2
 
 `--hard` starts with the scenario in which logs diverge frequently. Prints each failing seed with the state of all nodes
-and exits with code 1. Add failing seeds and their causes to REGRESSION_SEEDS in tests/raft/test_simulation.py.
+and exits with code 1. Keep the case of a failing seed as a scripted test.
 """
 
 from __future__ import annotations

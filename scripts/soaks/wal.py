@@ -4,7 +4,7 @@
     scripts/soak wal --first-seed 41207 --seeds 1 one seed, with its complete traceback
 
 Each seed runs one journal with several crashes on the simulated disk (tests/simulation/journal_scenario.py). A failing
-seed is printed and ends the run with exit code 1. Add it to SAFEGUARD_SEEDS in tests/wal/test_crashes.py.
+seed is printed and ends the run with exit code 1. Keep its case as a scripted test.
 """
 
 from __future__ import annotations

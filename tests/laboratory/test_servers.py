@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import threading
 from pathlib import Path
 
@@ -76,10 +77,13 @@ def test_time_limit_interrupts_a_blocked_call() -> None:
 
 
 def test_time_limit_has_no_effect_after_the_block() -> None:
-    with time_limit(60.0, "nothing"):
-        pass
+    handler = signal.getsignal(signal.SIGALRM)
 
-    threading.Event().wait(0.0)
+    with time_limit(3600.0, "nothing"):
+        assert signal.getitimer(signal.ITIMER_REAL) != (0.0, 0.0)
+
+    assert signal.getitimer(signal.ITIMER_REAL) == (0.0, 0.0)
+    assert signal.getsignal(signal.SIGALRM) is handler
 
 
 def test_prepare_compiles_the_bytecode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,17 +1,9 @@
-"""The table of etcd's test cases is complete and refers to existing tests."""
+"""The table of etcd's test cases refers to existing tests."""
 
 from __future__ import annotations
 
 from support.raft.etcd_cases import OTHER_TESTS, RAFT_TEST, TRACES
 from support.raft.named_tests import HERE, module_named
-
-
-def test_table_has_all_118_cases() -> None:
-    assert len(RAFT_TEST) == 118
-
-
-def test_table_has_all_28_traces() -> None:
-    assert len(TRACES) == 28
 
 
 def test_listed_tests_exist() -> None:

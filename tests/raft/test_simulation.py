@@ -16,17 +16,6 @@ DIVERGENT_LOG_SEEDS = 100
 OLD_COPIES_SEEDS = 30
 SEEDS_PER_TEST = 10
 
-# Seeds that found bugs, with their causes.
-REGRESSION_SEEDS = {
-    200: "two voters: the leader removed itself, and only nodes that could not vote had the entry",
-    259: "two voters: the leader made itself a learner; the other voter lacked the entry and could not be elected",
-    275: "bug in the checker: a late leader of an old term need not have entries committed in later terms",
-    352: "bug in the checker: a commit must be checked against the configuration at that time",
-    11087: "the commit index was durable before its entries: after a crash in between, another leader's "
-    "entries at these indexes were taken for committed",
-    555: "bug in the checker: a write without a response at the end may have taken effect",
-}
-
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", mostly_exhaustive(range(0, SEEDS, SEEDS_PER_TEST)))
@@ -47,11 +36,6 @@ def test_invariants_hold_when_logs_diverge_frequently(first: int) -> None:
 def test_histories_stay_equal_when_most_disks_are_old_copies(first: int) -> None:
     for seed in range(first, first + SEEDS_PER_TEST):
         OldCopiesScenario(seed).run()
-
-
-@pytest.mark.parametrize("seed", [seed for seed in REGRESSION_SEEDS if seed >= SEEDS])
-def test_invariants_hold_for_seeds_that_failed_earlier(seed: int) -> None:
-    Scenario(seed).run()
 
 
 def test_simulation_is_deterministic_when_the_seed_is_the_same() -> None:

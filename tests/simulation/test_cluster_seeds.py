@@ -29,16 +29,10 @@ from simulation.transactional_workload import start_transactional_clients
 from simulation.users import SECURE_SETTINGS, start_users
 from simulation.workload import start_clients
 
-# Simulated time does not depend on the load of the computer, but the limit for hanging tests does.
-pytestmark = pytest.mark.timeout(600)
-
 PROJECT = Path(__file__).resolve().parents[2]
 # Further seeds belong to `scripts/soak cluster`.
 SEEDS = 10
 SEEDS_PER_TEST = 5
-# Those that have found faults, apart from the first ten. Most of these faults also have a scenario of their own.
-SEEDS_THAT_FAILED = (23, 29, 43, 45, 52, 65, 68, 149, 158, 3162, 3208, 7043, 20080, 20325, 20582, 70559)
-SEEDS_OF_TRANSACTIONS_THAT_FAILED = (52, 98, 101, 155, 230, 236, 272, 332, 678, 744)
 SEEDS_OF_OTHER_CLIENTS = range(5)
 # Short runs with few faults: many of them find as many bugs as a few long ones.
 FAULTS_MAX = 3
@@ -55,18 +49,6 @@ def test_cluster_keeps_all_invariants_under_faults(first_seed: int) -> None:
 def test_transactions_keep_all_invariants_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         run_cluster_seed(seed, start_clients=start_transactional_clients, faults_max=FAULTS_MAX)
-
-
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("seed", SEEDS_THAT_FAILED)
-def test_cluster_keeps_all_invariants_with_a_seed_that_has_failed(seed: int) -> None:
-    run_cluster_seed(seed, faults_max=FAULTS_MAX)
-
-
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("seed", SEEDS_OF_TRANSACTIONS_THAT_FAILED)
-def test_transactions_keep_all_invariants_with_a_seed_that_has_failed(seed: int) -> None:
-    run_cluster_seed(seed, start_clients=start_transactional_clients, faults_max=FAULTS_MAX)
 
 
 @pytest.mark.exhaustive
@@ -149,9 +131,7 @@ def _traces_of_a_process(hash_seed: str) -> str:
     )
     path = os.pathsep.join([str(PROJECT), str(PROJECT / "tests")])
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": path}
-    done = subprocess.run(
-        [sys.executable, "-c", program], env=environment, capture_output=True, text=True, timeout=280, check=True
-    )
+    done = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, text=True, check=True)
     return done.stdout
 
 

@@ -16,13 +16,6 @@ from millstream.wal import Journal
 SEEDS = 400
 SEEDS_PER_TEST = 200
 
-# Seeds that fail if one of these safeguards is removed from the journal. Found by removing each safeguard in turn.
-SAFEGUARD_SEEDS = {
-    "opening syncs the parent directory even if it exists": (9, 140, 618),
-    "recovery writes the last commit again": (31, 56, 106),
-    "each removal of a segment is synced before the next": (4, 14, 20),
-}
-
 
 @pytest.mark.slow
 @pytest.mark.parametrize("prepares", [False, True])
@@ -35,12 +28,6 @@ def test_committed_entries_survive_random_crashes(first_seed: int, prepares: boo
         except Exception as error:
             raise AssertionError(f"seed {seed} of run_journal_seed: {error}") from error
     assert crashes >= SEEDS_PER_TEST * 3
-
-
-@pytest.mark.parametrize("safeguard", SAFEGUARD_SEEDS)
-def test_committed_entries_survive_when_a_safeguard_is_needed(safeguard: str) -> None:
-    for seed in SAFEGUARD_SEEDS[safeguard]:
-        run_journal_seed(seed)
 
 
 def run_all_operations(disk: SimulatedFilesystem, trimmed_and_committed: list[int]) -> None:

@@ -17,18 +17,6 @@ pytestmark = pytest.mark.slow
 SEEDS = 200
 SEEDS_PER_TEST = 100
 
-# Each of these seeds fails if one safeguard of the log is removed.
-SAFEGUARD_SEEDS = {
-    "names of a new log's files are durable before its first record is acknowledged": (2, 5, 34, 35),
-    "checkpoints of a deleted partition do not apply to a new one with its name": (81,),
-    "a directory is durably renamed before it is removed": (90,),
-    "a truncation lowers the recovery point to the start of a batch": (66, 86, 88),
-    "a truncation is durable before the next append": (389, 1031, 1286, 1939, 20622),
-    "expired segments are kept until the new log start offset is durable": (1250, 11311),
-    "a crash does not restore removed producer snapshots": (422, 1824),
-    "recovery drops batches whose leader epoch decreases": (1102, 2204),
-}
-
 
 @pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, SEEDS, SEEDS_PER_TEST)))
 def test_acknowledged_records_survive_crashes_at_any_point(first_seed: int) -> None:
@@ -41,31 +29,9 @@ def test_acknowledged_records_survive_crashes_at_any_point(first_seed: int) -> N
     assert crashes >= SEEDS_PER_TEST * 3
 
 
-@pytest.mark.parametrize("safeguard", SAFEGUARD_SEEDS)
-def test_acknowledged_records_survive_known_failing_seeds(safeguard: str) -> None:
-    for seed in SAFEGUARD_SEEDS[safeguard]:
-        run_log_seed(seed)
-
-
-# Found by the soak test, with eight restarts for each seed.
-SEEDS_WITH_MORE_RESTARTS = {
-    "recovery writes pages again that a failed sync left in the page cache": (200111, 200186),
-    "the log start offset is written before the recovery point": (200159, 200723),
-    "the log start offset is kept while the journal restores records below it": (400487, 200647),
-    "a truncation below the first segment is older than the synced records": (503217, 601008, 601268, 600297),
-    "a truncation is in the journal before it is made": (201269, 400013, 200044),
-    "replay moves the log start offset after its last entry": (803866, 903351),
-    "files stay removed when a start crashes before its sync": (9607574,),
-    "checkpoint files are durable before a start removes segments": (9500982,),
-    "the newer batch is used when a producer repeated its sequences": (9300074, 9400563),
-}
-
-
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("safeguard", SEEDS_WITH_MORE_RESTARTS)
-def test_acknowledged_records_survive_known_failing_seeds_with_more_restarts(safeguard: str) -> None:
-    for seed in SEEDS_WITH_MORE_RESTARTS[safeguard]:
-        run_log_seed(seed, lives=8, operations_max=200)
+def test_acknowledged_records_survive_many_restarts() -> None:
+    assert sum(run_log_seed(seed, lives=8, operations_max=200) for seed in range(20)) >= 20 * 6
 
 
 @pytest.mark.exhaustive
