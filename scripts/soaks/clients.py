@@ -17,11 +17,11 @@ from collections import defaultdict
 from functools import partial
 from pathlib import Path
 
-from client_table.cell import Cell
+from client_table.cell import Cell, unused_excuses
 from client_table.clients import CLIENTS
 from client_table.cluster import CommandNode, KafkaNode, TableCluster
 from client_table.events import EVENTS
-from client_table.load import PATIENCE, Patience
+from client_table.load import PATIENCE_S
 from client_table.runner import run_event
 from support.processes.broker_process import BrokerProcess
 
@@ -31,8 +31,8 @@ def parse_arguments() -> argparse.Namespace:
     for option, names in (("--clients", list(CLIENTS)), ("--events", list(EVENTS))):
         parser.add_argument(option, nargs="+", choices=names, default=names, metavar="NAME", help=", ".join(names))
     parser.add_argument("--rounds", type=int, default=1, help="how often each event happens (default 1)")
-    parser.add_argument("--patience", type=float, default=PATIENCE.usual_s, help="seconds until a program has stalled")
-    parser.add_argument("--await-known", action="store_true", help="also wait for programs with a known stall")
+    parser.add_argument("--patience", type=float, default=PATIENCE_S, help="seconds until a program has stalled")
+    parser.add_argument("--await-known", action="store_true", help="wait for known stalls, too, which is the default")
     nodes = parser.add_mutually_exclusive_group()
     nodes.add_argument("--kafka", action="store_true", help="run Apache Kafka 4.4")
     nodes.add_argument("--command", type=shlex.split, help="run this `millstream`, such as that of another release")
@@ -52,18 +52,22 @@ def main() -> int:
     for client in clients:
         client.command()  # installs it
     millstream_node = partial(CommandNode, arguments.command) if arguments.command else BrokerProcess
-    patience = Patience(arguments.patience, arguments.patience if arguments.await_known else 0.0)
     directory = Path(tempfile.mkdtemp(prefix="millstream-soak-"))
     print(f"the logs are in {directory}", flush=True)
     table: dict[tuple[str, str], list[Cell]] = defaultdict(list)
     with TableCluster(directory, KafkaNode if arguments.kafka else millstream_node) as cluster:
         for event in arguments.events * arguments.rounds:
-            for cell in run_event(cluster, EVENTS[event], clients, patience=patience):
+            for cell in run_event(cluster, EVENTS[event], clients, patience_s=arguments.patience):
                 table[cell.client.name, event].append(cell)
     print(f"\n| client | {' | '.join(arguments.events)} |\n|---|{'---|' * len(arguments.events)}")
     for name in arguments.clients:
         print(f"| {name} | {' | '.join(summary(table[name, event]) for event in arguments.events)} |")
-    if any(cell.problems for cells in table.values() for cell in cells):
+    cells = [cell for rounds in table.values() for cell in rounds]
+    for bug in unused_excuses(cells):
+        print(f"unused excuse: {bug}")
+    failures, excused = sum(len(cell.problems) for cell in cells), sum(len(cell.known_problems) for cell in cells)
+    print(f"\n{failures} failures and {excused} known problems in {len(cells)} cells")
+    if failures:
         return 1
     shutil.rmtree(directory)
     return 0

@@ -7,8 +7,8 @@ import time
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
-from client_table.clients import Client
-from client_table.known_bugs import is_known
+from client_table.clients import KINDS, Client
+from client_table.known_bugs import KNOWN_BUGS, KnownBug, known_bug
 from client_table.process import ProgramProcess
 from millstream.protocol import TopicPartition
 
@@ -27,16 +27,13 @@ _numbers = itertools.count(1)
 class Role:
     start: str  # early: before the event. late: during it
     pace: str  # busy or quiet
-    kind: str  # producer, consumer or rack-consumer
+    kind: str  # one of the client's `kinds`
 
     def __str__(self) -> str:
         return f"{self.start}-{self.pace}-{self.kind}"
 
 
-ROLES = [
-    Role(*each)
-    for each in itertools.product(("early", "late"), ("busy", "quiet"), ("producer", "consumer", "rack-consumer"))
-]
+ROLES = [Role(*each) for each in itertools.product(("early", "late"), ("busy", "quiet"), KINDS)]
 
 
 @dataclass(frozen=True)
@@ -66,6 +63,8 @@ class Program:
     # Of a consumer:
     first_offset: int = 0
     positions: dict[int, int] = field(default_factory=dict)
+    # Of a share worker, which may get its records in any order: their partitions and offsets.
+    received: set[tuple[int, int]] = field(default_factory=set)
 
 
 class Cell:
@@ -74,8 +73,8 @@ class Cell:
     def __init__(self, client: Client, event: str, process: ProgramProcess) -> None:
         self.client = client
         self.problems: list[Problem] = []
-        self.known_problems: list[Problem] = []
-        self._event = event
+        self.known_problems: dict[Problem, KnownBug] = {}
+        self.event = event
         self._process = process
         self._programs: dict[str, Program] = {}
 
@@ -85,6 +84,9 @@ class Cell:
         program.positions = dict.fromkeys(range(partitions), first_offset)
         self._programs[program.name] = program
         return program
+
+    def share_group(self, role: Role, topic: str) -> str:
+        return f"{topic}-{self.client.name}-{role.start}"
 
     def advance(self, loops: Mapping[str, str]) -> None:
         """Read the reports of the programs, and send the commands that are due."""
@@ -105,9 +107,9 @@ class Cell:
         for program in self._running():
             program.wanted = program.acknowledged + PRODUCED_PARTITIONS
 
-    def laggards(self, ends: Mapping[TopicPartition, int], when: str) -> dict[str, bool]:
-        """The names of the programs that are behind, and whether a known bug explains that."""
-        return {each.name: self._is_known(Problem(each.role, "stalled", when)) for each in self._behind(ends)}
+    def laggards(self, ends: Mapping[TopicPartition, int]) -> list[str]:
+        """The names of the programs that are behind."""
+        return [program.name for program in self._behind(ends)]
 
     def note_stalls(self, ends: Mapping[TopicPartition, int], when: str) -> None:
         for program in self._behind(ends):
@@ -131,7 +133,9 @@ class Cell:
 
     def _command(self, program: Program) -> None:
         role, name, number = program.role, program.name, program.acknowledged
-        if role.kind != "producer":
+        if role.kind == "share-worker":
+            self._process.send("work", name, program.topic, self.share_group(role, program.topic))
+        elif role.kind != "producer":
             self._process.send("consume", name, program.topic, RACK if role.kind == "rack-consumer" else "")
         elif role.pace == "busy" or number < program.wanted:
             self._process.send("produce", name, program.topic, number % PRODUCED_PARTITIONS, f"{name}:{number}")
@@ -153,6 +157,11 @@ class Cell:
     def _on_record(self, program: Program, partition: int, offset: int) -> None:
         if partition not in program.positions:
             return  # it was added later, and clients may need five minutes to notice that
+        if program.role.kind == "share-worker":
+            program.received.add((partition, offset))
+            while (partition, program.positions[partition]) in program.received:
+                program.positions[partition] += 1
+            return
         position = program.positions[partition]
         if not program.first_offset <= offset <= position:
             self._note(program, "skipped", f"from offset {position} to {offset} in partition {partition}")
@@ -160,18 +169,22 @@ class Cell:
 
     def _restart(self, program: Program) -> None:
         """A producer repeats its record. A consumer needs a new group, because the old member may still be alive."""
-        if program.role.kind != "producer":
+        if program.role.kind.endswith("consumer"):
             program.has_failed = True
             program = self.add(program.role, program.topic, len(program.positions))
         program.due_s = time.monotonic() + RESTART_DELAY_S
 
     def _note(self, program: Program, kind: str, details: str) -> None:
         problem = Problem(program.role, kind, details)
-        if not self._is_known(problem):
+        if bug := known_bug(self.client.name, self.event, str(problem)):
+            self.known_problems[problem] = bug
+        else:
             self.problems.append(problem)
             program.has_failed = True
-        elif problem not in self.known_problems:
-            self.known_problems.append(problem)
 
-    def _is_known(self, problem: Problem) -> bool:
-        return is_known(self.client.name, self._event, str(problem))
+
+def unused_excuses(cells: Collection[Cell]) -> list[KnownBug]:
+    """The known bugs of these cells that have not happened."""
+    tried = {(cell.client.name, cell.event) for cell in cells}
+    used = {bug for cell in cells for bug in cell.known_problems.values()}
+    return [bug for bug in KNOWN_BUGS if (bug.client, bug.event) in tried and bug not in used]

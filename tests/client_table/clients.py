@@ -12,6 +12,8 @@ from support.toolchains.clients import go_program, node, rskafka
 from support.toolchains.installs import SOURCES, debian_files, need, run, skipping_what_fails
 from support.toolchains.kafka_tools import java_command
 
+KINDS = ("producer", "consumer", "rack-consumer", "share-worker")
+WITHOUT_RACKS = ("producer", "consumer")
 PYTHON_PROGRAM = str(SOURCES / "python" / "plain.py")
 DEBIAN_PYTHON = "/usr/bin/python3"
 JAVA_2_8 = (
@@ -28,7 +30,7 @@ class Client:
     name: str
     command: Callable[[], list[str]]
     default_acks: str = "all"
-    has_racks: bool = True
+    kinds: tuple[str, ...] = (*WITHOUT_RACKS, "rack-consumer")
     has_groups: bool = True
     has_tls: bool = True
 
@@ -68,18 +70,18 @@ def _debian_environment(*trial: str) -> list[str]:
 CLIENTS = {
     client.name: client
     for client in (
-        Client("confluent-kafka", lambda: _python("Confluent")),
+        Client("confluent-kafka", lambda: _python("Confluent"), kinds=KINDS),
         Client("kafka-python", lambda: _python("KafkaPython")),
         Client("aiokafka", lambda: _python("Aiokafka"), default_acks="1"),
-        Client("kafka-python-2.0", _legacy_kafka_python, default_acks="1", has_racks=False),
+        Client("kafka-python-2.0", _legacy_kafka_python, default_acks="1", kinds=WITHOUT_RACKS),
         Client("debian-librdkafka", _debian_librdkafka),
         Client("kcat", lambda: [*_debian_environment("kcat", "-V"), *_python("Kcat")]),
-        Client("java", lambda: java_command("Plain")),
+        Client("java", lambda: java_command("Plain"), kinds=KINDS),
         Client("java-2.8", lambda: java_command("Plain", JAVA_2_8), default_acks="1"),
-        Client("franz-go", lambda: [*go_program("plain_go"), "franz-go"]),
+        Client("franz-go", lambda: [*go_program("plain_go"), "franz-go"], kinds=KINDS),
         Client("sarama", lambda: [*go_program("plain_go"), "sarama"], default_acks="1"),
         Client("kafkajs", lambda: [*node("plain.js"), "kafkajs"]),
         Client("platformatic", lambda: [*node("plain.js"), "platformatic"], default_acks="1"),
-        Client("rskafka", lambda: rskafka("plain"), has_racks=False, has_groups=False, has_tls=False),
+        Client("rskafka", lambda: rskafka("plain"), kinds=WITHOUT_RACKS, has_groups=False, has_tls=False),
     )
 }

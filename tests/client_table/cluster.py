@@ -21,12 +21,13 @@ from millstream.broker.client.reassignments import elect_leaders, reassign
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.metadata import MetadataResponsePartition
 
-# The only partition of this topic. Its leader coordinates all groups.
-OFFSETS = ("__consumer_offsets", 0)
+# The only partitions of these topics. Their leader coordinates all groups.
+GROUP_STATE = (("__consumer_offsets", 0), ("__share_group_state", 0))
 # The node that the operator asks. Only restarts affect it.
 WITNESS = 2
 SETTINGS = {
     "offsets.topic.num.partitions": "1",
+    "share.coordinator.state.topic.num.partitions": "1",
     "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",
 }
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from support.faults.wire import Wire
 from support.waiting import wait_until
 
-from client_table.cluster import OFFSETS, TableCluster
+from client_table.cluster import GROUP_STATE, TableCluster
 from client_table.load import Load
 from millstream.broker.client.configs import Alterations, alter_configs
 from millstream.broker.client.topics import create_topic, delete_topic
@@ -107,7 +107,7 @@ def failed_replica(cluster: TableCluster, load: Load) -> None:
 
 def reassignment(cluster: TableCluster, load: Load) -> None:
     """Node 1 loses its replicas, and gets new ones."""
-    partitions = [*load.partitions(), OFFSETS]
+    partitions = [*load.partitions(), *GROUP_STATE]
     load.start_late_programs()
     cluster.move(dict.fromkeys(partitions, (2, 3)))
     load.catch_up()
@@ -120,7 +120,7 @@ def added_partitions(cluster: TableCluster, load: Load) -> None:
 
 
 def removed_node(cluster: TableCluster, load: Load) -> None:
-    cluster.move(dict.fromkeys([*load.partitions(), OFFSETS], (2, 3)))
+    cluster.move(dict.fromkeys([*load.partitions(), *GROUP_STATE], (2, 3)))
     cluster.nodes[1].stop()
     load.start_late_programs()
     with cluster.operator() as operator:

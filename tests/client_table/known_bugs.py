@@ -1,72 +1,93 @@
-"""The problems that clients cause themselves. docs/guides/clients.md describes them for users."""
+"""The problems that do not fail the table. docs/guides/clients.md describes them for users."""
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass
 
+# Where the client has shown the same symptom with Apache Kafka 4.4. Many symptoms are races, which one run can miss.
+SAME_CELL, OTHER_EVENT, NOT_SEEN = "also on Kafka", "on Kafka in another event", "not seen on Kafka"
+
 
 @dataclass(frozen=True)
 class KnownBug:
-    """Regular expressions for the whole name of a client and of an event, and for a part of a problem's text."""
+    """An excuse for one cell. `symptom` is a regular expression for a part of a problem's text."""
 
-    clients: str
-    events: str
-    problem: str
+    client: str
+    event: str
+    symptom: str
+    on_kafka: str
 
+    def __str__(self) -> str:
+        return f"{self.client}, {self.event}: {self.symptom} ({self.on_kafka})"
 
-ANY = ".*"
-ELECTIONS = "(?!added-partitions).*"
-# The events in which a node goes away without a handover.
-FAILURES = "killed-.*|paused-node|cut-off-node|restart-of-all"
-# The events in which a node refuses connections or does not respond.
-OUTAGES = f"{FAILURES}|rolling-restart|lagging-follower|removed-node"
-# The events in which the follower of the consumers with a rack is missing from the metadata for long, and returns.
-RETURNS = "killed-leader|cut-off-node|lagging-follower|restart-of-all"
-# The events in which a running node loses its partitions while the late programs start.
-MOVES_AT_START = "rolling-restart|paused-node|cut-off-node|failed-replica|reassignment"
-LIBRDKAFKA = "confluent-kafka|debian-librdkafka|kcat"
-WITH_STICKY_FOLLOWERS = f"{LIBRDKAFKA}|kafka-python|franz-go|kafkajs"
 
 KNOWN_BUGS = (
     # A consumer stays with a follower that is gone, until its choice expires after five minutes or more.
-    KnownBug(WITH_STICKY_FOLLOWERS, "killed-leader|cut-off-node", "rack-consumer stalled: during"),
-    KnownBug(WITH_STICKY_FOLLOWERS, "removed-node", "rack-consumer stalled: after"),
-    # KafkaJS forgets a follower that has stopped, and sends it no fetch that could be referred to the leader.
-    KnownBug("kafkajs", "lagging-follower", "early-.*rack-consumer stalled: during"),
+    KnownBug("kafka-python", "killed-leader", "rack-consumer stalled: during", OTHER_EVENT),
+    KnownBug("debian-librdkafka", "killed-leader", "rack-consumer stalled: during", SAME_CELL),
+    KnownBug("kcat", "killed-leader", "rack-consumer stalled: during", SAME_CELL),
+    KnownBug("franz-go", "killed-leader", "rack-consumer stalled: during", SAME_CELL),
+    KnownBug("franz-go", "cut-off-node", "rack-consumer stalled: during", SAME_CELL),
+    KnownBug("kafkajs", "killed-leader", "rack-consumer stalled: during", SAME_CELL),
+    KnownBug("kafkajs", "cut-off-node", "rack-consumer stalled: during", SAME_CELL),
+    KnownBug("kafkajs", "lagging-follower", "rack-consumer stalled: during", SAME_CELL),
     # If their metadata lacks the follower that the leader names, these do not refresh it. Some ask again at once.
-    KnownBug("kafka-python|aiokafka|java-2.8|kafkajs", RETURNS, "rack-consumer stalled: after"),
-    KnownBug("aiokafka|java-2.8", f"{RETURNS}|rolling-restart", "rack-consumer looped: FETCH"),
+    KnownBug("aiokafka", "lagging-follower", "rack-consumer stalled: after", SAME_CELL),
+    KnownBug("kafkajs", "killed-leader", "rack-consumer stalled: after", SAME_CELL),
+    KnownBug("kafkajs", "removed-node", "rack-consumer stalled: after", SAME_CELL),
+    KnownBug("kafkajs", "restart-of-all", "rack-consumer stalled: after", OTHER_EVENT),
+    KnownBug("kafka-python", "killed-leader", "rack-consumer looped: FETCH", NOT_SEEN),
+    KnownBug("aiokafka", "lagging-follower", "rack-consumer looped: FETCH", SAME_CELL),
+    KnownBug("java-2.8", "killed-leader", "rack-consumer looped: FETCH", OTHER_EVENT),
     # Its choice of a follower expires after 5 s, which is as long as its previous fetch waits at that node.
-    KnownBug("platformatic", ANY, "rack-consumer stalled"),
+    KnownBug("platformatic", "paused-node", "rack-consumer stalled", OTHER_EVENT),
+    KnownBug("platformatic", "cut-off-node", "rack-consumer stalled", SAME_CELL),
+    KnownBug("platformatic", "lagging-follower", "rack-consumer stalled", OTHER_EVENT),
+    KnownBug("platformatic", "reassignment", "rack-consumer stalled", SAME_CELL),
     # These clients keep asking the leader from their first metadata, even after another node has replaced it.
-    KnownBug("aiokafka", MOVES_AT_START, "late-.*consumer stalled"),
-    KnownBug("rskafka", MOVES_AT_START, "late-.* stalled"),
-    # These repeat FindCoordinator without a pause while the node in the response refuses connections.
-    KnownBug("kafka-python|kafka-python-2.0", "killed-coordinator", "consumer looped: FIND_COORDINATOR"),
+    KnownBug("aiokafka", "paused-node", "late-.*consumer stalled", OTHER_EVENT),
+    KnownBug("aiokafka", "reassignment", "late-.*consumer stalled", OTHER_EVENT),
+    KnownBug("rskafka", "paused-node", "late-.* stalled", OTHER_EVENT),
+    KnownBug("rskafka", "cut-off-node", "late-.* stalled", OTHER_EVENT),
+    KnownBug("rskafka", "reassignment", "late-.* stalled", SAME_CELL),
+    # It repeats FindCoordinator without a pause while the node in the response refuses connections.
+    KnownBug("kafka-python", "killed-coordinator", "consumer looped: FIND_COORDINATOR", SAME_CELL),
     # These ask the same bootstrap node for as long as that accepts connections.
-    KnownBug("kafkajs|platformatic", "cut-off-node", "stalled: during"),
+    KnownBug("kafkajs", "cut-off-node", "stalled: during", SAME_CELL),
+    KnownBug("platformatic", "cut-off-node", "stalled: during", SAME_CELL),
     # By default, these clients retry only a few times, or not at all.
-    KnownBug("kafka-python-2.0", ELECTIONS, "producer ended: (NotLeaderForPartition|KafkaConnection|RequestTimedOut)"),
-    KnownBug("kafka-python-2.0", ANY, "ended: (NoBrokersAvailable|UnrecognizedBrokerVersion|NodeNotReady)"),
-    KnownBug("kafka-python-2.0", OUTAGES, "late-.* ended: ValueError: Invalid file object"),  # a reset at its start
-    KnownBug("sarama", OUTAGES, "ended: .*(connection re(fused|set)|broken pipe|EOF|available brokers|not connected)"),
-    KnownBug("sarama", ELECTIONS, "producer ended: .*(not the leader|leadership election|circuit breaker)"),
-    KnownBug("kafkajs", FAILURES, "ended: .*KafkaJS(NumberOfRetriesExceeded|Connection)"),
-    KnownBug("platformatic", f"{FAILURES}|failed-replica", "ended: .*(failed 4 times|PLT_KFK_NETWORK)"),
+    KnownBug("kafka-python-2.0", "rolling-restart", "producer ended: NotLeaderForPartition", SAME_CELL),
+    KnownBug("kafka-python-2.0", "paused-node", "producer ended: NotLeaderForPartition", SAME_CELL),
+    KnownBug("kafka-python-2.0", "cut-off-node", "producer ended: NotLeaderForPartition", SAME_CELL),
+    KnownBug("kafka-python-2.0", "lagging-follower", "producer ended: NotLeaderForPartition", SAME_CELL),
+    KnownBug("kafka-python-2.0", "failed-replica", "producer ended: NotLeaderForPartition", SAME_CELL),
+    KnownBug("kafka-python-2.0", "reassignment", "producer ended: NotLeaderForPartition", SAME_CELL),
+    KnownBug("kafka-python-2.0", "removed-node", "producer ended: NotLeaderForPartition", OTHER_EVENT),
+    KnownBug("kafka-python-2.0", "restart-of-all", "producer ended: KafkaConnectionError", SAME_CELL),
+    KnownBug("kafka-python-2.0", "paused-node", "ended: NoBrokersAvailable", OTHER_EVENT),
+    KnownBug("sarama", "killed-leader", "ended: .*(connection re(fused|set)|EOF|available brokers)", SAME_CELL),
+    KnownBug("sarama", "killed-coordinator", "ended: .*(connection re(fused|set)|EOF|available brokers)", SAME_CELL),
+    KnownBug("sarama", "restart-of-all", "ended: .*(connection re(fused|set)|EOF|available brokers)", SAME_CELL),
+    KnownBug("sarama", "restart-of-all", "ended: .*(leadership election|circuit breaker)", SAME_CELL),
+    KnownBug("kafkajs", "cut-off-node", "ended: .*KafkaJS(NumberOfRetriesExceeded|Connection)", OTHER_EVENT),
+    KnownBug("kafkajs", "restart-of-all", "ended: .*KafkaJS(NumberOfRetriesExceeded|Connection)", SAME_CELL),
+    KnownBug("platformatic", "killed-leader", "ended: .*failed 4 times", SAME_CELL),
+    KnownBug("platformatic", "killed-coordinator", "ended: .*failed 4 times", SAME_CELL),
+    KnownBug("platformatic", "cut-off-node", "ended: .*failed 4 times", SAME_CELL),
+    KnownBug("platformatic", "restart-of-all", "ended: .*failed 4 times", SAME_CELL),
     # These pass a temporary error on to the application.
-    KnownBug("kafka-python", OUTAGES, "consumer ended: KafkaConnectionError"),
-    KnownBug("aiokafka", "restart-of-all", "producer ended: NodeNotReadyError"),
-    KnownBug("rskafka", "failed-replica", "ended: .*KafkaStorageError"),
-    KnownBug("kafka-python-2.0", "failed-replica", "ended: UnknownError"),  # its name for KAFKA_STORAGE_ERROR
-    KnownBug("franz-go", OUTAGES, "consumer ended: .*(unable to dial|closed the connection|connection reset|EOF)"),
-    KnownBug("kcat", "restart-of-all", "ended: .*All broker connections are down"),
-    KnownBug(LIBRDKAFKA, ELECTIONS, "consumer ended: .*Failed to fetch committed offsets.*Not coordinator"),
+    KnownBug("kafka-python", "restart-of-all", "consumer ended: KafkaConnectionError", SAME_CELL),
+    KnownBug("sarama", "failed-replica", "producer ended: .*Disk error", NOT_SEEN),
+    KnownBug("rskafka", "failed-replica", "ended: .*KafkaStorageError", NOT_SEEN),
+    KnownBug("franz-go", "killed-coordinator", "consumer ended: .*unable to dial", SAME_CELL),
+    KnownBug("franz-go", "restart-of-all", "consumer ended: .*unable to dial", SAME_CELL),
+    KnownBug("kcat", "restart-of-all", "ended: .*All broker connections are down", SAME_CELL),
+    KnownBug("debian-librdkafka", "rolling-restart", "late-.*consumer ended: .*Not coordinator", NOT_SEEN),
+    KnownBug("kcat", "rolling-restart", "late-.*consumer ended: .*Not coordinator", NOT_SEEN),
 )
 
 
-def is_known(client: str, event: str, problem: str) -> bool:
-    return any(
-        re.fullmatch(bug.clients, client) and re.fullmatch(bug.events, event) and re.search(bug.problem, problem)
-        for bug in KNOWN_BUGS
-    )
+def known_bug(client: str, event: str, problem: str) -> KnownBug | None:
+    of_cell = (bug for bug in KNOWN_BUGS if (bug.client, bug.event) == (client, event))
+    return next((bug for bug in of_cell if re.search(bug.symptom, problem)), None)

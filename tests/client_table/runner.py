@@ -8,9 +8,9 @@ from contextlib import closing
 
 from client_table.cell import ROLES, Cell, Role
 from client_table.clients import Client
-from client_table.cluster import OFFSETS, TableCluster
+from client_table.cluster import GROUP_STATE, TableCluster
 from client_table.events import Event
-from client_table.load import PATIENCE, Load, Patience
+from client_table.load import PATIENCE_S, Load
 
 
 def run_event(
@@ -18,12 +18,12 @@ def run_event(
     event: Event,
     clients: Sequence[Client],
     roles: Sequence[Role] = ROLES,
-    patience: Patience = PATIENCE,
+    patience_s: float = PATIENCE_S,
 ) -> list[Cell]:
     """Returns a cell for each client, and prints its problems. Afterwards, the cluster is ready for the next event."""
     began_s = time.monotonic()
     _place_coordinator(cluster, event.coordinator)
-    with closing(Load(cluster, event.name, roles, patience)) as load:
+    with closing(Load(cluster, event.name, roles, patience_s)) as load:
         load.start(clients)
         event.run(cluster, load)
         load.catch_up("after the event")
@@ -47,6 +47,8 @@ def _print_problems(cell: Cell) -> None:
 
 def _place_coordinator(cluster: TableCluster, node_id: int) -> None:
     with cluster.operator() as operator:
-        operator.retry(lambda: operator.coordinator("any"))  # creates the topic
-    cluster.move({OFFSETS: sorted(cluster.nodes, key=lambda each: each != node_id)})
+        # These requests create the topics.
+        operator.retry(lambda: operator.coordinator("any"))
+        operator.retry(lambda: operator.share_coordinator("any", bytes(range(16)), 0))
+    cluster.move(dict.fromkeys(GROUP_STATE, sorted(cluster.nodes, key=lambda each: each != node_id)))
     cluster.restore_leaders()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import closing
 
 import pytest
@@ -9,8 +10,10 @@ from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
 from support.waiting import wait_until
 
-from client_table.cell import Cell, Role
-from client_table.clients import Client
+from client_table.cell import Cell, Role, unused_excuses
+from client_table.clients import CLIENTS, Client
+from client_table.events import EVENTS
+from client_table.known_bugs import KNOWN_BUGS
 from client_table.process import ProgramProcess
 from client_table.request_counter import LOOP_REQUESTS, RequestCounter
 from millstream.protocol.messages.metadata import MetadataRequest
@@ -28,6 +31,8 @@ pytestmark = pytest.mark.slow
         ("consumer", ["read 0 1", "read 0 0"], ["skipped"]),
         ("consumer", ["ended with an error"], ["ended"]),
         ("consumer", ["done"], ["ended"]),
+        ("share-worker", ["read 0 2", "read 0 1", "read 0 2"], []),
+        ("share-worker", ["read 0 2"], ["stalled"]),
         ("producer", ["done"], []),
         ("producer", [], ["stalled"]),
         ("producer", ["done", "done"], ["lost"]),
@@ -47,6 +52,31 @@ def test_cell_judges_the_reports_of_a_program(tmp_path, kind, reports, expected)
         cell.note_losses({f"{name}:0"})
 
     assert [problem.kind for problem in cell.problems] == expected
+
+
+@pytest.mark.parametrize(
+    ("event", "kind", "failures", "unused"),
+    [
+        ("killed-leader", "rack-consumer", 0, 0),
+        ("killed-leader", "consumer", 1, 1),
+        ("reassignment", "rack-consumer", 1, 0),
+    ],
+)
+def test_excuse_counts_only_for_its_cell_and_symptom(tmp_path, event, kind, failures, unused):
+    silent = Client("debian-librdkafka", lambda: ["cat"])
+    with closing(ProgramProcess(silent, tmp_path, {})) as process:
+        cell = Cell(silent, event, process)
+        cell.add(Role("early", "quiet", kind), "orders", partitions=1)
+
+        cell.note_stalls({("orders", 0): 3}, "during the event")
+
+    assert (len(cell.problems), len(unused_excuses([cell]))) == (failures, unused)
+
+
+def test_every_excuse_names_a_cell_and_no_lost_or_skipped_record():
+    for bug in KNOWN_BUGS:
+        assert bug.client in CLIENTS and bug.event in EVENTS, bug
+        assert re.match(r"[^|]*(ended|stalled|looped)", bug.symptom), bug
 
 
 def test_only_many_requests_without_a_pause_count_as_a_loop(broker):

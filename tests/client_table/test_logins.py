@@ -12,8 +12,7 @@ from support.waiting import wait_until
 from client_table.clients import CLIENTS
 from client_table.process import ProgramProcess
 
-# The first run installs and builds the clients.
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.toolchain
 
 
 @pytest.fixture(scope="module")

@@ -7,6 +7,7 @@ import java.util.Properties;
 import java.util.Scanner;
 import java.util.concurrent.ConcurrentHashMap;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.protocol.Errors;
@@ -31,6 +32,8 @@ public class Plain {
         try {
             if (words[0].equals("produce")) {
                 produce(name, words[2], Integer.parseInt(words[3]), words[4]);
+            } else if (words[0].equals("work")) {
+                work(name, words[2], words[3]);
             } else {
                 consume(name, words[2], words[3]);
             }
@@ -54,6 +57,18 @@ public class Plain {
         consumer.subscribe(List.of(topic));
         while (true) {
             for (var record : consumer.poll(Duration.ofSeconds(1))) {
+                System.out.println(name + " read " + record.partition() + " " + record.offset());
+            }
+        }
+    }
+
+    static void work(String name, String topic, String group) {
+        Properties settings = settings(name);
+        settings.put("group.id", group);
+        var worker = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
+        worker.subscribe(List.of(topic));
+        while (true) {
+            for (var record : worker.poll(Duration.ofSeconds(1))) {
                 System.out.println(name + " read " + record.partition() + " " + record.offset());
             }
         }

@@ -22,7 +22,14 @@ func (franzClient) produce(name, topic string, partition int32, value string) {
 }
 
 func (franzClient) consume(name, topic, rack string) {
-	consumer := must(newFranz(name, kgo.ConsumerGroup(name), kgo.ConsumeTopics(topic), kgo.Rack(rack)))
+	poll(name, must(newFranz(name, kgo.ConsumerGroup(name), kgo.ConsumeTopics(topic), kgo.Rack(rack))))
+}
+
+func (franzClient) work(name, topic, group string) {
+	poll(name, must(newFranz(name, kgo.ShareGroup(group), kgo.ConsumeTopics(topic))))
+}
+
+func poll(name string, consumer *kgo.Client) {
 	for {
 		fetches := consumer.PollFetches(context.Background())
 		check(fetches.Err())

@@ -41,6 +41,8 @@ func run(chosen client, words []string) {
 	}()
 	if words[0] == "produce" {
 		chosen.produce(name, words[2], int32(must(strconv.Atoi(words[3]))), words[4])
+	} else if words[0] == "work" {
+		chosen.(franzClient).work(name, words[2], words[3])
 	} else {
 		chosen.consume(name, words[2], words[3])
 	}

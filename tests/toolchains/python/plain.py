@@ -39,6 +39,14 @@ class Confluent:
                 self._check(record.error())
                 report(name, "read", record.partition(), record.offset())
 
+    def work(self, name, topic, group):
+        worker = self._library.ShareConsumer(librdkafka_settings(name) | {"group.id": group})
+        worker.subscribe([topic])
+        while True:
+            for record in worker.poll(1) or ():
+                self._check(record.error())
+                report(name, "read", record.partition(), record.offset())
+
     def _check(self, error):
         if error is not None:
             raise self._library.KafkaException(error)
