@@ -51,14 +51,12 @@ def main() -> int:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     oldest_python = lower_bound(SpecifierSet(project["requires-python"]))
     if sysconfig.get_python_version() != oldest_python:
-        print(f"Skipped: this needs Python {oldest_python}. The lowest versions have no wheels for newer ones.")
-        return 0
+        sys.exit(f"This needs Python {oldest_python}. The lowest versions have no wheels for newer ones.")
     pins = lowest_versions(project)
     if untested := pins.keys() - TESTS.keys():
         sys.exit(f"Add tests for {', '.join(sorted(untested))} to TESTS in {Path(__file__).name}.")
     if not shutil.which("krb5-config"):
-        print("Without gssapi: pip compiles it, and needs libkrb5-dev for that.")
-        del pins["gssapi"]
+        sys.exit("pip compiles gssapi, and needs libkrb5-dev for that. scripts/install-system-tools installs it.")
     print("Installing", *pins.values(), flush=True)
     with tempfile.TemporaryDirectory() as directory:
         python = create_environment(Path(directory), list(pins.values()))

@@ -24,7 +24,8 @@ from support.network.own_network import is_in_own_network, run_in_own_network
 from support.processes.broker_process import BrokerProcess, StartBroker, destroy_unused_clients
 from support.processes.broker_starter import BrokerStarter, RunningProcess, broker_starter
 from support.processes.node_logs import node_logs
-from support.quick import TESTS, QuickTests
+from support.selection import TESTS, QuickTests, SoakTests
+from support.skips import StrictSkips, allowed_skips
 
 from millstream.broker.platform.cores import usable_cores
 from millstream.broker.tools.testing import cluster as public_cluster
@@ -37,7 +38,7 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 # The time of an example depends on the computer and its load, so there is no deadline.
 settings.register_profile("default", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("fast", settings.get_profile("default"), max_examples=25)
-# .ci/run gives this to the properties of protocol, wal and raft. Its examples are seeded, so a failure can be repeated.
+# For `scripts/soak all properties`. Its examples are seeded, so a failure can be repeated.
 settings.register_profile("thorough", settings.get_profile("default"), max_examples=300, derandomize=True)
 settings.load_profile("default")
 
@@ -68,6 +69,7 @@ EXHAUSTIVE_MARKS = {"exhaustive", "toolchain", "timing", "own_network", "soak"}
 # The folders whose tests all have the other mark of such an expression. They are not imported: that takes seconds.
 OMITTED_FOLDERS = {"not slow": SLOW_FOLDERS, "not exhaustive": {"toolchains"}}
 QUICK_TESTS = QuickTests.read()
+SOAK_TESTS = SoakTests.read()
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -78,6 +80,8 @@ def pytest_configure(config: pytest.Config) -> None:
         providers.is_local_module_file = lambda path: False
     if os.environ.get("TEST_FOLDER_TIMES"):
         config.pluginmanager.register(FolderTimes())
+    if os.environ.get("CI") == "true":
+        config.pluginmanager.register(StrictSkips(allowed_skips()))
 
 
 def _conditions(config: pytest.Config) -> set[str]:
@@ -92,7 +96,7 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
 
     Other runs get the default, one worker for each core: their tests hardly wait, or judge CPU time."""
     conditions = _conditions(config)
-    if {"exhaustive", "not timing"} <= conditions:
+    if "soak" in conditions or {"exhaustive", "not timing"} <= conditions:
         return 2 * usable_cores()
     return math.ceil(1.5 * usable_cores()) if "not exhaustive" in conditions else None
 
@@ -133,9 +137,10 @@ def _is_worker(config: pytest.Config) -> bool:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Mark slow, exhaustive and quick tests. Every exhaustive test is also slow."""
+    """Mark slow, exhaustive, quick and soak tests. Every exhaustive test is also slow."""
     if _is_worker(config):
         items.sort(key=lambda item: item.path.parts)  # all workers must have the same order
+    first_cases: dict[str, pytest.Item] = {}
     for item in items:
         folder = item.path.relative_to(TESTS).parts[0]
         marks = {mark.name for mark in item.iter_markers()}
@@ -145,8 +150,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.slow)
         elif folder in SLOW_FOLDERS or FIXTURES_WITH_PROCESSES.intersection(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.slow)
-        if QUICK_TESTS.includes(item.nodeid.removeprefix("tests/"), {mark.name for mark in item.iter_markers()}):
+        name, marks = item.nodeid.removeprefix("tests/"), {mark.name for mark in item.iter_markers()}
+        if QUICK_TESTS.includes(name, marks):
             item.add_marker(pytest.mark.quick)
+        if SOAK_TESTS.includes(name, marks, is_first_case=first_cases.setdefault(name.partition("[")[0], item) is item):
+            item.add_marker(pytest.mark.soak)
 
 
 @pytest.hookimpl(tryfirst=True)

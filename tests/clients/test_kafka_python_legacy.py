@@ -9,9 +9,6 @@ from support.codecs.optional import needs_lz4
 from support.processes.broker_process import BrokerProcess
 from support.processes.legacy_client import run_legacy
 
-# The first run installs the client.
-pytestmark = pytest.mark.timeout(600)
-
 VERSIONS: list[Any] = [
     pytest.param(None, id="unpinned"),
     pytest.param([0, 10, 2], id="0.10.2"),

@@ -13,7 +13,7 @@ from millstream.broker.metadata import RESOURCE_BROKER
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 
-pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.exhaustive
 
 
 @pytest.fixture

@@ -102,7 +102,6 @@ def values(service: Service) -> set[bytes]:
 
 
 @pytest.mark.exhaustive
-@pytest.mark.timeout(300)
 def test_partitions_follow_the_number_of_processes_and_nothing_is_lost(tmp_path: Path) -> None:
     with Service(tmp_path, 1, **{"admin.port": str(free_ports(1)[0])}) as service:
         confluent.create_topic(service.bootstrap, TOPIC, PARTITIONS)
@@ -145,7 +144,6 @@ def is_open(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-@pytest.mark.timeout(300)
 def test_a_killed_process_starts_again_while_the_others_serve(tmp_path: Path) -> None:
     with Service(tmp_path, 2, **{"admin.port": str(free_ports(1)[0])}) as service:
         confluent.create_topic(service.bootstrap, TOPIC, PARTITIONS)
@@ -263,7 +261,6 @@ def test_a_process_that_hangs_writes_its_stacks_and_is_replaced(tmp_path: Path) 
 
 
 @pytest.mark.exhaustive
-@pytest.mark.timeout(300)
 def test_machines_with_several_processes_form_one_cluster_and_replace_each_other(tmp_path: Path) -> None:
     ports = free_ports(3)
     voters = ",".join(f"{node_id}@127.0.0.1:{port}" for node_id, port in enumerate(ports, 1))

@@ -25,7 +25,7 @@ from millstream.broker.cluster import write_first_users
 from millstream.broker.tools.cli.app import run
 from millstream.wal import OsFilesystem
 
-pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.exhaustive
 
 TOPIC, PARTITIONS = "orders", 3
 SCRAM, PASSWORD = "SCRAM-SHA-512", "secret"

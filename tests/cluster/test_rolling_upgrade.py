@@ -32,7 +32,7 @@ from millstream.protocol.messages.quorum import (
     DescribeQuorumRequestTopicData,
 )
 
-pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.exhaustive
 
 
 @pytest.fixture(params=former_refs())

@@ -20,7 +20,7 @@ from support.processes.ports import free_ports
 from support.processes.secure_broker import write_certificate
 from support.waiting import wait_until
 
-pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.exhaustive
 
 TOPIC = "orders"
 LOGIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"

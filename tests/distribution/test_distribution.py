@@ -16,8 +16,6 @@ from style.source_files import ROOT
 import millstream
 from millstream.protocol import IS_COMPILED
 
-BUILD_TIMEOUT_S = 110
-
 
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
@@ -42,9 +40,7 @@ def build_wheel(source: Path, environment: dict[str, str]) -> Path:
     """Build it from the source distribution, so that both are tested. Nothing is downloaded."""
     built = source.parent
     command = [sys.executable, "-m", "build", "--no-isolation", "--outdir", str(built), str(source)]
-    outcome = subprocess.run(
-        command, env={**os.environ, **environment}, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S
-    )
+    outcome = subprocess.run(command, env={**os.environ, **environment}, capture_output=True, text=True)
     assert outcome.returncode == 0, outcome.stdout + outcome.stderr
     [found] = built.glob("*.whl")
     return found
@@ -52,7 +48,6 @@ def build_wheel(source: Path, environment: dict[str, str]) -> Path:
 
 @pytest.mark.exhaustive
 @pytest.mark.skipif(not IS_COMPILED, reason="needs a C compiler")
-@pytest.mark.timeout(func_only=True)  # the build of the other wheel has its own limit
 def test_wheel_has_compiled_parsers_and_all_files_when_the_checkout_has_no_links(wheel: Path, tmp_path: Path) -> None:
     # Optimizing takes most of the time, and the installation of the tests has done that already.
     compiler = tmp_path / "compiler"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -13,7 +12,7 @@ import pytest
 import yaml
 from style.source_files import ROOT
 from support.processes.ended import wait_until_ended
-from support.toolchains.installs import need
+from support.toolchains.installs import conda_program, need
 
 TIMEOUT_S = 90
 GUIDE = (ROOT / "docs" / "guides" / "ci.md").read_text(encoding="utf-8")
@@ -129,9 +128,11 @@ def test_script_of_the_gitlab_job_runs_the_tests(project: Path) -> None:
     check_that_tests_ran_and_broker_ended(project)
 
 
-@pytest.mark.skipif(shutil.which("actionlint") is None, reason="needs actionlint, which is not installed")
+@pytest.mark.toolchain
 @pytest.mark.parametrize("name", [name for name in FILES if name.startswith(".github")])
 def test_actionlint_accepts_the_workflow(name: str) -> None:
-    outcome = subprocess.run(["actionlint", "-"], input=FILES[name], capture_output=True, text=True, timeout=TIMEOUT_S)
+    command = [conda_program("actionlint", "actionlint"), "-"]
+
+    outcome = subprocess.run(command, input=FILES[name], capture_output=True, text=True, timeout=TIMEOUT_S)
 
     assert outcome.returncode == 0, outcome.stdout + outcome.stderr

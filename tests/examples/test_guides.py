@@ -11,7 +11,7 @@ from support.waiting import wait_until
 
 import millstream
 
-pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.exhaustive
 
 
 def guide(name, directory, cluster, places=None):

@@ -21,8 +21,6 @@ from support.waiting import wait_until
 
 from millstream.protocol import ErrorCode
 
-pytestmark = pytest.mark.timeout(600)
-
 DATA = "/var/lib/millstream"
 RELEASE_0_5_0 = "71a15fa6"
 ORDERS = [b"first order", b"second order", b"third order"]

@@ -49,7 +49,6 @@ def comparable(output):
     ]
 
 
-@pytest.mark.timeout(300)
 def test_benchmark_loses_nothing_while_a_node_is_killed(clone):
     section = (ROOT / "README.md").read_text().partition("\n## A cluster,")[2].partition("\n## ")[0]
     start, commands, shown = re.findall(r"```\w*\n(.*?)\n```", section, re.DOTALL)

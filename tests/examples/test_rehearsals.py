@@ -36,7 +36,7 @@ from millstream.broker.client.mirrors import describe_mirror
 from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.share_groups import share_offsets
 
-pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.exhaustive
 
 CORRECT_POSITIONS = "millstream groups reset-offsets"
 HANDED_OVER = "setting broker remote.log.delete.inherited"

@@ -21,7 +21,7 @@ from millstream.protocol.messages.committed_offsets import (
 )
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 
-pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.exhaustive
 
 COUNT = 10_000
 CREATED_TOGETHER = 1_000

@@ -21,7 +21,6 @@ PLANS = {
 
 
 @pytest.mark.exhaustive
-@pytest.mark.timeout(900)  # the first run builds the clients
 @pytest.mark.parametrize("plan", PLANS.values(), ids=PLANS)
 def test_history_of_real_clients_has_no_anomaly(plan, tmp_path):
     if not all(all_features()[name].fits(plan.shape, Broker()) for name in plan.features):

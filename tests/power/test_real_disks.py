@@ -19,7 +19,7 @@ from millstream.broker.platform.free_space import FreeSpace
 from millstream.wal import Journal, JournalPoisoned, OsFilesystem, StorageError, SyncFailed
 from power.outages import CUT, WEIGHTS, outages
 
-pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.exhaustive
 
 
 def require(filesystem):

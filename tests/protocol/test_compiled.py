@@ -171,7 +171,6 @@ TESTS = [
 @pytest.mark.exhaustive
 @needs_build
 @pytest.mark.slow
-@pytest.mark.timeout(900)
 def test_tests_of_compiled_modules_pass_with_the_sources(tmp_path):
     command = [sys.executable, "-m", "pytest", "-q", "-m", "not slow", f"--basetemp={tmp_path}"]
     command += [f"tests/{path}" for path in TESTS]

@@ -31,7 +31,7 @@ NOBODY_KNOWS = {
 }
 Answers = dict[tuple[str, int], list[tuple[Message, str]]]
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(900)]  # the first run downloads Kafka's jars
+pytestmark = pytest.mark.toolchain
 
 
 @pytest.fixture(scope="module")

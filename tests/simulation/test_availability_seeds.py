@@ -10,9 +10,6 @@ from simulation.availability_scenario import EPISODES, AvailabilityScenario, run
 from simulation.checker import rule_of
 from simulation.invariants_of_availability import INVARIANTS
 
-# Simulated time does not depend on the load of the computer, but the limit for hanging tests does.
-pytestmark = pytest.mark.timeout(600)
-
 SEEDS_OF_A_MUTANT_MAX = 10
 
 

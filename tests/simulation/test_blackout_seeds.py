@@ -14,8 +14,7 @@ from simulation.blackout_scenario import (
 )
 from simulation.checker import rule_of
 
-# Simulated time does not depend on the load of the computer, but the limit for hanging tests does.
-pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.exhaustive
 
 MUTANT_SEEDS = range(7, 50)
 

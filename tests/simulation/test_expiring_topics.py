@@ -10,8 +10,6 @@ from simulation.expiring_topics import EXPIRING_SETTINGS, start_expiring_clients
 from simulation.invariants_of_derived_state import RULE
 from simulation.scenario import run_cluster_seed
 
-pytestmark = pytest.mark.timeout(600)
-
 
 def run(seed):
     run_cluster_seed(seed, start_clients=start_expiring_clients, settings=EXPIRING_SETTINGS, faults_max=6)

@@ -13,7 +13,7 @@ from simulation.scenario import run_cluster_seed
 from simulation.transactional_workload import start_transactional_clients
 from simulation.workload import start_clients
 
-pytestmark = [pytest.mark.timeout(600), pytest.mark.exhaustive]
+pytestmark = pytest.mark.exhaustive
 
 
 @pytest.fixture(autouse=True)

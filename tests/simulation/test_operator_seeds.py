@@ -8,9 +8,6 @@ from support.exhaustive import mostly_exhaustive
 from simulation.operator_mutants import MUTANTS, OperatorMutant
 from simulation.operator_scenario import OperatorScenario, run_operator_seed
 
-# Simulated time does not depend on the load of the computer, but the limit for hanging tests does.
-pytestmark = pytest.mark.timeout(600)
-
 SEEDS_PER_TEST = 2
 MUTANT_SEEDS_MAX = 40
 # The leader had lost power before its follower was killed; it had restarted with an empty disk; the first election of a

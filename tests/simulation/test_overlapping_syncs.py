@@ -163,7 +163,6 @@ def test_simulation_detects_a_commit_that_does_not_wait_for_earlier_ones(monkeyp
 
 
 @pytest.mark.exhaustive
-@pytest.mark.timeout(600)
 def test_cluster_keeps_all_invariants_when_syncs_overlap_and_the_power_fails(monkeypatch):
     monkeypatch.setattr(workload, "PRODUCER_PAUSE_S", 0.01)
     monkeypatch.setattr(workload, "OFFSETS_PAUSE_S", 0.02)

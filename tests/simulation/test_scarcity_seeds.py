@@ -10,9 +10,6 @@ from simulation.invariants_of_scarcity import INVARIANTS
 from simulation.scarcity_mutants import MUTANTS
 from simulation.scarcity_scenario import SHORTAGES, ScarcityScenario, run_scarcity_seed
 
-# Simulated time does not depend on the load of the computer, but the limit for hanging tests does.
-pytestmark = pytest.mark.timeout(600)
-
 SEEDS_WITH_NARROW_LINKS = [seed for seed in range(50) if "bandwidth" in SHORTAGES[seed % len(SHORTAGES)]]
 
 

@@ -33,7 +33,6 @@ FAULTS_MAX = 5
 
 
 @pytest.mark.exhaustive
-@pytest.mark.timeout(600)
 def test_tiered_topics_keep_all_invariants_under_faults() -> None:
     for seed in range(4, 10):
         run_cluster_seed(seed, start_clients=start_tiered_clients, settings=TIERED_SETTINGS, faults_max=FAULTS_MAX)

@@ -57,7 +57,6 @@ def clock_problems(cluster):
     return [finding.problem for each in asked for finding in each.result() if finding.kind.startswith("clock")]
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("first_seed", mostly_soak(range(0, 10, 2)))
 def test_nothing_is_lost_when_one_clock_is_wrong_under_faults(first_seed):
     for seed in (first_seed, first_seed + 1):

@@ -1,4 +1,4 @@
-"""Divides the cases of a test into usual ones, exhaustive ones, and those of `scripts/soak variants`."""
+"""Divides the cases of a test into usual ones, exhaustive ones, and those of `scripts/soak all`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def mostly_exhaustive(cases: Iterable[Any], *, by_default: int = 1) -> list[Any]
 
 
 def mostly_soak(cases: Iterable[Any], *, in_ci: int = 1) -> list[Any]:
-    """For `parametrize`: CI runs the first `in_ci` cases, and `scripts/soak variants` the others."""
+    """For `parametrize`: CI runs the first `in_ci` cases, and `scripts/soak all` the others."""
     return [case if index < in_ci else _marked(case, pytest.mark.soak) for index, case in enumerate(cases)]
 
 

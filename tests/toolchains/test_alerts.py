@@ -8,8 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.toolchains.installs import debian_program
-from support.toolchains.prometheus import EXAMPLES
+from support.toolchains.prometheus import EXAMPLES, prometheus_program
 
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.group_metrics import GroupLag, group_families
@@ -17,7 +16,7 @@ from millstream.broker.extensions.admin.node_metrics import health_families
 from millstream.broker.health.node import certificate_findings
 from millstream.broker.security.tls import UsedCertificate
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 HOUR_MS = 3_600_000
 PARTITIONS = "kafka_server_replicamanager_partitioncount"
@@ -45,7 +44,7 @@ HISTORIES = {
 
 
 def promtool() -> str:
-    return debian_program("promtool", "prometheus", "promtool")  # the package depends on the release
+    return prometheus_program("promtool")
 
 
 def evaluate(directory: Path, series: dict[str, str], **checks: Any) -> None:

@@ -14,8 +14,7 @@ from support.toolchains.installs import need, skipping_what_fails
 from millstream.broker.extensions.schemas.avro_compatibility import avro_problems
 from millstream.broker.extensions.schemas.avro_schema import parse_avro
 
-# The first run downloads the jars.
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 AVRO = ("avro-1.12.2", [("org.apache.avro", "avro", "1.12.2")], "avro-1.12.2.jar")
 ORACLE = Path(__file__).parents[1] / "support" / "schemas" / "AvroOracle.java"

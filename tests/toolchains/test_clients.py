@@ -22,8 +22,7 @@ from support.toolchains.client_process import Client
 
 from millstream.protocol.records import Compression, iterate_batches
 
-# The first run installs and builds the clients.
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.toolchain
 
 EVERY = ["java", "kafkajs", "platformatic", "franz-go", "rskafka"]
 WITH_GROUPS = ["java", "kafkajs", "platformatic", "franz-go"]

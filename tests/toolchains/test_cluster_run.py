@@ -11,7 +11,7 @@ import pytest
 from support.toolchains.clients import node_packages
 from support.toolchains.installs import ROOT, go_environment, installed, need, run
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 
 def test_example_in_node_passes() -> None:

@@ -9,8 +9,7 @@ from support.processes.cluster_waits import wait_for_coordinators
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
 from support.waiting import wait_until
 
-# The first run installs and builds the clients.
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.toolchain
 
 TOPIC = "state"
 SEGMENT_BYTES = 1024 * 1024

@@ -12,7 +12,7 @@ from support.deployments.workload import Workload
 from support.toolchains.docker_image import docker, millstream_image
 from support.toolchains.installs import ROOT
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 # With the variables and the directory of bitnami/kafka.
 BITNAMI = """

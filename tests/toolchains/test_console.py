@@ -20,7 +20,7 @@ from support.toolchains.connect_worker import connect_worker
 
 import millstream
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 ADMIN = ("admin", "s3cret")
 DESK = {"width": 1280, "height": 900}

@@ -21,7 +21,7 @@ from millstream.broker.extensions.console.connect.connect_clusters import (
 from millstream.broker.extensions.console.connect.connector_settings import settings_text
 from millstream.broker.network.http import HttpError
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 DEADLINE_S = 120.0
 # During a rebalance, and if the worker is slow on a busy machine.

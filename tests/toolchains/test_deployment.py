@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.toolchains.installs import ROOT, need, python_with, run
+from support.toolchains.installs import ROOT, conda_program, python_with, run
 
 from millstream.broker.config import BrokerConfig, load_config
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 DIRECTORY = ROOT / "examples" / "deployment"
 CHART = DIRECTORY / "helm"
@@ -21,8 +21,7 @@ ALL_OPTIONS = "metrics.serviceMonitor.enabled=true,settingsSecret=passwords,pers
 
 
 def helm(*arguments: str) -> str:
-    need("helm")
-    outcome = subprocess.run(["helm", *arguments], capture_output=True, text=True)
+    outcome = subprocess.run([conda_program("helm", "kubernetes-helm"), *arguments], capture_output=True, text=True)
     assert outcome.returncode == 0, outcome.stderr
     return outcome.stdout
 

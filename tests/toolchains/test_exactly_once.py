@@ -15,8 +15,7 @@ from support.toolchains import exactly_once
 from support.toolchains.kafka_tools import KafkaTools
 from support.toolchains.programs import StartProgram, killed_at_the_end
 
-# The first run installs the programs.
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.toolchain
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from support.processes.ports import free_ports, free_run_of_ports
 from support.toolchains.docker_image import docker, free_threaded_image, millstream_image
 from support.waiting import wait_until
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 TOPIC = "orders"
 PARTITIONS = 6

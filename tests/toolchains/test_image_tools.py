@@ -21,7 +21,7 @@ from support.waiting import wait_until
 
 from millstream.broker.client.reassignments import running_moves
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 TIMEOUT_S = 60
 UNKNOWN_DIRECTORY = "AAAAAAAAAAAAAAAAAAAAAQ"
 Tool = Callable[..., Finished]

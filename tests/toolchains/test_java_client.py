@@ -10,7 +10,6 @@ from support.toolchains.client_process import Client
 
 pytestmark = [
     pytest.mark.toolchain,
-    pytest.mark.timeout(600),
     pytest.mark.parametrize("client", ["java"], indirect=True),
 ]
 COOPERATIVE = {"partition.assignment.strategy": "org.apache.kafka.clients.consumer.CooperativeStickyAssignor"}

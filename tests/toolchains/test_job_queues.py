@@ -23,7 +23,7 @@ import millstream
 from millstream.broker.client.share_groups import share_offsets
 from millstream.broker.tools.cli.options import connected
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.toolchain
 
 JOBS, WORKERS = 1000, 3
 # The shortest that a group may choose. A third of the jobs together take longer.

@@ -7,7 +7,7 @@ from support.processes.broker_process import StartBroker
 from support.processes.confluent import deliver, producer
 from support.toolchains.kafka_tools import KafkaTools
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 
 AUTHORIZER = {

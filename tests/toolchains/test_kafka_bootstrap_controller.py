@@ -11,7 +11,7 @@ from support.toolchains.kafka_tools import KafkaTools
 
 from millstream.protocol.messages.cluster import DescribeClusterRequest
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 
 def test_tools_describe_the_quorum_and_change_settings(kafka_tools: KafkaTools, tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from support.processes.broker_process import StartBroker
 from support.processes.otlp_receiver import otlp_receiver
 from support.toolchains.kafka_tools import KafkaTools
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 
 def test_subscription_is_created_shown_used_and_deleted(kafka_tools: KafkaTools, start_broker: StartBroker) -> None:

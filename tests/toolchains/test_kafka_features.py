@@ -14,7 +14,7 @@ FIRST, NEWEST = SUPPORTED[METADATA_VERSION]
 # What the tool shows for the oldest and for the newest level. It knows only Kafka's own levels, up to 31.
 NAME_OF_FIRST, NAME_OF_NEWEST = "4.0-IV3", f"UNKNOWN {NEWEST}"
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 Tool = Callable[..., Finished]
 
 

@@ -12,7 +12,7 @@ from support.toolchains import clients
 from support.toolchains.client_process import Client
 from support.toolchains.kafka_tools import Finished, KafkaTools
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 StartBroker = Callable[..., BrokerProcess]
 DEADLINE_S = 60.0
 

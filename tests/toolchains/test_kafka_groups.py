@@ -8,7 +8,7 @@ import pytest
 from support.processes.confluent import consumer, poll_until
 from support.toolchains.kafka_tools import Finished, KafkaTools
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 Tool = Callable[..., Finished]
 
 

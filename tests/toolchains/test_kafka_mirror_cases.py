@@ -24,7 +24,7 @@ from millstream.broker.client.topics import delete_topic
 from millstream.broker.tools.cli.app import run
 
 TIMEOUT_S = 60.0
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.toolchain
 
 
 def produce(bootstrap: str, topic: str, count: int = 10) -> None:

@@ -34,7 +34,7 @@ from millstream.broker.tools.cli.app import run
 TIMEOUT_S = 60.0
 OFTEN = [argument for name, value in QUICK.items() for argument in ("--set", f"{name}={value}")]
 SCRAM_MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.toolchain
 
 
 def produce(bootstrap: str, topic: str, count: int = 10) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 from support.toolchains.kafka_tools import Finished, KafkaTools
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 Tool = Callable[..., Finished]
 
 

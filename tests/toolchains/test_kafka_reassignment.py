@@ -17,7 +17,7 @@ from support.processes.cluster_waits import leaders
 from support.toolchains.kafka_tools import Finished, KafkaTools
 from support.waiting import wait_until
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 Tool = Callable[..., Finished]
 TIMEOUT_S = 60.0
 RATE = 200_000

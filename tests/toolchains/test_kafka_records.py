@@ -13,7 +13,7 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, deliver, producer, read_partition
 from support.toolchains.kafka_tools import Finished, KafkaTools
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 # The timeout of a console consumer that receives fewer records than requested.

@@ -103,7 +103,6 @@ def settings_of(bootstrap: str, topic: str) -> dict[str, Any]:
         return {name: found.value for name, found in describe_topics_configs(client, [topic])[topic].items()}
 
 
-@pytest.mark.timeout(300)
 def test_copy_equals_a_topic_of_a_former_release(source: Source, target: millstream.Cluster) -> None:
     old, mirrored = source.bootstrap, Mirrored(source.bootstrap, target.bootstrap)
     create_topic(old, "orders", 3, configs={"retention.ms": "111111111"})
@@ -147,7 +146,6 @@ def test_copy_equals_a_topic_of_a_former_release(source: Source, target: millstr
     assert read_partition(target.bootstrap, "orders", 3)[0].offset() == 0
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("codec", ["none", "gzip"])
 def test_records_in_former_formats_keep_their_offsets(codec: str, oldest: Source, target: millstream.Cluster) -> None:
     formats = {f"{codec}-0": "0.9.0", f"{codec}-1": "0.10.2"}
@@ -172,7 +170,6 @@ def test_records_in_former_formats_keep_their_offsets(codec: str, oldest: Source
         assert len(read_partition(target.bootstrap, topic)) == 501
 
 
-@pytest.mark.timeout(300)
 def test_topic_without_an_id_is_recognized_when_it_was_created_again(
     oldest: Source, target: millstream.Cluster
 ) -> None:
@@ -208,7 +205,6 @@ def described(record: Message) -> tuple[Any, ...]:
     return record.offset(), record.key(), record.value(), max(time_ms, 0)
 
 
-@pytest.mark.timeout(300)
 def test_topics_go_back_to_a_former_release(oldest: Source, target: millstream.Cluster) -> None:
     here, there = target.bootstrap, oldest.bootstrap
     create_topic(here, "returned", configs={"retention.ms": "111111111"})

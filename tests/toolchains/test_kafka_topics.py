@@ -8,8 +8,7 @@ from collections.abc import Callable
 import pytest
 from support.toolchains.kafka_tools import Finished, KafkaTools
 
-# The first run downloads Kafka's jars.
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 Tool = Callable[..., Finished]
 
 

@@ -16,7 +16,7 @@ from support.toolchains.kafka_tools import KafkaTools, command_of
 
 from millstream.protocol.messages.transaction_states import DescribeTransactionsRequest
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 RECORDS = 800
 TRANSACTIONS_BETWEEN_KILLS = 8
 only_java = pytest.mark.parametrize("client", ["java"], indirect=True)

@@ -13,7 +13,7 @@ from support.processes.cluster_process import ClusterProcess
 from support.processes.secure_broker import SERVICE, kerberos_login
 from support.toolchains.kerberos import REALM, KerberosServer
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 
 @pytest.fixture(scope="module")

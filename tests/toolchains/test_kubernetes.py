@@ -10,7 +10,7 @@ import pytest
 from support.toolchains.installs import ROOT
 from support.toolchains.kubernetes import KubernetesControlPlane
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 DIRECTORY = ROOT / "examples" / "deployment"
 CHART = str(DIRECTORY / "helm")

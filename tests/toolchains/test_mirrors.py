@@ -82,7 +82,6 @@ def dumped(tools: KafkaTools, directory: Path, topic: str, partition: int) -> li
     return found
 
 
-@pytest.mark.timeout(600)
 def test_copy_of_a_topic_in_apache_kafka_is_equal_byte_by_byte(tmp_path: Path, kafka_tools: KafkaTools) -> None:
     settings = {"log.cleaner.backoff.ms": "100"}
     # A copy is compacted on its own, and would then lack records that the source still has.

@@ -20,7 +20,7 @@ from support.toolchains.prometheus import EXAMPLES, Prometheus
 
 import millstream
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 SLOW_DISK = Path(__file__).parent.parent / "support" / "faults" / "slow_disk.c"
 TIMEOUT_S = 60
@@ -34,7 +34,6 @@ def admin_address(log: str) -> str:
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[millstream.Cluster]:
-    need("prometheus")
     with millstream.Cluster(nodes=3, settings={"admin.port": 0, "flush": "commit"}) as cluster:
         yield cluster
 
@@ -48,7 +47,7 @@ def small_disk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SmallDisk]:
 @pytest.fixture(scope="module")
 def slow_node(tmp_path_factory: pytest.TempPathFactory, small_disk: SmallDisk) -> Iterator[BrokerProcess]:
     """A node with a small, slow disk. It fails when the file `failing` exists in its directory."""
-    need("prometheus", "gcc")
+    need("gcc")
     directory = tmp_path_factory.mktemp("slow")
     library = directory / "slow_disk.so"
     subprocess.run(["gcc", "-shared", "-fPIC", "-o", str(library), str(SLOW_DISK)], check=True)
@@ -79,7 +78,6 @@ def queries(board: dict[str, Any]) -> list[str]:
 
 
 def test_board_has_only_fields_of_grafanas_schema() -> None:
-    need("prometheus")
     dashboard = pytest.importorskip("grafana_foundation_sdk.models.dashboard")
     from grafana_foundation_sdk.cog.encoder import JSONEncoder
     from grafana_foundation_sdk.cog.plugins import register_default_plugins

@@ -75,7 +75,6 @@ def with_registry() -> dict[str, str]:
     return {"schema.registry.enable": "true", "schema.registry.port": str(free_ports(1)[0])}
 
 
-@pytest.mark.timeout(300)
 def test_registry_that_accepts_no_ids_is_reported(registry: str, start_broker: StartBroker) -> None:
     """It has no schemas yet."""
     here, there = start_broker(with_registry(), name="here"), start_broker(name="there")
@@ -89,7 +88,6 @@ def test_registry_that_accepts_no_ids_is_reported(registry: str, start_broker: S
     client.close()
 
 
-@pytest.mark.timeout(300)
 def test_records_are_read_with_the_copied_schemas(registry: str, kafka: PlainKafka, start_broker: StartBroker) -> None:
     target = start_broker(with_registry())
     there = SchemaRegistryClient({"url": registry})

@@ -10,8 +10,7 @@ from support.toolchains.clients import node_packages
 
 import millstream
 
-# The first run installs the client.
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 TIMEOUT_S = 60.0
 

@@ -18,7 +18,7 @@ from support.toolchains.kerberos import KerberosServer
 from support.toolchains.logins import CERTIFICATE, CLIENTS, MODULES, Credentials, Logins
 from support.toolchains.secure_kafka import SecureKafka
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 # The error of each client for wrong credentials, as with Apache Kafka.
 REFUSED = {

@@ -13,7 +13,7 @@ from support.deployments.workload import Workload
 from support.processes import confluent
 from support.toolchains.installs import ROOT
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.toolchain
 
 UNIT = (ROOT / "examples" / "deployment" / "systemd" / "millstream.service").read_text()
 WITHOUT_MINCORE = "cannot use the system call mincore"

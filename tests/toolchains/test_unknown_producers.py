@@ -7,7 +7,7 @@ from support.processes.confluent import read_partition
 
 import millstream
 
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.toolchain
 
 every_client = pytest.mark.parametrize("client", ["java", "franz-go", "kafkajs", "platformatic"], indirect=True)
 

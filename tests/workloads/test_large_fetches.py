@@ -17,8 +17,7 @@ from support.processes.legacy_client import run_legacy
 from support.processes.ports import free_ports
 from support.processes.secure_broker import ALICE, PASSWORD, SecureBroker
 
-# The first run installs the former version of kafka-python.
-pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.exhaustive
 
 StartBroker = Callable[..., BrokerProcess]
 DEADLINE_S = 60.0

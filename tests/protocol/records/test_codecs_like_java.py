@@ -59,7 +59,6 @@ def test_compressed_data_is_read_like_java_does_or_refused(codec: str) -> None:
 
 
 @pytest.mark.toolchain
-@pytest.mark.timeout(900)  # the first run downloads Kafka's jars
 def test_recorded_results_are_those_of_java() -> None:
     tool = kafka_java.missing_tool()
     if tool is not None:

@@ -106,7 +106,6 @@ def run(release: Release, source: Path, questions: str, answer_count: int) -> li
         capture_output=True,
         text=True,
         encoding="utf-8",
-        timeout=300,
         check=False,
     )
     assert finished.returncode == 0, finished.stderr

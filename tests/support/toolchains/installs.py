@@ -19,7 +19,6 @@ ROOT = Path(__file__).resolve().parents[3]
 CACHE = Path.home() / ".cache" / "millstream-peers"
 TOOLS = CACHE / "tools"
 SOURCES = ROOT / "tests" / "toolchains"
-INSTALL_TIMEOUT_S = 500
 # For Java processes that run for seconds: no optimizing compiler, no verification of classes, and little fresh memory.
 QUICK_JAVA = (
     "-XX:TieredStopAtLevel=1",
@@ -93,6 +92,23 @@ def debian_files(name: str, *packages: str) -> Path:
     return installed(name, [], fetch=fetch)
 
 
+def conda_program(name: str, package: str) -> str:
+    """The path of a program. If the system lacks it, the package is installed from conda-forge."""
+    return shutil.which(name) or str(conda_files(name, package) / "bin" / name)
+
+
+def conda_files(name: str, *packages: str) -> Path:
+    """A directory with these packages of conda-forge."""
+    need("micromamba")
+
+    def fetch(directory: Path) -> None:
+        command = ("micromamba", "create", "-y", "-q", "-p", str(directory / "packages"), "-c", "conda-forge")
+        run(*command, *packages, directory=directory)
+
+    choice = hashlib.sha256(" ".join(packages).encode()).hexdigest()[:6]
+    return installed(f"{name}-{choice}", [], fetch=fetch) / "packages"
+
+
 @contextlib.contextmanager
 def skipping_what_fails(name: str) -> Iterator[None]:
     """Skip the test with the reason if the installation fails."""
@@ -100,7 +116,7 @@ def skipping_what_fails(name: str) -> Iterator[None]:
         if name not in _failures:
             yield
             return
-    except (subprocess.CalledProcessError, subprocess.TimeoutExpired) as error:
+    except subprocess.CalledProcessError as error:
         _failures[name] = _reason(error)
     pytest.skip(f"{name} could not be installed: {_failures[name]}")
 
@@ -114,7 +130,6 @@ def run(*command: str, directory: Path, environment: dict[str, str] | None = Non
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        timeout=INSTALL_TIMEOUT_S,
         check=False,
     )
     if finished.returncode != 0:
@@ -148,7 +163,7 @@ def go_environment() -> dict[str, str]:
     return {**os.environ, "GOFLAGS": flags, "CGO_ENABLED": "0", "GOGC": "400"}
 
 
-def _reason(error: subprocess.CalledProcessError | subprocess.TimeoutExpired) -> str:
+def _reason(error: subprocess.CalledProcessError) -> str:
     output = error.stderr or error.stdout or ""
     text = output if isinstance(output, str) else output.decode(errors="replace")
     return f"{error}\n{text[-2000:]}"

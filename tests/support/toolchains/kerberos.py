@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 from support.processes.ports import free_ports
-from support.toolchains.installs import installed, need, run
+from support.toolchains.installs import conda_files, run
 
 REALM = "EXAMPLE.TEST"
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
@@ -47,13 +47,7 @@ SERVER_CONFIG = """
 
 def packages() -> Path:
     """The directory with the programs. Skips the test if they cannot be installed."""
-    need("micromamba")
-
-    def fetch(directory: Path) -> None:
-        command = ("micromamba", "create", "-y", "-q", "-p", str(directory / "packages"), "-c", "conda-forge")
-        run(*command, *PACKAGES, directory=directory)
-
-    return installed(f"kerberos-{PYTHON}", [], fetch=fetch) / "packages"
+    return conda_files("kerberos", *PACKAGES)
 
 
 class KerberosServer:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from support.processes.ports import free_ports
-from support.toolchains.installs import installed, need, run
+from support.toolchains.installs import conda_files, need, run
 
 VERSION = "1.34"
 PACKAGES = ["etcd", f"kubernetes-server={VERSION}", f"kubernetes-client={VERSION}", "kubernetes-helm"]
@@ -22,13 +22,8 @@ POLL_S = 0.2
 
 def packages() -> Path:
     """The directory with the programs. Skips the test if they cannot be installed."""
-    need("micromamba", "openssl")
-
-    def fetch(directory: Path) -> None:
-        command = ("micromamba", "create", "-y", "-q", "-p", str(directory / "packages"), "-c", "conda-forge")
-        run(*command, *PACKAGES, directory=directory)
-
-    return installed(f"kubernetes-{VERSION}", [], fetch=fetch) / "packages"
+    need("openssl")
+    return conda_files("kubernetes", *PACKAGES)
 
 
 class KubernetesControlPlane:

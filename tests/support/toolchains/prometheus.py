@@ -14,11 +14,15 @@ from pathlib import Path
 from typing import Any
 
 from support.processes.ports import free_ports
-from support.toolchains.installs import ROOT
+from support.toolchains.installs import ROOT, debian_program
 
 EXAMPLES = ROOT / "examples" / "monitoring"
 DEADLINE_S = 60.0
 POLL_S = 0.2
+
+
+def prometheus_program(name: str) -> str:
+    return debian_program(name, "prometheus", "promtool")  # the package of promtool depends on Debian's release
 
 
 class Prometheus:
@@ -39,7 +43,7 @@ class Prometheus:
         with (directory / "prometheus.log").open("wb") as log:
             self._process = subprocess.Popen(
                 [
-                    "prometheus",
+                    prometheus_program("prometheus"),
                     f"--config.file={directory}/prometheus.yaml",
                     f"--storage.tsdb.path={directory}/data",
                     f"--web.listen-address=127.0.0.1:{port}",

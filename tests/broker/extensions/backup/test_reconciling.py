@@ -188,7 +188,6 @@ def test_replicas_on_both_processes_are_equal_after_the_restore(service, tmp_pat
     assert service.values(0) == [value for value in (b"before", b"between", b"after") for _ in NAMES]
 
 
-@pytest.mark.timeout(300)
 def test_share_group_gets_new_records_at_offsets_that_it_had_finished(service, tmp_path):
     bootstrap = service.node.bootstrap
 

@@ -8,8 +8,7 @@ from support.toolchains.browser import do_tasks
 
 import millstream
 
-# The first run installs Playwright.
-pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.toolchain
 
 
 def test_topic_is_created_filled_and_deleted_with_forms_alone(console: ConsoleClient) -> None:

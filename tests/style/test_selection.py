@@ -1,9 +1,10 @@
-"""The choice of tests for `./scripts/test`."""
+"""The choice of tests for `./scripts/test`, for CI and for `scripts/soak all`."""
 
 from __future__ import annotations
 
 import pytest
-from support.quick import TESTS, QuickTests
+from support.selection import TESTS, QuickTests, SoakTests
+from support.skips import allowed_skips
 
 LISTS = {
     "fast": ["log"],
@@ -18,7 +19,28 @@ def exists(name):
 
 
 def test_every_listed_name_exists():
-    assert [name for name in QuickTests.read().kinds if not exists(name)] == []
+    skipped = [name for each in allowed_skips() for name in each.tests]
+
+    assert [name for name in (*QuickTests.read().kinds, *SoakTests.read().kinds, *skipped) if not exists(name)] == []
+
+
+@pytest.mark.parametrize(
+    ("test", "marks", "is_first_case", "is_included"),
+    [
+        ("logins/test_matrix.py::test_any", ["exhaustive"], True, True),
+        ("logins/test_matrix.py::test_any", ["slow"], True, False),
+        ("logins/test_matrix.py::test_any", ["exhaustive", "timing"], True, False),
+        ("logins/test_matrix.py::test_plain[java]", ["exhaustive"], False, False),
+        ("log/test_crash.py::test_any[0]", ["exhaustive"], True, False),
+        ("log/test_crash.py::test_any[1]", ["exhaustive"], False, True),
+        ("log/test_crash.py::test_any[1]", [], False, False),
+        ("cluster/test_new.py::test_any[1]", ["exhaustive"], False, False),
+    ],
+)
+def test_only_listed_exhaustive_tests_leave_ci(test, marks, is_first_case, is_included):
+    soak = SoakTests({"all": ["logins"], "further_cases": ["log"], "none": ["logins/test_matrix.py::test_plain"]})
+
+    assert soak.includes(test, marks, is_first_case=is_first_case) == is_included
 
 
 @pytest.mark.parametrize(

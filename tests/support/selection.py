@@ -1,4 +1,4 @@
-"""The choice of tests for `./scripts/test`, which tests/quick.toml lists. Names are relative to tests/."""
+"""Which tests are quick, and which CI leaves to `soak`: quick.toml and soak.toml. Names are relative to tests/."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class QuickTests:
     def __init__(self, lists: Mapping[str, Iterable[str]], root: Path = TESTS) -> None:
         self._root = root
         self.kinds = {name: kind for kind in ("fast", "slow", "omitted") for name in lists[kind]}
-        self._around_chosen = {outer for name in (*lists["fast"], *lists["slow"]) for outer in _names_around(name)}
+        self._around_chosen = {outer for name in (*lists["fast"], *lists["slow"]) for outer in names_around(name)}
 
     @classmethod
     def read(cls) -> QuickTests:
@@ -37,9 +37,24 @@ class QuickTests:
         return kind != "omitted"
 
     def _kind_of(self, name: str) -> str:
-        return next((self.kinds[outer] for outer in _names_around(name) if outer in self.kinds), "omitted")
+        return next((self.kinds[outer] for outer in names_around(name) if outer in self.kinds), "omitted")
 
 
-def _names_around(name: str) -> list[str]:
+class SoakTests:
+    def __init__(self, lists: Mapping[str, Iterable[str]]) -> None:
+        self.kinds = {name: kind for kind in ("all", "further_cases", "none") for name in lists[kind]}
+
+    @classmethod
+    def read(cls) -> SoakTests:
+        return cls(tomllib.loads((TESTS / "soak.toml").read_text()))
+
+    def includes(self, test: str, marks: Collection[str], *, is_first_case: bool) -> bool:
+        if "exhaustive" not in marks or "timing" in marks:
+            return False
+        kind = next((self.kinds[outer] for outer in names_around(test) if outer in self.kinds), "none")
+        return kind == "all" or (kind == "further_cases" and not is_first_case)
+
+
+def names_around(name: str) -> list[str]:
     """The name itself, and those of its test, file and folders. The longest comes first."""
     return [name[: end.start()] for end in _END_OF_A_NAME.finditer(name)][::-1]
