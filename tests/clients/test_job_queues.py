@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
 from support.processes.confluent import deliver, producer
-from support.processes.share_consumers import configure_group
+from support.processes.share_consumers import ShareConsumers, configure_group
 from support.share_groups.wire import Member
 from support.waiting import wait_until
 
@@ -172,13 +172,13 @@ def test_jobs_in_an_added_partition_are_delivered(cluster: millstream.Cluster) -
 def test_jobs_of_a_new_group_are_counted_before_one_is_finished(cluster: millstream.Cluster) -> None:
     cluster.produce("untouched", [b"a", b"b", b"c"])
     configure_group(cluster.bootstrap, "untouched", share_auto_offset_reset="earliest", share_delivery_pause="true")
-    worker = ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": "untouched"})
-    worker.subscribe(["untouched"])
-    with connected(cluster.bootstrap) as client:
+    # In its own process: librdkafka's `close` can hang if the worker has only just joined.
+    with ShareConsumers(cluster.bootstrap, "untouched", "untouched") as workers, connected(cluster.bootstrap) as client:
+        workers.start("paused")
         # The lag is unknown if the node could not count the jobs within a second.
-        while not (lags := [each.lag for each in share_offsets(client, "untouched").values() if each.lag is not None]):
-            worker.poll(0.2)
-        worker.close()
+        lags = wait_until(
+            lambda: [each.lag for each in share_offsets(client, "untouched").values() if each.lag is not None]
+        )
 
     assert lags == [3]
 
