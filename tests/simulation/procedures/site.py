@@ -123,10 +123,10 @@ class Site:
         node.inode = str(self.world.rng.getrandbits(32))
 
     def set_aside(self, node):
-        """The records in the node's `*-stray` directories."""
+        """The keys in the node's `*-stray` directories. Those of internal topics are binary."""
         files = sorted(contents(node.machine.disk).items())
         logs = [data for path, data in files if "-stray/" in path and path.endswith(".log")]
-        return [record.key.decode() for data in logs for record in records_in(data)]
+        return [record.key.decode(errors="backslashreplace") for data in logs for record in records_in(data)]
 
     # --- commands ---
 
