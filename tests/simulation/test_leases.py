@@ -10,6 +10,7 @@ from itertools import permutations, product
 import pytest
 
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages import share_fetch
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -214,19 +215,33 @@ def test_cut_off_coordinator_names_itself_only_if_it_keeps_its_lease(replicas, e
 
 
 def fetch_for_a_second(cluster, broker, offsets, *, max_wait_ms=5000, rack=""):
-    """Repeats a fetch without a pause, at most 30 times. Returns the first error code of each response."""
     topics = [
         FetchTopic(topic=topic, partitions=[FetchPartition(fetch_offset=offset, partition_max_bytes=1000)])
         for topic, offset in offsets.items()
     ]
-    request, errors = FetchRequest(max_wait_ms=max_wait_ms, min_bytes=1, rack_id=rack, topics=topics), []
+    request = FetchRequest(max_wait_ms=max_wait_ms, min_bytes=1, rack_id=rack, topics=topics)
+    return repeat_for_a_second(cluster, broker, request, version=11)
+
+
+def share_fetch_for_a_second(cluster, broker, topic, *, index=0, max_wait_ms=5000):
+    topic_id = broker.image.topics_by_name[topic].topic_id
+    topics = [share_fetch.FetchTopic(topic_id=topic_id, partitions=[share_fetch.FetchPartition(partition_index=index)])]
+    request = share_fetch.ShareFetchRequest(
+        group_id="workers", member_id="worker", max_wait_ms=max_wait_ms, max_records=10, topics=topics
+    )
+    return repeat_for_a_second(cluster, broker, request, version=1)
+
+
+def repeat_for_a_second(cluster, broker, request, version):
+    """Repeats a fetch without a pause, at most 30 times. Returns the first error code of each response."""
+    errors = []
 
     async def repeat():
         connection = await Connection.open(address_of(cluster, broker), "client", 0)
         with contextlib.closing(connection), contextlib.suppress(TimeoutError):
             async with asyncio.timeout(1):
                 while len(errors) < 30:
-                    response = await connection.call(request, version=11, within_s=20)
+                    response = await connection.call(request, version=version, within_s=20)
                     errors.append(response.responses[0].partitions[0].error_code)
 
     run(cluster, repeat())
@@ -257,7 +272,19 @@ def test_cut_off_node_keeps_the_pace_of_other_fetches(cluster, cut_off_leader):
     assert fetch({"one": 1}) == []
 
 
+def test_cut_off_node_slows_a_share_worker_that_repeats_a_refused_fetch(cluster, cut_off_leader):
+    assert share_fetch_for_a_second(cluster, cut_off_leader, TOPIC) == [NOT_LEADER] * 9
+
+
+def test_cut_off_node_keeps_the_pace_of_other_share_fetches(cluster, cut_off_leader):
+    fetch = partial(share_fetch_for_a_second, cluster, cut_off_leader, TOPIC)
+
+    assert fetch(max_wait_ms=10) == [NOT_LEADER] * 30
+    assert fetch(index=99) == [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] * 30
+
+
 def test_connected_node_refuses_a_fetch_at_once(cluster):
     create_topic(cluster, "one", [1])
 
     assert fetch_for_a_second(cluster, cluster.brokers[2], {"one": 0}) == [NOT_LEADER] * 30
+    assert share_fetch_for_a_second(cluster, cluster.brokers[2], "one") == [NOT_LEADER] * 30
