@@ -69,7 +69,8 @@ _LOG_LINE = re.compile(rb"\[[ 0-9.]+\].")
 # cell. Other cells may have quotation marks, as in 5" nail, unless they begin like JSON.
 _OPEN_CELL = rb' *+"(?:[^"]++|"")*+'
 _CELL = rb'(?:%b" *+|(?![ \[{]*+")[^,;\t|]*+)' % _OPEN_CELL
-_FIRST_CELLS = rb"(?:%b[,;\t|])*+" % _CELL
+# An atomic group instead of `*+`, with which Python 3.11.2 continues inside the repetition that has failed.
+_FIRST_CELLS = rb"(?>(?:%b[,;\t|])*)" % _CELL
 _ROW = re.compile(_FIRST_CELLS + _CELL)
 _OPEN_ROW = re.compile(_FIRST_CELLS + _OPEN_CELL)
 # A quotation mark that is not closed within so many bytes does not begin a cell.
