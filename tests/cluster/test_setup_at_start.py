@@ -1,10 +1,12 @@
 """Three nodes that all get the same set-up file."""
 
+import json
 import os
 import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from subprocess import PIPE
 
 import pytest
 from support.processes import confluent
@@ -130,6 +132,37 @@ def test_command_of_cluster_run_finds_the_file_and_the_variable_applied(file):
     )
 
     assert outcome.returncode == 0, outcome.stdout + outcome.stderr
+
+
+def test_cluster_run_prints_warnings_apart_from_the_output_of_its_command(file):
+    file.write_text("topics: {orders: {records: numbers.txt}}")
+    (file.parent / "numbers.txt").write_text("1\n\n\n")
+    command = [sys.executable, "-m", "millstream", "cluster", "run", "--setup", str(file), "--", "echo", "done"]
+
+    outcome = subprocess.run(command, capture_output=True, text=True)
+
+    assert (outcome.returncode, outcome.stdout) == (0, "done\n")
+    [warning] = outcome.stderr.splitlines()
+    assert warning.startswith("Warning: ")
+    assert "numbers.txt" in warning
+
+
+def test_cluster_start_prints_warnings_apart_from_its_json(file, tmp_path):
+    file.write_text("topics: {orders: {records: numbers.txt}}")
+    (file.parent / "numbers.txt").write_text("1\n\n\n")
+    command = [sys.executable, "-m", "millstream", "cluster", "start", "--setup", str(file), "--nodes", "1", "--json"]
+    command += ["--data", str(tmp_path / "cluster"), "--port", str(free_run_of_ports(2)), "--set", "num.io.threads=4"]
+    command += ["--set", f"admin.port={free_ports(1)[0]}"]
+
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=PIPE, stderr=PIPE, text=True) as process:
+        ready = process.stdout.readline()
+        process.terminate()
+        errors = process.communicate()[1]
+
+    assert "bootstrap" in json.loads(ready)
+    of_setting, of_file = [line for line in errors.splitlines() if line.startswith("Warning: ")]
+    assert "num.io.threads" in of_setting
+    assert "numbers.txt" in of_file
 
 
 @pytest.mark.parametrize("options", [[], ["--secure"]], ids=["plain", "secure"])

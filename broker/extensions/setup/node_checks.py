@@ -147,14 +147,13 @@ def _checked_subjects(schemas: Mapping[str, Subject]) -> Subjects | None:
 
 
 def _check_records(topic: Topic, in_force: BrokerConfig | None, subjects: Subjects | None) -> Sequence[str]:
-    """Returns the warnings about the records, if the settings in force are known."""
+    """Returns the warnings about the records. Those that depend on the topic's settings need `in_force`."""
     if topic.records is None or subjects is None:
         return ()
     encoders = Encoders(subjects.encoder(f"{topic.name}-key"), subjects.encoder(f"{topic.name}-value"))
     settings = {name: setting.value for name, setting in topic.settings.items()}
     if in_force is None:
-        check_lines(topic.records, encoders, topic.partitions.number if topic.partitions else PARTITIONS_MAX)
-        return ()
+        return check_lines(topic.records, encoders, topic.partitions.number if topic.partitions else PARTITIONS_MAX)
     partitions = topic.partitions.number if topic.partitions else in_force.num_partitions
     effective = {name: str(value) for name, value in effective_topic_configs(in_force, settings).items()}
     summary = read_records(topic.records, encoders, partitions, effective)

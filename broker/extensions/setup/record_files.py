@@ -147,10 +147,12 @@ def read_records(
     return FileSummary(file.path, counts, digest.digest(), refusal, warnings)
 
 
-def check_lines(file: RecordsFile, encoders: Encoders, partitions: int) -> None:
-    """Raises SetupError for a line that no topic with so many partitions accepts."""
-    for _ in _parsed(file, encoders, partitions, lambda warning: None, lambda reason: None):
+def check_lines(file: RecordsFile, encoders: Encoders, partitions: int) -> list[str]:
+    """Returns the warnings about the lines. Raises SetupError if no topic with so many partitions accepts a line."""
+    warnings: list[str] = []
+    for _ in _parsed(file, encoders, partitions, warnings.append, lambda reason: None):
         pass
+    return warnings
 
 
 def _parsed(

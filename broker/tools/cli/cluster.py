@@ -244,6 +244,8 @@ def start(
         is_secure=secure,
         has_console=True,
     )
+    for warning in cluster.warnings:
+        warn(warning)
     console = Console(cluster, reads_terminal=sys.stdin.isatty())
     try:
         cluster.start(cluster.node_ids)

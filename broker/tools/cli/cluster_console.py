@@ -188,6 +188,8 @@ def run_with_cluster(command: Sequence[str], *, nodes: int, settings: Mapping[st
         cluster = LocalCluster(
             directory, node_count=nodes, first_port=0, settings={**settings_for_tests(directory), **settings}
         )
+        for warning in cluster.warnings:
+            warn(warning)
         try:
             cluster.start(cluster.node_ids)
             status = _status_after_signal(wake) or _run(command, cluster, settings, wake)
