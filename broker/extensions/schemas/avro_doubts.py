@@ -1,22 +1,24 @@
-"""Finds the values of Avro's logical types that fit only by a reading which their author probably did not mean.
+"""Finds the Avro values that fit only by a reading which their author probably did not mean.
 
 Each logical type also accepts the form of its underlying type, as Avro's own JSON has it. So a mistyped decimal is
-valid as raw bytes, and a time in the wrong unit is a valid number.
+valid as raw bytes, and a time in the wrong unit is a valid number. Likewise, a mistyped record is a valid map.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from datetime import date, datetime, time
 from decimal import Decimal, InvalidOperation
 from typing import Any
 
 from millstream.broker.extensions.schemas.avro_schema import AvroType
-from millstream.broker.extensions.schemas.value_doubts import Doubt
+from millstream.broker.extensions.schemas.value_doubts import Doubt, count_near_fields
 
 # Shorter texts that look like an amount, such as "1,5", are too often the raw bytes of a real number.
 REFUSED_AMOUNT_LENGTH_MIN = 5
-_AMOUNT = re.compile(r"-?(?:[$£¥] ?-?)?[0-9]++(?:[.,' \xa0][0-9]++)*+(?: ?[$£¥%]| [A-Z]{3})?")
+# The group is not possessive, because Python 3.11.2 then fails to match "5 EUR".
+_AMOUNT = re.compile(r"-?(?:[$£¥] ?-?)?[0-9]++(?:[.,' \xa0][0-9]++)*(?: ?[$£¥%]| [A-Z]{3})?")
 # What a person or a spreadsheet writes. Most raw numbers have a control character.
 _TYPED = re.compile(r"[ -~\xa0-\xff]*+|[\t\r\n]*+[ -~]{3,}+[\t\r\n]*+")
 _UUID = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
@@ -31,6 +33,7 @@ _DAYS_MAX = (date.max - date(1970, 1, 1)).days
 _NEVER = (2**31 - 1, 2**63 - 1)
 # Python reads some of these as a date before 1900.
 _QUOTED_TIMESTAMP = re.compile(r"1[0-8][0-9]{8,}(?:\.[0-9]+)?")
+_DATE_AS_NUMBER = re.compile(r"(?:19|20)[0-9]{2}(?:0[1-9]|1[0-2])(?:0[1-9]|[12][0-9]|3[01])")
 _DAY = re.compile(r"[0-9]{4}-?(?:[0-9]{2}-?[0-9]{2}|W[0-9]{2}(?:-?[0-9])?)")
 _USUAL_TIMESTAMP = re.compile(r"....-..-..T..:..:..(?:\.[0-9]{1,3}0*)?(?:Z|[+-]..:..)?")
 _FRACTION = re.compile(r"([0-9:]+)[.,]([0-9]+)")
@@ -70,6 +73,20 @@ def is_last_resort(schema: AvroType, text: str) -> bool:
     return doubt is not None and (doubt.is_wrong or doubt is _RAW_DECIMAL)
 
 
+def map_doubt(passed_over: Iterable[AvroType], value: dict[str, Any]) -> Doubt | None:
+    """The doubt about an object that becomes a union's map, because the branches `passed_over` have refused it."""
+    for branch in passed_over:
+        fields = {field.name for field in branch.fields}
+        # The first test spares a large map the comparison of its keys.
+        if len(value) < 2 * len(fields) and len(value) < 2 * count_near_fields(value.keys(), fields):
+            return Doubt(
+                f"is stored as a map, although it nearly matches the record {branch.name}: "
+                'correct its fields, or write {"@type": "map", "value": VALUE}',
+                is_about_choice=True,
+            )
+    return None
+
+
 def _decimal_doubt(text: str) -> Doubt | None:
     try:
         Decimal(text)
@@ -98,6 +115,8 @@ def _time_number_doubt(logical: str, number: int) -> Doubt | None:
     if kind == "timestamp" and number >= _USUAL_SECONDS.start and seconds not in _USUAL_SECONDS:
         when = "before 1974" if seconds < _USUAL_SECONDS.start else "after the year 9999"
         return Doubt(f"is stored as a time {when}: check that it counts {unit} since 1970")
+    if kind == "timestamp" and number < _USUAL_SECONDS.start and _DATE_AS_NUMBER.fullmatch(str(number)):
+        return Doubt(f'looks like a date, but counts {unit} since 1970: write a time such as "2026-01-31T12:00:00"')
     return None
 
 

@@ -23,7 +23,7 @@ from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal, InvalidOpera
 from typing import Any
 from uuid import UUID
 
-from millstream.broker.extensions.schemas.avro_doubts import is_last_resort, logical_doubt
+from millstream.broker.extensions.schemas.avro_doubts import is_last_resort, logical_doubt, map_doubt
 from millstream.broker.extensions.schemas.avro_schema import NOT_FINITE, AvroType
 from millstream.broker.extensions.schemas.value_doubts import Doubt, rounding_doubt
 from millstream.protocol.records.varint import encode_varint
@@ -74,6 +74,15 @@ _NAME_AS_KEY = Doubt(
 
 # Collects the doubts about a value. None turns the search off, as for the defaults of a schema.
 Doubts = list[Doubt] | None
+
+
+class Typed:
+    """Base class of a text or number that stands for a Python object, such as a `datetime`.
+
+    If a union has branches of the object's logical type, only these can get the value. `logical_type` has no unit and
+    no "local-"."""
+
+    logical_type: str
 
 
 def encode_avro(schema: AvroType, value: Any, doubts: Doubts = None) -> bytes:
@@ -216,6 +225,8 @@ def _write_union(out: bytearray, schema: AvroType, value: Any, place: str, doubt
             _note(doubts, doubt)
         if named is not None and _may_fit(branches[named], content):
             _note(doubts, _NAME_AS_KEY)
+        elif branches[index].kind == "map" and doubts is not None:
+            _note(doubts, map_doubt(branches[:index], value))
         out += encode_varint(index)
         out += part
         return branches[index], value
@@ -256,12 +267,18 @@ def _branch_named(schema: AvroType, name: Any) -> int | None:
 def _branches_to_try(schema: AvroType, value: Any) -> list[int]:
     """The indexes of a union's branches.
 
-    They are in the schema's order, but those that would change a number come last."""
+    They are in the schema's order, but those that would change a number come last. See also `Typed`."""
     branches = schema.branches
     indexes = [index for index, each in enumerate(branches) if each.kind != "null" or value is None]
+    if isinstance(value, Typed):
+        indexes = [index for index in indexes if _logical_family(branches[index]) == value.logical_type] or indexes
     if len(indexes) > 1 and _is_number(value):
         indexes.sort(key=lambda index: _change(branches[index].kind, value))
     return indexes
+
+
+def _logical_family(schema: AvroType) -> str:
+    return str(schema.properties.get("logicalType")).removeprefix("local-").partition("-")[0]
 
 
 def _change(kind: str, number: float) -> int:

@@ -2,7 +2,7 @@
 
 A schema can define several message types. A JSON object is written as the first type if that type has all of the
 object's fields. Otherwise it is written as the only type whose JSON can have exactly these fields. If the fields do not
-identify the type, the object names it in `"@type"`.
+identify the type, the object names it in `"@type"`. An object that only just misses the first type gets a warning.
 
 A payload identifies a nested type by its index. Each `map` field adds a hidden nested type, which some serializers
 count and others skip. Writing counts the hidden types. Reading accepts both numberings, and prefers the one that counts
@@ -29,7 +29,7 @@ from google.protobuf.message_factory import GetMessageClass
 from millstream.broker.extensions.schemas.protobuf_doubts import MessageChecks
 from millstream.broker.extensions.schemas.protobuf_layout import quoted
 from millstream.broker.extensions.schemas.protobuf_schema import decode_descriptor, parse_protobuf
-from millstream.broker.extensions.schemas.value_doubts import Doubt
+from millstream.broker.extensions.schemas.value_doubts import Doubt, count_near_fields
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records.varint import encode_varint, read_varint
 
@@ -139,6 +139,7 @@ class ProtobufValues:
             else:
                 if doubts is not None:
                     doubts += self._checks.doubts(parsed.DESCRIPTOR, value)
+                    doubts += self._choice_doubts(message, value)
                 return _place_bytes(message.place), data
         raise ValueError(f"{failures[0]}{advice}")
 
@@ -154,6 +155,16 @@ class ProtobufValues:
         # "@type" can also be the JSON name of an ordinary field.
         is_named = TYPE in fields and TYPE not in self._messages[0].names
         return self._named(fields.pop(TYPE)) if is_named else self._implied(fields)
+
+    def _choice_doubts(self, chosen: _Message, value: dict[str, Any]) -> Iterator[Doubt]:
+        """A wrong name for a field of the first message type can be the right name in another type."""
+        first = self._messages[0]
+        if chosen is not first and TYPE not in value and count_near_fields(value.keys(), first.names) == len(value):
+            yield Doubt(
+                f"is stored as the message {chosen.name}, although its fields nearly match {first.name}: "
+                f'correct their names, or add "{TYPE}": "{chosen.name}"',
+                is_about_choice=True,
+            )
 
     def _message_at(self, payload: bytes) -> tuple[_Message, bytes]:
         """The message type that a payload names, and the bytes of the message.

@@ -86,7 +86,10 @@ class Encoder:
         when this one refuses the value or would change its type. `report` gets the doubts about the value.
 
         Raises ValueError, which says what does not match."""
-        return _reported(self._encode(value, read_with), report)
+        encoded = self._encode(value, read_with)
+        if read_with is not None and encoded.doubts:
+            encoded = encoded._replace(doubts=[each for each in encoded.doubts if not each.is_about_choice])
+        return _reported(encoded, report)
 
     def encode_text(self, text: str, report: DoubtReport = _ONLY_REFUSALS) -> Encoded:
         """Like `encode`, for a value that is given as JSON, or as a text without quotation marks."""

@@ -17,6 +17,7 @@ from millstream.broker.tools.testing.arguments import (
     plain_records,
     records_to_encode,
     setting_texts,
+    warn,
 )
 from millstream.broker.tools.testing.host_process import ClusterError
 
@@ -165,8 +166,9 @@ class ClusterClient:
     def wait_until_consumed(self, group: str, *topics: str, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until a group has committed or acknowledged all records: `cluster.wait_until_consumed("billing")`.
 
-        Without `topics`, this waits for the topics of the group's subscriptions, assignments and offsets."""
-        from millstream.broker.tools.testing.group_progress import is_at_end, why_not_at_end
+        Without `topics`, this waits for the topics of the group's subscriptions, assignments and offsets.
+        A subscribed topic that does not exist gets a warning instead."""
+        from millstream.broker.tools.testing.group_progress import is_at_end, subscription_warnings, why_not_at_end
 
         if not all(isinstance(topic, str) for topic in topics):
             raise TypeError('each topic is an argument: wait_until_consumed("billing", "orders", timeout_s=5)')
@@ -176,6 +178,9 @@ class ClusterClient:
             timeout_s=timeout_s,
             seen=lambda: self._ask(lambda client: why_not_at_end(client, group, topics)),
         )
+        if not topics:
+            for text in self._ask(lambda client: subscription_warnings(client, group)):
+                warn(text)
 
     def leader(self, topic: str, partition: int = 0) -> int:
         """The id of the node that leads a partition: `cluster.leader("orders", 0)`.

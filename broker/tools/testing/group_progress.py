@@ -56,6 +56,15 @@ def why_not_at_end(client: Client, group: str, topics: Sequence[str]) -> str:
     return " ".join([f"{found}.", *causes])
 
 
+def subscription_warnings(client: Client, name: str) -> list[str]:
+    """A sentence for each topic that the group subscribes to, and that does not exist."""
+    group = _described(client, name)
+    if group is None or not group.subscribed:
+        return []
+    missing = sorted(group.subscribed - {each.name for each in client.topics(None)})
+    return [f"the wait for group {name} ignores a subscription: {missing_topic(client, topic)}" for topic in missing]
+
+
 def _place(key: TopicPartition, position: int | None, end: int) -> str:
     reached = "has no committed offset" if position is None else f"is at offset {position}"
     return f"{key[0]}-{key[1]} {reached} and ends at {end}"
@@ -63,11 +72,7 @@ def _place(key: TopicPartition, position: int | None, end: int) -> str:
 
 def _lag(client: Client, name: str, topics: Sequence[str]) -> _Lag | None:
     """None if the group does not exist."""
-    try:
-        group = describe_group(client, name)
-    except KafkaError as error:
-        if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
-            raise
+    if (group := _described(client, name)) is None:
         return None
     known: Mapping[TopicPartition, int | None]
     if group.protocol_type == SHARE_PROTOCOL:
@@ -83,6 +88,15 @@ def _lag(client: Client, name: str, topics: Sequence[str]) -> _Lag | None:
     positions = {(topic, index): known.get((topic, index)) for topic in wanted for index in range(counts.get(topic, 0))}
     unread = _unread(client, {key: at for key, at in positions.items() if key not in finished})
     return _Lag(group, positions, unread, [topic for topic in topics if topic not in counts])
+
+
+def _described(client: Client, name: str) -> GroupDescription | None:
+    try:
+        return describe_group(client, name)
+    except KafkaError as error:
+        if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
+            raise
+        return None
 
 
 def _unread(client: Client, positions: Mapping[TopicPartition, int | None]) -> dict[TopicPartition, int]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from datetime import date, time
+from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
@@ -16,6 +16,7 @@ from uuid import UUID
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.exact_json import ExactNumber
 from millstream.broker.client.registry import RegistryClient
+from millstream.broker.extensions.schemas.avro_encoding import Typed
 from millstream.broker.extensions.schemas.registry_lookups import asking, result_of
 from millstream.broker.extensions.schemas.value_decoding import SchemaCache, decode
 from millstream.broker.extensions.schemas.value_doubts import DoubtReport
@@ -52,30 +53,49 @@ def _encoded(encoder: Encoder | None, content: object, topic: str, report: Doubt
     if encoder is None:
         raise ClusterError(f"{about} must be text or bytes, because the schema registry has no subject {topic}-{side}")
     try:
-        return encoder.encode(_as_json(content), report=report).with_prefix()
+        return encoder.encode(as_json(content), report=report).with_prefix()
     except ValueError as error:
         raise ClusterError(f"{about}: {error}") from None
 
 
-def _as_json(value: object) -> Any:
+class _TypedText(str, Typed):
+    pass
+
+
+class _TypedDecimal(ExactNumber, Typed):
+    logical_type = "decimal"
+
+
+def as_json(value: object) -> Any:
+    """The JSON form of a Python value. Times, decimals and UUIDs remember their type, for Avro's unions."""
     match value:
         case Mapping() if all(isinstance(name, str) for name in value):
-            return {name: _as_json(each) for name, each in value.items()}
+            return {name: as_json(each) for name, each in value.items()}
         case Mapping():
             raise ValueError("the keys of a dict must be text")
         case list() | tuple():
-            return [_as_json(each) for each in value]
-        case date() | time():
-            return value.isoformat()
+            return [as_json(each) for each in value]
+        case datetime():
+            return _typed_text(value.isoformat(), "timestamp")
+        case date():
+            return _typed_text(value.isoformat(), "date")
+        case time():
+            return _typed_text(value.isoformat(), "time")
         case Decimal():
-            return ExactNumber(str(value))
+            return _TypedDecimal(str(value))
         case UUID():
-            return str(value)
+            return _typed_text(str(value), "uuid")
         case str() | int() | float() | None:
             return value
         case bytes():
             raise ValueError('write bytes as text: with decode("latin-1") for Avro, and in Base64 for Protobuf')
     raise ValueError(f"{type(value).__name__} cannot be encoded: use dicts, lists, text and numbers")
+
+
+def _typed_text(text: str, logical_type: str) -> str:
+    typed = _TypedText(text)
+    typed.logical_type = logical_type
+    return typed
 
 
 def decode_records(registry: RegistryClient, topic: str, records: Sequence[StoredRecord]) -> list[StoredRecord]:

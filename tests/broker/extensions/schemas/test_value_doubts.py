@@ -1,16 +1,20 @@
 """A value that fits only by a second reading gets its author's meaning, a refusal, or a warning."""
 
 import json
+import uuid
+from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from functools import cache
 from random import Random
 
 import pytest
 
+from millstream.broker.extensions.schemas.record_lines import Encoders, InputFormat, line_parser
 from millstream.broker.extensions.schemas.value_decoding import Decoder
 from millstream.broker.extensions.schemas.value_doubts import WARNINGS_MAX, DoubtReport
 from millstream.broker.extensions.schemas.value_encoding import Encoder
 from millstream.broker.extensions.schemas.value_schemas import ValueSchema
+from millstream.broker.tools.testing.schema_records import as_json
 
 
 def logical(kind, name, /, **more):
@@ -28,6 +32,8 @@ DURATION, RAW_UUID = logical("fixed", "duration", name="D", size=12), logical("f
 ONE_DAY = {"months": 0, "days": 1, "milliseconds": 0}
 STATE = {"type": "enum", "name": "State", "symbols": ["NEW"], "default": "NEW"}
 TEXTS = {"type": "map", "values": "string"}
+ADDRESS = record("Address", city="string", street="string", zip_code="string")
+ROME = {"city": "Rome", "street": "Via Appia", "zip_code": "00179"}
 UUID = "123e4567-e89b-12d3-a456-426614174000"
 WELL_KNOWN = ("any", "duration", "struct", "timestamp", "wrappers")
 IMPORTS = " ".join([f'import "google/protobuf/{name}.proto";' for name in WELL_KNOWN])
@@ -38,6 +44,11 @@ PROTO = f"""syntax = "proto3"; {IMPORTS} enum State {{ NEW = 0; PAID = 1; }}
         google.protobuf.BytesValue wrapped = 10; google.protobuf.Any any = 11; bool ok = 12;
         google.protobuf.Duration took = 13;
     }}"""
+SHOP = """syntax = "proto3";
+    message Order { int32 id = 1; string customer_name = 2; int32 total = 3; }
+    message Customer { int32 id = 1; string name = 2; }
+    message Refund { int32 id = 1; string reason = 2; }
+    message Sums { int32 totals = 1; }"""
 
 
 @cache
@@ -98,6 +109,7 @@ def test_wrong_avro_is_refused_with_its_field_and_form(schema, value, advice):
         (TIME, "12:00:00+02:00", "12:00:00", "loses its time zone"),
         (TIME, "12:00:00.0001", "12:00:00", "whole milliseconds"),
         (MOMENT, 1_700_000_000, "1970-01-20T16:13:20+00:00", "counts milliseconds"),
+        (MOMENT, 20260131, "1970-01-01T05:37:40.131000+00:00", "looks like a date"),
         (MOMENT, 17 * 10**14, 17 * 10**14, "after the year 9999"),
         (logical("long", "timestamp-nanos"), 17 * 10**14, 17 * 10**14, "counts nanoseconds"),
         (MOMENT, "2026-01-31+01:00", "2026-01-31T01:00:00+00:00", "no T"),
@@ -107,6 +119,10 @@ def test_wrong_avro_is_refused_with_its_field_and_form(schema, value, advice):
         ("double", 2**53 + 1, 2**53, "rounded"),
         ("float", 1e-60, 0, "stored as 0"),
         (["string", TEXTS], {"string": "a"}, {"string": "a"}, '"@type"'),
+        *[
+            (["null", ADDRESS, TEXTS], each, each, "nearly matches the record Address")
+            for each in ({"ctiy": "Rome"}, {"zipCode": "1"}, {"city": "Rome"}, ROME | {"country": "Italy"})
+        ],
     ],
 )
 def test_doubtful_avro_is_stored_with_a_warning(schema, value, read, warning):
@@ -147,9 +163,16 @@ def test_whole_value_gets_a_warning(schema, text, warning):
         ([MONEY, "string"], '"12.5"', "12.50"),
         ([STATE, "string"], '"new"', "new"),
         ([record(a="string"), TEXTS], '{"b": "x"}', {"b": "x"}),
+        ([DATE, "string"], '"2026-01-32"', "2026-01-32"),
+        ([ADDRESS, TEXTS], json.dumps(ROME), ROME),
+        ([ADDRESS, TEXTS], "{}", {}),
+        ([ADDRESS, TEXTS], '{"city": "Rome", "team": "Lazio"}', {"city": "Rome", "team": "Lazio"}),
+        ([ADDRESS, TEXTS], '{"@type": "map", "value": {"ctiy": "Rome"}}', {"ctiy": "Rome"}),
+        ([TEXTS, ADDRESS], '{"city": "Rome"}', {"city": "Rome"}),
         (["float", "long"], "16777217", 16777217),
         (MOMENT, '"2026-01-31 12:00:00.120000"', "2026-01-31T12:00:00.120000+00:00"),
         (MOMENT, "1700000000000", "2023-11-14T22:13:20+00:00"),
+        (MOMENT, "86400000", "1970-01-02T00:00:00+00:00"),
         (MOMENT, "0", "1970-01-01T00:00:00+00:00"),
         (MOMENT, str(2**63 - 1), 2**63 - 1),
         (LOCAL, '"2026-01-31T12:00:00Z"', "2026-01-31T12:00:00"),
@@ -273,6 +296,72 @@ def test_protobuf_with_a_clear_meaning_gets_no_warning(field, value, read):
     found, warnings = written(PROTO, json.dumps({field: value}), "PROTOBUF")
 
     assert (found.get(field), warnings) == (read, [])
+
+
+@pytest.mark.parametrize(("value", "chosen"), [({"id": 1, "name": "Ada"}, "Customer"), ({"totals": 7}, "Sums")])
+def test_object_that_nearly_matches_the_first_message_keeps_its_type_with_a_warning(value, chosen):
+    read, [said] = written(SHOP, json.dumps(value), "PROTOBUF")
+
+    assert read == value
+    assert f"stored as the message {chosen}, although its fields nearly match Order" in said
+
+
+@pytest.mark.parametrize(
+    "value", [{}, {"id": 1, "customerName": "Ada"}, {"id": 1, "reason": "late"}, {"@type": "Customer", "name": "Ada"}]
+)
+def test_clear_choice_of_a_message_gets_no_warning(value):
+    assert written(SHOP, json.dumps(value), "PROTOBUF")[1] == []
+
+
+@pytest.mark.parametrize(
+    ("kind", "schema", "payload"),
+    [("PROTOBUF", SHOP, b"\2\2\x08\1\x12\3Ada"), ("AVRO", json.dumps([ADDRESS, TEXTS]), b"\2\2\x08ctiy\x08Rome\0")],
+    ids=["protobuf", "avro"],
+)
+@pytest.mark.parametrize(("origin", "count"), [({"value_schema": 1}, 0), ({}, 1)], ids=["exported", "typed"])
+def test_only_an_exported_line_gets_no_warning_about_its_type(kind, schema, payload, origin, count):
+    encoder, decoder = codec(kind, schema)
+    said = []
+    parse = line_parser(
+        InputFormat.JSON, key_separator=None, tombstones=False, encoders=Encoders(None, encoder), warn=said.append
+    )
+
+    found = parse(json.dumps({"value": json.loads(decoder.read(payload).text), **origin}).encode())
+
+    assert (found.value[5:], len(said)) == (payload, count)
+
+
+@pytest.mark.parametrize(
+    ("union", "value", "index"),
+    [
+        (["null", "string", MOMENT], datetime(2026, 1, 31, tzinfo=UTC), 2),
+        (["string", LOCAL], datetime.fromisoformat("2026-01-31T12:00"), 1),
+        (["string", MOMENT, DATE], date(2026, 1, 31), 2),
+        (["string", TIME], time(12), 1),
+        (["double", MONEY], Decimal("12.10"), 1),
+        (["string", RAW_UUID], uuid.UUID(UUID), 1),
+        (["null", "string"], date(2026, 1, 31), 1),
+        (["null", "double"], Decimal("12.10"), 1),
+        (["string", MOMENT], "2026-01-31T12:00:00Z", 0),
+        (["double", MONEY], 12.1, 0),
+    ],
+)
+def test_python_object_takes_the_branch_of_its_logical_type_if_there_is_one(union, value, index):
+    encoded = codec("AVRO", json.dumps(record(n=union)))[0].encode(as_json({"n": value}))
+
+    assert (encoded.data[0] // 2, list(encoded.doubts)) == (index, [])
+
+
+def test_python_decimal_with_too_many_digits_does_not_become_a_double():
+    with pytest.raises(ValueError, match="scale 2"):
+        codec("AVRO", json.dumps(["double", MONEY]))[0].encode(as_json(Decimal("12.105")))
+
+
+def test_python_objects_are_plain_text_and_numbers_for_other_formats():
+    value = as_json({"at": datetime(1970, 1, 1, 0, 0, 1, tzinfo=UTC), "size": Decimal("0.50")})
+
+    assert codec("PROTOBUF", PROTO)[0].encode(value).data == b"\x15\0\0\0\x3f\x42\2\x08\1"
+    assert codec("JSON", "{}")[0].encode(value).data == b'{"at":"1970-01-01T00:00:01+00:00","size":0.50}'
 
 
 @pytest.mark.parametrize(

@@ -371,7 +371,9 @@ def test_irregular_heartbeats_get_the_codes_of_kafka(
     assert asked.response.error_message
 
 
-def test_response_says_what_to_change_when_a_subscription_is_too_large_to_be_stored(world: GroupWorld) -> None:
+def test_response_says_what_to_change_when_a_subscription_is_too_large_to_be_stored(
+    world: GroupWorld, caplog: pytest.LogCaptureFixture
+) -> None:
     """The code is Kafka's, because a retry would fail, too."""
     world.partition.refuse_with = ErrorCode.MESSAGE_TOO_LARGE
 
@@ -381,6 +383,7 @@ def test_response_says_what_to_change_when_a_subscription_is_too_large_to_be_sto
 
     assert refused.error is ErrorCode.UNKNOWN_SERVER_ERROR
     assert "increase it for the topic __consumer_offsets" in refused.response.error_message
+    assert "increase it for the topic __consumer_offsets" in caplog.text  # the response to a commit has no message
 
 
 def test_unknown_members_and_wrong_epochs_are_refused(world: GroupWorld) -> None:

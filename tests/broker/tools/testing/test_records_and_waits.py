@@ -11,7 +11,7 @@ from types import MappingProxyType
 
 import aiokafka
 import pytest
-from confluent_kafka import ShareConsumer
+from confluent_kafka import Consumer, ShareConsumer
 from support.processes.confluent import DEADLINE_S, deliver, producer
 from support.waiting import wait_until
 
@@ -190,6 +190,7 @@ def test_timeout_says_why_a_group_lags(cluster, client, arguments, reason):
         cluster.wait_until_consumed(*arguments, timeout_s=0)
 
 
+@pytest.mark.filterwarnings("ignore:.*topic refunds does not exist")
 def test_group_is_not_at_the_end_before_it_has_noticed_a_subscribed_topic(cluster):
     async def scenario():
         options = {"bootstrap_servers": cluster.bootstrap, "group_id": "billing", "enable_auto_commit": False}
@@ -204,6 +205,24 @@ def test_group_is_not_at_the_end_before_it_has_noticed_a_subscribed_topic(cluste
                 cluster.wait_until_consumed("billing", timeout_s=0)
 
     asyncio.run(scenario())
+
+
+def test_wait_warns_of_a_subscribed_topic_only_while_it_is_missing(cluster):
+    def warnings_of_wait(*topics):
+        with warnings.catch_warnings(record=True, action="always", category=UserWarning) as caught:
+            cluster.wait_until_consumed("billing", *topics)
+        return [(str(each.message), each.filename) for each in caught if each.category is UserWarning]
+
+    settings = {"bootstrap.servers": cluster.bootstrap, "group.id": "billing", "group.protocol": "consumer"}
+    with closing(Consumer(settings)) as reader:
+        reader.subscribe(["orders", "ordres"])
+
+        [(text, file)] = warnings_of_wait()
+        assert "topic ordres does not exist. Did you mean orders?" in text
+        assert file == __file__
+        assert warnings_of_wait("orders") == []
+        cluster.create_topic("ordres")
+        assert warnings_of_wait() == []
 
 
 def test_share_group_is_at_the_end_when_it_has_acknowledged(cluster, client):
