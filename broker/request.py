@@ -77,6 +77,8 @@ class Session:
     last_fetch: Any = None
     # When the client first and last asked for leaders or a producer id while this node was cut off.
     search_ms: tuple[int, int] | None = None
+    # When a series of fetches with only errors began, and when the response to the last of them was due.
+    refused_ms: tuple[int, int] | None = None
     # Until this time of the event loop, responses do not wait for probes of the leaders that they name.
     next_confirmation_s: float = 0.0
     # Whether the client is a follower. Several of its fetches may then wait at the same time.

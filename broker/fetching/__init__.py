@@ -15,7 +15,7 @@ Read `collector.py` and `delayed_fetch.py` first for consumers, and `replica_ses
 
 from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION, Collector, FetchLimits
 from millstream.broker.fetching.connection_session import ConnectionSession
-from millstream.broker.fetching.delayed_fetch import ERRORS_HELD_S, FetchWait, WaitingFetches, first_steps
+from millstream.broker.fetching.delayed_fetch import FetchWait, WaitingFetches, first_steps, hold_errors
 from millstream.broker.fetching.news import News
 from millstream.broker.fetching.replica_selection import Referrals, replica_selector
 from millstream.broker.fetching.replica_sessions import ReplicaSessions
@@ -25,7 +25,6 @@ from millstream.broker.fetching.sessions import FetchSessions
 from millstream.broker.fetching.tail import NEWEST_BYTES_MAX, NEWEST_PARTITIONS_MAX, read_tail
 
 __all__ = [
-    "ERRORS_HELD_S",
     "NEWEST_BYTES_MAX",
     "NEWEST_PARTITIONS_MAX",
     "RECORD_BATCH_MIN_VERSION",
@@ -44,6 +43,7 @@ __all__ = [
     "ReplicaSessions",
     "WaitingFetches",
     "first_steps",
+    "hold_errors",
     "read_tail",
     "replica_selector",
 ]

@@ -20,7 +20,7 @@ from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION
 from millstream.broker.fetching.session import EncodedFetch, FetchSession, FetchTarget
 from millstream.broker.partition import Partition
-from millstream.broker.request import CloseConnection, Deferred
+from millstream.broker.request import CloseConnection, Deferred, Session
 from millstream.protocol.messages.fetch import FetchResponse
 
 T = TypeVar("T")
@@ -29,9 +29,8 @@ logger = logging.getLogger(__name__)
 
 # After a partition's leader changes, a waiting fetch waits this long for more changes, to report them together.
 LEADERS_GATHERED_S = 0.005
-# A cut-off node knows no new leader, and many clients repeat a refused fetch at once. So a response with
-# NOT_LEADER_OR_FOLLOWER and without records waits this long there, which is the usual `retry.backoff.ms`.
-ERRORS_HELD_S = 0.1
+# The longest delay of `hold_errors`. It is the usual `retry.backoff.ms`.
+ERRORS_HELD_MS_MAX = 100
 # A fetch that needs more steps continues in slices. A partition with news takes up to three.
 STEPS_AT_ONCE = 300
 
@@ -71,13 +70,26 @@ class WaitingFetches:
             wait.resume()
 
 
+def hold_errors(client: Session, now_ms: int) -> int:
+    """Note that a fetch has found errors and no records. Returns for how many ms its response should wait.
+
+    Many clients repeat such a fetch at once, until they find the new leader. The response waits as long as the client
+    has been doing that. So the first one never waits, and neither does that of a client with the usual backoff."""
+    first_ms, due_ms = client.refused_ms or (now_ms, now_ms)
+    if now_ms - due_ms >= ERRORS_HELD_MS_MAX:
+        first_ms = now_ms
+    held_ms = min(now_ms - first_ms, ERRORS_HELD_MS_MAX)
+    client.refused_ms = (first_ms, now_ms + held_ms)
+    return held_ms
+
+
 class Fetch(Protocol):
     """A consumer's request. Unless it `may_wait`, its answer is never None."""
 
     session: FetchSession
     version: int
-    # Whether the last read has found errors that wait for ERRORS_HELD_S.
-    holds_errors: bool
+    # How long the errors that the last read has found may wait. 0 if it has found none.
+    errors_held_ms: int
 
     def answer(self, may_wait: bool) -> Any:
         """Read again. Returns the response, None if there is still too little, or `Steps` with one of these results."""
@@ -111,8 +123,8 @@ class FetchWait(Deferred[FetchResponse | EncodedFetch]):
 
     def _check_remaining_news(self) -> None:
         """Partitions may have errors, or may have changed during a read that paused."""
-        if self._fetch.holds_errors:
-            self._expire_within(ERRORS_HELD_S)
+        if held_ms := self._fetch.errors_held_ms:
+            self._expire_within(held_ms / 1000)
         for target in self._fetch.session.news:
             if target.has_changed:
                 self._on_news(target)

@@ -22,6 +22,7 @@ from millstream.broker.fetching import (
     FetchWait,
     Newest,
     Referrals,
+    hold_errors,
     read_tail,
     replica_selector,
 )
@@ -34,7 +35,6 @@ from millstream.broker.partition import Partition
 from millstream.broker.request import Deferred, RequestContext
 from millstream.broker.security import Resource
 from millstream.protocol.api_keys import ApiKey
-from millstream.protocol.errors import ErrorCode
 from millstream.protocol.fetch_bytes import TAIL_BYTES_MAX, fetch_layout
 from millstream.protocol.messages.fetch import (
     FetchRequest,
@@ -65,7 +65,7 @@ class ConsumerFetch:
         self._client = context.session
         self.session = session
         self.version = context.api_version
-        self.holds_errors = False
+        self.errors_held_ms = 0
         self._layout = fetch_layout(self.version)
         self._consumer = _Consumer(services, context)
         self._collector: Collector | None = None
@@ -164,12 +164,12 @@ class ConsumerFetch:
             self._client.last_fetch = self  # not after the read, which may outlast the connection
         found = yield from collector.read(context.session.passed_over, may_wait=may_wait)
         self._is_behind = collector.size_bytes > NEWEST_BYTES_MAX
-        self.holds_errors = False
+        self.errors_held_ms = 0
         if found is None:
             return None
-        if collector.has_errors and may_wait and not collector.size_bytes and services.state.is_cut_off:
-            self.holds_errors = any(data.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER for data in found.values())
-            if self.holds_errors:
+        if collector.has_errors and may_wait and not collector.size_bytes:
+            self.errors_held_ms = hold_errors(self._client, services.clock.monotonic_ms())
+            if self.errors_held_ms:
                 return None
         if collector.has_errors and self._rack:
             referrals = Referrals(found, services.metadata.image, services.node_id)

@@ -8,7 +8,7 @@ Not implemented:
 
 Unlike Kafka:
 - members get no markers of transactions. The broker skips them, while Kafka leaves that to the client.
-- a node that is cut off from the cluster delays a response with NOT_LEADER_OR_FOLLOWER and without records.
+- if a member repeats a fetch with errors and without records at once, the response waits for up to 0.1 s.
 - a batch with more records than share.partition.max.record.locks is delivered in parts.
 - a member that uses librdkafka cannot renew record locks. So it gets few records at first, and more once it finishes
   them before their locks expire.
@@ -43,10 +43,6 @@ async def handle(
 
 
 class _FetchSender(ShareSender):
-    @property
-    def is_node_cut_off(self) -> bool:
-        return self._services.state.is_cut_off
-
     def complete(self, response: ShareFetchResponse, record_bytes: int) -> None:
         """Add the current leaders of partitions that have moved, and the throttle time."""
         services, session = self._services, self._context.session

@@ -9,7 +9,7 @@ from itertools import takewhile
 from typing import Protocol
 
 from millstream.broker.event_loop.slices import Slices, Steps, finish
-from millstream.broker.fetching import ERRORS_HELD_S, News
+from millstream.broker.fetching import News, hold_errors
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
 from millstream.broker.request import Deferred
@@ -61,11 +61,6 @@ EXPECTED_BY_CLIENTS = frozenset(
 
 
 class FetchSender(Sender, Protocol):
-    @property
-    def is_node_cut_off(self) -> bool:
-        """Whether this node has lost its controller, and so cannot name the new leaders of its partitions."""
-        ...
-
     def complete(self, response: ShareFetchResponse, record_bytes: int) -> None:
         """Finish a response: add its throttle time, and the current leaders of partitions."""
         ...
@@ -121,9 +116,12 @@ class FetchCall:
         left_ms = wait_until_ms - self._clock.monotonic_ms()
         if self._records_asked > 0 and not self._limits.records:
             left_ms = min(left_ms, FULL_MEMBER_WAIT_MS)
-        if self._errors:
-            left_ms = min(left_ms, self._errors_held_ms())
-        if self._fetched or self._acknowledged or left_ms <= 0 or self._session.has_ended:
+        has_news = bool(self._fetched or self._acknowledged)
+        if self._has_urgent_error and not has_news:
+            left_ms = min(left_ms, hold_errors(self._session.connection, self._clock.monotonic_ms()))
+        elif self._errors:
+            left_ms = min(left_ms, DAMAGE_WAIT_MS)
+        if has_news or left_ms <= 0 or self._session.has_ended:
             return await self._slices.run(self.response())
         news, watches = self._session.news, self._session.watches
         waiting = WaitingFetch(
@@ -134,12 +132,9 @@ class FetchCall:
                 waiting.wake(key)
         return waiting
 
-    def _errors_held_ms(self) -> int:
-        """How long a response with only errors waits, because its client would get the same ones again at once."""
-        codes = {each.code for each in self._errors.values()}
-        if ErrorCode.NOT_LEADER_OR_FOLLOWER in codes and self._sender.is_node_cut_off:
-            return round(1000 * ERRORS_HELD_S)
-        return DAMAGE_WAIT_MS if codes.issubset(DAMAGE) else 0
+    @property
+    def _has_urgent_error(self) -> bool:
+        return any(each.code not in DAMAGE for each in self._errors.values())
 
     def _find_partitions(self) -> Steps[Sequence[Partition]]:
         partitions = []
@@ -205,8 +200,7 @@ class FetchCall:
         watches = self._session.watches
         if not self._session.has_ended:
             finish(self._read([watches[key].share_partition for key in keys if key in watches]))
-        has_urgent_error = any(each.code not in DAMAGE for each in self._errors.values())
-        return bool(self._fetched) or has_urgent_error or self._session.has_ended
+        return bool(self._fetched) or self._has_urgent_error or self._session.has_ended
 
     def response(self) -> Steps[ShareFetchResponse]:
         """Build the response. It has the partitions with records, errors or acknowledgements, and newly added ones."""

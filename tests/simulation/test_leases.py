@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from functools import partial
-from itertools import permutations, product
+from itertools import permutations
 
 import pytest
 
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages import share_fetch
-from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -24,7 +21,6 @@ from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, control
 from simulation.test_transaction_scenarios import address_of, commit, create_topic, find_coordinator, run, start_cluster
 
 SESSION_S = 4
-NOT_LEADER = ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 async def call(cluster, broker, request, version=9):
@@ -212,79 +208,3 @@ def test_cut_off_coordinator_names_itself_only_if_it_keeps_its_lease(replicas, e
     assert coordinator.node._state.is_cut_off
     assert run(cluster, find_coordinator(address_of(cluster, coordinator))) is error
     cluster.world.close()
-
-
-def fetch_for_a_second(cluster, broker, offsets, *, max_wait_ms=5000, rack=""):
-    topics = [
-        FetchTopic(topic=topic, partitions=[FetchPartition(fetch_offset=offset, partition_max_bytes=1000)])
-        for topic, offset in offsets.items()
-    ]
-    request = FetchRequest(max_wait_ms=max_wait_ms, min_bytes=1, rack_id=rack, topics=topics)
-    return repeat_for_a_second(cluster, broker, request, version=11)
-
-
-def share_fetch_for_a_second(cluster, broker, topic, *, index=0, max_wait_ms=5000):
-    topic_id = broker.image.topics_by_name[topic].topic_id
-    topics = [share_fetch.FetchTopic(topic_id=topic_id, partitions=[share_fetch.FetchPartition(partition_index=index)])]
-    request = share_fetch.ShareFetchRequest(
-        group_id="workers", member_id="worker", max_wait_ms=max_wait_ms, max_records=10, topics=topics
-    )
-    return repeat_for_a_second(cluster, broker, request, version=1)
-
-
-def repeat_for_a_second(cluster, broker, request, version):
-    """Repeats a fetch without a pause, at most 30 times. Returns the first error code of each response."""
-    errors = []
-
-    async def repeat():
-        connection = await Connection.open(address_of(cluster, broker), "client", 0)
-        with contextlib.closing(connection), contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(1):
-                while len(errors) < 30:
-                    response = await connection.call(request, version=version, within_s=20)
-                    errors.append(response.responses[0].partitions[0].error_code)
-
-    run(cluster, repeat())
-    return errors
-
-
-@pytest.fixture
-def cut_off_leader(cluster):
-    """It has lost the lease of TOPIC. It still leads the topic `one`, which has one record."""
-    leader = leader_of(cluster)
-    create_topic(cluster, "one", [leader.node_id])
-    assert produce(cluster, leader, topic="one") is ErrorCode.NONE
-    cut_off(cluster, leader)
-    return leader
-
-
-def test_cut_off_node_slows_a_consumer_that_repeats_a_refused_fetch(cluster, cut_off_leader):
-    for offsets, rack in product(({TOPIC: 0}, {TOPIC: 0, "one": 1}), ("", "south")):
-        assert fetch_for_a_second(cluster, cut_off_leader, offsets, rack=rack) == [NOT_LEADER] * 9
-
-
-def test_cut_off_node_keeps_the_pace_of_other_fetches(cluster, cut_off_leader):
-    fetch = partial(fetch_for_a_second, cluster, cut_off_leader)
-
-    assert fetch({TOPIC: 0, "one": 0}) == [NOT_LEADER] * 30, "records do not wait"
-    assert fetch({TOPIC: 0}, max_wait_ms=10) == [NOT_LEADER] * 30
-    assert fetch({"one": 2}) == [ErrorCode.OFFSET_OUT_OF_RANGE] * 30
-    assert fetch({"one": 1}) == []
-
-
-def test_cut_off_node_slows_a_share_worker_that_repeats_a_refused_fetch(cluster, cut_off_leader):
-    assert share_fetch_for_a_second(cluster, cut_off_leader, TOPIC) == [NOT_LEADER] * 9
-
-
-def test_cut_off_node_keeps_the_pace_of_other_share_fetches(cluster, cut_off_leader):
-    fetch = partial(share_fetch_for_a_second, cluster, cut_off_leader, TOPIC)
-
-    assert fetch(max_wait_ms=10) == [NOT_LEADER] * 30
-    assert fetch(index=99) == [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] * 30
-
-
-def test_connected_node_refuses_a_fetch_at_once(cluster):
-    create_topic(cluster, "one", [1])
-
-    assert fetch_for_a_second(cluster, cluster.brokers[2], {"one": 0}) == [NOT_LEADER] * 30
-    assert share_fetch_for_a_second(cluster, cluster.brokers[2], "one") == [NOT_LEADER] * 30

@@ -14,8 +14,6 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 class Member:
     """A member whose second fetch waits for an empty partition. It is also the sender of its requests."""
 
-    is_node_cut_off = False
-
     def __init__(self):
         self.world = LeaderWorld()
         self.partition, self.is_allowed, self.responses = self.world.lead(), True, []
