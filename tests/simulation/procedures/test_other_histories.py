@@ -188,6 +188,28 @@ def test_joining_node_keeps_only_what_it_can_compare(site, is_deleted, set_aside
 
 
 @pytest.mark.exhaustive
+def test_replica_whose_records_are_all_uploaded_takes_over_from_an_outdated_leader(site):
+    outdated, newest, third = nodes = site.begin()
+    site.create("orders", "1:2", TIERED | {"segment.ms": "1000", "local.retention.ms": "1000"})
+    site.write(ORDERS, "ab")
+    site.until("they are only in the store", lambda: outdated.table.find(*ORDERS).log.log_start_offset == 2)
+    backups = {node: site.copy(node, METADATA) for node in nodes}
+    outdated.kill()
+    site.write(ORDERS, "cd")
+    site.until("they are only in the store", lambda: newest.table.find(*ORDERS).log.log_start_offset == 4)
+    site.kill(*nodes)
+    for node, files in backups.items():
+        site.replace(node, METADATA, files)
+    site.start(outdated, third)
+    assert site.leader(ORDERS) is outdated
+
+    site.start(newest)
+    site.settle()
+
+    assert "".join(site.read(ORDERS).values()) == "abcd"
+
+
+@pytest.mark.exhaustive
 def test_replica_that_takes_over_finds_its_uploads_although_the_outdated_leader_has_uploaded(site):
     outdated, newest, third = nodes = site.begin()
     site.create("orders", "1:2", TIERED)
