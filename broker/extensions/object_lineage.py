@@ -50,15 +50,28 @@ class Lineage(msgspec.Struct, frozen=True, omit_defaults=True):
     # that this node has deleted from its disk. The other offsets belong to `next_owner`, if that cluster has started.
     listed_end_offset: int | None = None
     next_owner: int | None = None
+    # For each restore: the uploads of the original cluster after the backup, which are not part of this history.
+    discarded: tuple[Run, ...] = ()
 
     def following(self, log: RemoteLog, owner: int, local_start: int) -> Lineage:
         """The lineage after the metadata of the cluster `owner` has listed these segments."""
         listed = [Run(each.owner, each.start_offset, each.end_offset) for each in log.segments]
         later = self.between(log.next_offset, OFFSET_MAX)
         is_search_over = local_start <= log.next_offset and any(each.owner == owner for each in log.copying)
+        # Another node may have been restored from a later backup, whose uploads count.
+        discarded = tuple(Run(each.owner, max(each.start_offset, _end_of(log, each.owner))) for each in self.discarded)
         if is_search_over or {each.owner for each in later} == {owner}:
-            return Lineage(_joined([*listed, Run(owner, log.next_offset)]), log.start_offset)
-        return Lineage(_joined([*listed, *later]), log.start_offset, log.next_offset, owner)
+            return Lineage(_joined([*listed, Run(owner, log.next_offset)]), log.start_offset, discarded=discarded)
+        return Lineage(_joined([*listed, *later]), log.start_offset, log.next_offset, owner, discarded)
+
+    def first_discarded(self, log: RemoteLog, owner: int) -> int | None:
+        """The first offset whose upload a restore has discarded, if the metadata of the cluster `owner` lists it.
+
+        Nothing is discarded before the restored cluster has started, because it then chooses the newest metadata."""
+        if self.listed_end_offset is not None and self.next_owner is None:
+            return None
+        own = (each.start_offset for each in self.discarded if each.owner == owner)
+        return next((offset for offset in own if offset < _end_of(log, owner)), None)
 
     def is_continued_by(self, log: RemoteLog, owner: int) -> bool:
         """Whether the last run already covers the uploads of the cluster `owner`. Much cheaper than `following`."""
@@ -71,7 +84,7 @@ class Lineage(msgspec.Struct, frozen=True, omit_defaults=True):
     def after_deletion(self, log: RemoteLog) -> Lineage:
         """For a log that continues this lineage. Inherited objects outlast their records, which must not return."""
         first_offset = log.segments[0].start_offset if log.segments else log.next_offset
-        return Lineage(tuple(self.between(first_offset, OFFSET_MAX)), log.start_offset)
+        return Lineage(tuple(self.between(first_offset, OFFSET_MAX)), log.start_offset, discarded=self.discarded)
 
     def settled(self, local_start: int) -> Lineage:
         """Only the runs that count for a replica whose log begins at `local_start`, also those beyond its end."""
@@ -118,6 +131,11 @@ def renewed(former: Lineage, image: MetadataImage, topic_id: bytes, index: int, 
     if not (log.end_offset or log.copying) and recovered_end_offset(image, topic_id, index) is not None:
         return former
     return former.following(log, owner_of(image), local_start)
+
+
+def _end_of(log: RemoteLog, owner: int | None) -> int:
+    """The end offset of the last listed segment of this owner, or 0."""
+    return next((each.end_offset for each in reversed(log.segments) if each.owner == owner), 0)
 
 
 def _joined(runs: Iterable[Run]) -> tuple[Run, ...]:

@@ -84,6 +84,13 @@ class OptionalParts:
             brokers_max=1 if config.is_controller and not config.controller_listeners else None,
         )
 
+    def check_remote_logs(self, metadata: MetadataImage) -> None:
+        """`metadata` is what the data directory contains. Raises WrongDirectory."""
+        if metadata.remote_logs and self._config.remote_log_storage_system_enable:
+            from millstream.broker.extensions.tiering.lineage_checkpoint import refuse_discarded_history
+
+            refuse_discarded_history(self._platform.filesystem, self._config.data_directory, metadata)
+
     async def check_settings(self) -> None:
         """Raises OSError if an HTTP port cannot be used, and ConfigError for wrong settings of the object store."""
         await check_http_addresses(self._config)

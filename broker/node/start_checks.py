@@ -110,6 +110,7 @@ async def check_start(
 
     Raises WrongDirectory, UnknownMetadata, StorageError, ConfigError, and OSError if a port is in use."""
     found = check_data_directory(config, platform.filesystem)
+    optional.check_remote_logs(found.metadata)
     optional.check_setup(found.metadata, is_alone=stands_alone(config, found.first_controllers))
     on_checked()
     security.load()

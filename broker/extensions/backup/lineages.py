@@ -12,13 +12,14 @@ from millstream.broker.extensions.object_lineage import (
     LINEAGE_FILE,
     Lineage,
     Lineages,
+    Run,
     is_tiered_topic,
     lineage_of,
     read_lineages,
     renewed,
     write_lineages,
 )
-from millstream.broker.metadata import EMPTY_REMOTE_LOG, MetadataImage
+from millstream.broker.metadata import EMPTY_REMOTE_LOG, MetadataImage, owner_of
 from millstream.broker.platform.data_directory import was_claimed_without_lineage
 from millstream.wal import CorruptionError, OsFilesystem, StorageError
 
@@ -34,7 +35,8 @@ def end_lineages(data: str, image: MetadataImage, cluster_id: str) -> None:
     def ended(topic_id: bytes, index: int) -> Lineage:
         lineage = renewed(lineage_of(lineages, topic_id, index), image, topic_id, index)
         end_offset = image.remote_logs.get((topic_id, index), EMPTY_REMOTE_LOG).next_offset
-        return replace(lineage, listed_end_offset=end_offset, next_owner=None)
+        discarded = (*lineage.discarded, Run(owner_of(image), end_offset))
+        return replace(lineage, listed_end_offset=end_offset, next_owner=None, discarded=discarded)
 
     restored = {
         topic_id: tuple(ended(topic_id, index) for index in range(len(topic.partitions)))

@@ -11,9 +11,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import suppress
 
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.extensions.object_lineage import (
+    LINEAGE_FILE,
     Lineage,
     Lineages,
     is_tiered_topic,
@@ -32,6 +34,7 @@ from millstream.broker.metadata import (
     TopicImage,
     owner_of,
 )
+from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.wal import Filesystem, StorageError
 
@@ -172,6 +175,24 @@ class LineageCheckpoint:
                 self._is_changed = self._has_failed = True
                 return
             self._has_failed = False
+
+
+def refuse_discarded_history(filesystem: Filesystem, directory: str, image: MetadataImage) -> None:
+    """Raises WrongDirectory if the directory's metadata, `image`, lists uploads that a restore has discarded.
+
+    Consumers would get those in place of the present records, and local retention would delete the present ones."""
+    lineages: Lineages = {}
+    with suppress(StorageError):  # `LineageCheckpoint.open` reports it
+        lineages = read_lineages(filesystem, directory, image.cluster_id) or {}
+    for (topic_id, index), log in image.remote_logs.items():
+        offset = lineage_of(lineages, topic_id, index).first_discarded(log, owner_of(image))
+        if offset is not None and (topic := image.topics_by_id.get(topic_id)) is not None:
+            raise WrongDirectory(
+                f"{directory}/metadata is from a history that a restore has discarded: it lists other records for "
+                f"{topic.name}-{index} from offset {offset} on. Nothing was changed. Take the metadata from the backup "
+                "that you restored, or from one that you made after the restore. To start with the discarded records "
+                f"and lose the present ones, remove {directory}/{LINEAGE_FILE}"
+            )
 
 
 def _is_decided(image: MetadataImage, topic: TopicImage) -> bool:
