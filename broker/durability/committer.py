@@ -52,7 +52,7 @@ class Reference(NamedTuple):
     is_optional: bool
 
 
-class RecordSource(Protocol):
+class RecordSource(Hashable, Protocol):
     """A log whose records are in its segments before they are appended to the journal."""
 
     def reference(self) -> Reference | None:
@@ -118,6 +118,8 @@ class Committer:
         self._gathered_requests = 0
         self._segment_syncs = SegmentSyncs(CONCURRENT_SYNCS if platform.has_threads else 0)
         self._write_back = WriteBack(volume.write_back_threads) if platform.has_threads else None
+        # The steps of write-back that begin when the next commit has ended.
+        self._due_steps: dict[RecordSource, WriteStep] = {}
 
     @property
     def references(self) -> Committer:
@@ -190,11 +192,18 @@ class Committer:
                 syncs.add(sync)
                 self.journal.enqueue_reference(kind, [payload], syncs.run, sizes[source], is_optional=is_optional)
                 referenced.add(source)
+                self._due_steps.pop(source, None)
         return referenced
 
-    def write_back(self, log: Hashable, prepare_step: Callable[[], WriteStep]) -> None:
+    def write_back(self, source: RecordSource, prepare_step: Callable[[], WriteStep]) -> None:
+        """Begins after the next commit, which would otherwise wait behind the step, and may sync the segment itself."""
         if self._write_back is not None:
-            self._write_back.add(log, prepare_step())
+            self._due_steps[source] = prepare_step()
+
+    def write_back_now(self, source: RecordSource, prepare_step: Callable[[], WriteStep]) -> None:
+        """For a mode in which the next commit may be far away."""
+        if self._write_back is not None:
+            self._write_back.add(source, prepare_step())
 
     def use_salts(self, seed: bytes) -> None:
         """See `Journal.use_salts`. The switch begins now, so that the first record does not wait for its syncs."""
@@ -252,6 +261,10 @@ class Committer:
             self._catch_up_waits.pop(caught_up, None)
 
     def _resume(self, durable_sequence: int) -> None:
+        if self._due_steps and self._write_back is not None:
+            due_steps, self._due_steps = self._due_steps, {}
+            for source, step in due_steps.items():
+                self._write_back.add(source, step)
         waiting = self._waiting
         while waiting and waiting[0][0] <= durable_sequence:
             try:
@@ -264,6 +277,7 @@ class Committer:
             return
         self.has_failed = True
         self._waiting.clear()
+        self._due_steps.clear()
         self._collected, self._collected_bytes = [], 0
         self._collected_logs.clear()
         self._end_catch_up_waits(error)

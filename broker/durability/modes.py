@@ -43,8 +43,8 @@ class Durability(Protocol):
         not before the next `wake`. An entry with records names their `source`."""
         ...
 
-    def write_back(self, log: Hashable, prepare_step: Callable[[], WriteStep]) -> None:
-        """Begin to write the records of a log to the disk, if checkpoints must soon do that for the journal."""
+    def write_back(self, source: RecordSource, prepare_step: Callable[[], WriteStep]) -> None:
+        """Write the records of `source` to the disk soon, if checkpoints must otherwise do that for the journal."""
         ...
 
     def append_durably(self, kind: int, payload: Buffer, on_durable: OnDurable) -> None:
@@ -99,7 +99,7 @@ class IntervalCommitter:
         """Unsynced entries get half of `memory_bytes`, because as many again may arrive during their sync."""
         self._unsynced_bytes_max = min(UNSYNCED_BYTES_MAX, memory_bytes // 2) if memory_bytes else UNSYNCED_BYTES_MAX
         self._committer = committer
-        self.write_back = committer.write_back
+        self.write_back = committer.write_back_now
         self._journal = committer.journal
         self._interval_ms = interval_ms
         self._interval_messages = interval_messages
@@ -243,7 +243,7 @@ class PageCache:
         if not self._has_failed:
             self._acknowledged.append(on_durable)
 
-    def write_back(self, log: Hashable, prepare_step: Callable[[], WriteStep]) -> None:
+    def write_back(self, source: RecordSource, prepare_step: Callable[[], WriteStep]) -> None:
         """Does nothing: as with Kafka, the system decides when it writes."""
 
     def sync_within(self, delay_ms: int, prepare_sync: PrepareSync) -> None:

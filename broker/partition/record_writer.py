@@ -71,7 +71,7 @@ class RecordWriter:
         bytes_min = volume.write_back_bytes_min(committed_bytes - self._unwritten_since)
         if self._unwritten_bytes >= bytes_min:
             self._unwritten_bytes, self._unwritten_since = 0, committed_bytes
-            self._durability.write_back(log, partial(log.prepare_write_back, bytes_min))
+            self._durability.write_back(self, partial(log.prepare_write_back, bytes_min))
         self._check_at_bytes = max(self._unwritten_bytes + CHECKED_BYTES, REQUEST_BYTES_MIN)
 
     def _apply_flush_limits(self, record_count: int) -> None:

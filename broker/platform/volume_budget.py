@@ -10,9 +10,9 @@ held back. All other work comes in steps, and each class of work may have only a
 |---|---|---|
 | has had no commit for two windows | `STEP_BYTES_MAX` | `SYNC_THREADS_MAX`, or more with latency |
 | is shared with commits | what it moves in its latency and a short delay | more with latency and a growing journal |
-| is shared, but fast | `STEP_BYTES_MAX` | the same |
 
-A step that ends sooner than planned raises the estimated bandwidth. So steps grow until they fill the disk.
+A step that ends sooner than planned raises the estimated bandwidth. So steps grow until they fill the disk. A short
+latency alone makes no step larger, because it says nothing about the bandwidth.
 """
 
 from __future__ import annotations
@@ -79,11 +79,7 @@ class VolumeBudget:
         return self._bytes_within(self._disk.latency_s + SHORT_DELAY_S)
 
     def _bytes_within(self, time_s: float) -> int:
-        disk = self._disk
-        # A fast disk serves the requests of the largest step within a short delay, even one after the other.
-        if 0 < disk.latency_s * STEP_BYTES_MAX / REQUEST_BYTES < SHORT_DELAY_S and not disk.byte_s:
-            return STEP_BYTES_MAX
-        return min((1 + int(disk.bytes_per_s * time_s / REQUEST_BYTES)) * REQUEST_BYTES, STEP_BYTES_MAX)
+        return min((1 + int(self._disk.bytes_per_s * time_s / REQUEST_BYTES)) * REQUEST_BYTES, STEP_BYTES_MAX)
 
     def write_back_bytes_min(self, committed_bytes: int) -> int:
         """The bytes that a log needs for a step, if commits of all logs have written this much since its last one.

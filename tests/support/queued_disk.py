@@ -79,6 +79,7 @@ class Node:
         self._bytes_free_s = self._requests_free_s = -math.inf
         self._threads, self._order, self._batches = [], itertools.count(), itertools.count()
         self._unwritten, self._due_logs, self._written_at = Counter(), {}, Counter()
+        self._due_after_commit = {}
         self._committed_bytes = self._writer_count = self._reader_count = self._syncer_count = 0
         self._waiting_steps = {work: deque() for work in Work}
         self._resume(self._commit(), 0)
@@ -141,6 +142,7 @@ class Node:
             self._outcome.waits_ms += [1000 * (self.now_s - each) for each in sent_s]
             self._outcome.mb_s += self._mb_s(size_bytes)
             self._outcome.synced_mb_s += self._mb_s(size_bytes - frame_bytes)
+            self._begin_write_back()
 
     def _receive(self):
         """Append the requests that are due. Returns their times, and the bytes of each log."""
@@ -156,11 +158,16 @@ class Node:
             bytes_min = self.budget.write_back_bytes_min(self._committed_bytes - self._written_at[log])
             if self._unwritten[log] >= bytes_min:
                 self._written_at[log] = self._committed_bytes
-                self._due_logs.setdefault(log, bytes_min)
+                self._due_after_commit[log] = bytes_min
+        return sent_s, sizes
+
+    def _begin_write_back(self):
+        for log, bytes_min in self._due_after_commit.items():
+            self._due_logs.setdefault(log, bytes_min)
+        self._due_after_commit.clear()
         if self._due_logs and self._writer_count < self.budget.write_back_threads():
             self._writer_count += 1
             self._resume(self._write_back(), self.now_s)
-        return sent_s, sizes
 
     def _write_back(self):
         while self._due_logs and self._writer_count <= self.budget.write_back_threads():

@@ -13,6 +13,7 @@ from support.log.batches import NOW_MS
 from support.waiting import wait_until
 
 from millstream.broker.durability import Committer
+from millstream.broker.durability.modes import IntervalCommitter
 from millstream.broker.durability.write_back import WriteBack
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.log import LogManager
@@ -84,19 +85,76 @@ def test_steps_write_all_but_the_end_and_move_no_recovery_point(node, ranges, is
     assert node.volume.usage[Work.WRITE_BACK].size_bytes == 3 * REQUEST_BYTES
 
 
-def test_log_that_grows_slowly_is_written_back_after_others_have_committed_much(node, ranges, tmp_path):
-    log = node.logs.get_or_create("slow", bytes(16), 0)
+class Writes:
+    """Appends to a new log of the node, through a committer whose event loop runs only in `commit`."""
+
+    def __init__(self, node, loop, journal):
+        self.loop, self.log = loop, node.logs.get_or_create("new", bytes(16), 0)
+        self.committer = Committer(journal, loop=loop, end_of_iteration=EndOfIteration(loop), on_failure=pytest.fail)
+        self.use(self.committer)
+        self.committer.start()
+
+    def use(self, durability, references=None):
+        self._writer = RecordWriter(self.log, durability, references=lambda: references)
+
+    def append(self, size_bytes):
+        self.log.appender.append_as_leader(batch(bytes(size_bytes)), leader_epoch=1, now_ms=NOW_MS)
+        self._writer.journal(self.log.write_out(), self.log.log_end_offset - 1, lambda: None)
+
+    def commit(self):
+        self.loop.run_until_complete(self.committer.catch_up())
+
+
+@pytest.fixture
+def writes(node, tmp_path):
     with closing(asyncio.new_event_loop()) as loop, closing(Journal.open(OsFilesystem(), f"{tmp_path}/j")) as journal:
-        committer = Committer(journal, loop=loop, end_of_iteration=EndOfIteration(loop), on_failure=pytest.fail)
-        writer = RecordWriter(log, committer, references=lambda: None)
-        committer.start()
-        for committed_bytes in (0, SLOW_LOG_STEPS * REQUEST_BYTES - 1, 1):
-            node.volume.commit_ended(committed_bytes, 0.001)
-            log.appender.append_as_leader(batch(bytes(REQUEST_BYTES_MIN)), leader_epoch=1, now_ms=NOW_MS)
-            writer.journal(log.write_out(), log.log_end_offset - 1, lambda: None)
-        wait_until(lambda: ranges, "a step")
-        committer.stop()
-    assert ranges == [(0, log.size_bytes)]
+        writes = Writes(node, loop, journal)
+        yield writes
+        writes.committer.stop()
+
+
+def write_back_threads():
+    """The first step of a committer starts one."""
+    return {each for each in threading.enumerate() if each.name == "write-back"}
+
+
+def test_log_that_grows_slowly_is_written_back_after_others_have_committed_much(node, writes, ranges):
+    for committed_bytes in (0, SLOW_LOG_STEPS * REQUEST_BYTES - 1, 1):
+        node.volume.commit_ended(committed_bytes, 0.001)
+        writes.append(REQUEST_BYTES_MIN)
+        writes.commit()
+    wait_until(lambda: ranges, "a step")
+    assert ranges == [(0, writes.log.size_bytes)]
+
+
+def test_write_back_begins_when_the_commit_of_its_records_has_ended(writes, ranges):
+    before = write_back_threads()
+    writes.append(REQUEST_BYTES)
+    assert write_back_threads() <= before
+
+    writes.commit()
+
+    wait_until(lambda: ranges, "a step")
+    assert write_back_threads() - before
+
+
+def test_no_write_back_begins_when_the_commit_syncs_the_segment(writes):
+    before = write_back_threads()
+    writes.use(writes.committer, references=writes.committer)
+
+    writes.append(REQUEST_BYTES)
+    writes.commit()
+
+    assert write_back_threads() <= before
+    assert writes.log.disk.unwritten_bytes(writes.log.active.log_path) == 0
+
+
+def test_write_back_waits_for_no_commit_with_flush_interval(writes, ranges):
+    writes.use(IntervalCommitter(writes.committer, loop=writes.loop, interval_ms=None, interval_messages=None))
+
+    writes.append(REQUEST_BYTES)
+
+    wait_until(lambda: ranges, "a step")
 
 
 def test_checkpoint_takes_only_the_steps_that_are_left(node, ranges):
