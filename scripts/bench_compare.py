@@ -73,7 +73,7 @@ def main(
         if outcomes:
             say(table(outcomes))
     if (cores := noise.others_cores()) > NOISY_CORES:
-        say(f"Other programs used {cores:.1f} cores, which widens the intervals.")
+        say(f"The host and other programs took {cores:.1f} cores, which widens the intervals.")
 
 
 def table(outcomes: list[Outcome]) -> str:

@@ -2,6 +2,7 @@
 
 Run it as `scripts/bench suite`. Each scenario is saved when it ends, so `--only` can complete an interrupted run. The
 pages change only when all their loads were measured on one day, with one commit, one Python and the same options.
+They show the first measurement of each load with these, however often it is repeated.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ def main(
     against: Annotated[str, typer.Option(help="kafka, or none to measure only Millstream.")] = "kafka",
     only: Annotated[list[str] | None, typer.Option(help="The name of a scenario. Can be repeated.")] = None,
     baseline: Annotated[str, typer.Option(metavar="BUILD", help=f"Also measure another Millstream. {BUILD_HELP}")] = "",
-    rounds: Annotated[int, typer.Option(min=1, help="How often each side gets each load.")] = 3,
+    rounds: Annotated[int, typer.Option(min=1, help="The rounds that count. Disturbed ones are repeated.")] = 3,
     seconds: Annotated[int, typer.Option(min=2, help="How long a load is measured; some have a minimum.")] = 3,
     list_only: Annotated[bool, typer.Option("--list", help="List the scenarios, and exit.")] = False,
     write: Annotated[bool, typer.Option("--write/--no-write", help="Save the results, and update the pages.")] = True,
@@ -62,13 +63,17 @@ def main(
     scenarios = [each for each in BY_NAME.values() if each.name in only] if only else list(PUBLISHED)
     if list_only:
         for each in scenarios if only else BY_NAME.values():
-            say(f"{each.name:<14}{each.title}{' (runs only with --only)' if each in ON_REQUEST else ''}")
+            say(f"{each.name:<15}{each.title}{' (runs only with --only)' if each in ON_REQUEST else ''}")
         return
     for scenario in scenarios.copy():
         if needed := scenario.missing_on_machine():
             say(f"{scenario.name} is skipped: it needs {needed}")
             scenarios.remove(scenario)
     left_out = set() if baseline else {"baseline"}
+    if shutil.which("cc") is None:
+        say("The bare server is left out, so the pages stay as they are: it needs a C compiler (cc)")
+        left_out.add("bare")
+        write = False
     if against == "none":
         left_out.add("kafka")
         scenarios, write = [each for each in scenarios if not each.needs_java], False
@@ -84,13 +89,16 @@ def main(
     write = write and any(each in PUBLISHED for each in scenarios)
     if write and only and results.load(COLLECTED)["about"] not in ({}, about):
         say(f"{COLLECTED} is from another commit, day or options, so this run replaces its results.")
+    collected = results.scenarios_of(COLLECTED, about) if write else {}
+    if repeated := [each.name for each in scenarios if each.name in collected]:
+        say(f"The pages keep today's first results of this commit for: {', '.join(repeated)}")
     writes_much = any(each.writes_much for each in scenarios)
     with warm_free_memory() if writes_much else nullcontext(), closing(suite.run(scenarios)) as outcomes:
         for scenario, found in outcomes:
             if found is None:
                 has_failed = True
                 continue
-            print_ratios(scenario, found)
+            print_ratios(scenario, results.counting(found, rounds))
             if write and scenario in PUBLISHED:
                 results.save(COLLECTED, about, scenario.name, found)
     if has_failed:

@@ -17,7 +17,7 @@ from laboratory.application_loads import (
     process_records,
 )
 from laboratory.cluster_servers import NODES
-from laboratory.loads import connected_producers
+from laboratory.loads import connected_producers, connected_shared_producer
 from laboratory.turn import RunLoad, Turn
 from millstream.protocol.messages.produce import ACKS_ALL
 
@@ -43,6 +43,10 @@ _loop = partial(connected_applications, application=process_records, partitions=
 # Neighbours with the same number of nodes share them, and topics stay. So the rows that leave the most come last.
 ROWS = (
     Row("headline", "three nodes, 128 connections, 256 B, acks=1", partial(_replicated, acks=1), NODES),
+    Row(
+        "shared", "three nodes, 128 senders that share one librdkafka producer, 256 B, acks=1",
+        partial(connected_shared_producer, concurrency=128, message_size=256, **_REPLICAS), NODES,
+    ),
     Row("lone", "three nodes, one record at a time, acks=all", partial(_replicated, concurrency=1), NODES),
     Row("idempotent", "`headline` with idempotence and acks=all", partial(_replicated, idempotent=True), NODES),
     Row("partitions-96", "`headline` with 96 partitions and acks=all", partial(_replicated, partitions=96), NODES),

@@ -27,6 +27,7 @@ from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.tools.bench.accounts import read_accounts
 from millstream.broker.tools.bench.cluster import BenchError, new_client, topic_offsets
 from millstream.broker.tools.bench.events import make_event
+from millstream.broker.tools.bench.librdkafka import LibrdkafkaProducer
 from millstream.broker.tools.bench.load import Second
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.payload import EVENTS_MAX
@@ -89,6 +90,29 @@ def connected_producers(turn: Turn, **fields: Any) -> Iterator[RunLoad]:
             yield run
         accounts = read_accounts([producer.result()], spec)
         require_all_records(verify(client, turn.topic, accounts, prepared.start_offsets))
+
+
+@contextmanager
+def connected_shared_producer(turn: Turn, **fields: Any) -> Iterator[RunLoad]:
+    """Like `connected_producers`, with one producer of librdkafka. An operation is a record."""
+    options = turn.options(client="librdkafka", **fields)
+    counter = RequestCounter()
+    results: list[dict[str, object]] = []  # the latest result, which accounts for all turns
+
+    def run(duration_s: float) -> int:
+        before = counter.requests
+        results[:] = [producer.run(Window(time.monotonic_ns(), 0.0, duration_s))]
+        if errors := results[0]["errors"]:
+            raise BenchError(f"records failed: {errors}")
+        return counter.requests - before
+
+    with closing(client_for(options)) as client:
+        prepare_topic(client, options)
+        prepared = prepare_producers(client, options, SilentObserver())
+        [spec] = prepared.specs
+        producer = LibrdkafkaProducer(spec, counter)
+        yield run
+        require_all_records(verify(client, turn.topic, read_accounts(results, spec), prepared.start_offsets))
 
 
 def produce_steadily(turn: Turn, *, mb_per_s: int, records_per_batch: int) -> Figures:

@@ -1,4 +1,9 @@
-"""Detects conditions that distort a measurement: CPU use by other programs, and a file system in memory."""
+"""Detects conditions that distort a measurement: CPU use by other programs, and a file system in memory.
+
+One rule decides which rounds count, and it never sees a result. A round is disturbed if the host and other programs
+took more than `NOISY_CORES` during one of its turns. It is then repeated, up to `ATTEMPTS_PER_ROUND` times the wanted
+number of rounds in all. The least disturbed rounds count.
+"""
 
 from __future__ import annotations
 
@@ -7,12 +12,13 @@ import resource
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 _CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
 
-# A measurement is noisy if other programs used more cores than this.
+# A measurement is noisy if the host and other programs took more cores than this.
 NOISY_CORES = 0.2
+ATTEMPTS_PER_ROUND = 2
 # The system counts CPU time in ticks, which say nothing about a shorter time.
 _SHORTEST_S = 1.0
 _KERNEL_THREAD = 0x0020_0000  # PF_KTHREAD in a process's flags
@@ -20,7 +26,7 @@ IN_MEMORY = ("tmpfs", "ramfs")
 
 
 class NoiseMeter:
-    """Measures the CPU use of other programs since its creation.
+    """Measures the CPU use of other programs since its creation, and the time that the host of a VM has taken.
 
     Kernel threads do not count: they write the broker's data to the disk.
     """
@@ -37,6 +43,17 @@ class NoiseMeter:
 
     def _others_s(self) -> float:
         return _busy_s() - _kernel_threads_s() - _ours_s() - self._brokers_cpu_s()
+
+
+def needs_another_round(disturbances: Sequence[float], wanted: int) -> bool:
+    """`disturbances` has the cores that were taken from each round so far, in its most disturbed turn."""
+    calm_count = sum(cores <= NOISY_CORES for cores in disturbances)
+    return calm_count < wanted and len(disturbances) < ATTEMPTS_PER_ROUND * wanted
+
+
+def rounds_that_count(disturbances: Sequence[float], wanted: int) -> list[int]:
+    """The indexes of the least disturbed rounds, in ascending order."""
+    return sorted(sorted(range(len(disturbances)), key=disturbances.__getitem__)[:wanted])
 
 
 def exit_unless_on_disk() -> None:

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from laboratory.noise import NOISY_CORES
+from laboratory.noise import NOISY_CORES, rounds_that_count
 from laboratory.turn import Figures
 
 # The figures of each round, by side.
@@ -34,6 +34,17 @@ UNITS = {
 }
 
 LATENCIES = {"p50_us": "median", "p99_us": "p99"}
+
+
+def disturbances(rounds: Rounds) -> list[float]:
+    """The cores that the host and other programs took from each round, in its most disturbed turn."""
+    return [max(figures["others_cores"] for figures in turns) for turns in zip(*rounds.values(), strict=True)]
+
+
+def counting(rounds: Rounds, wanted: int) -> Rounds:
+    """Without the rounds that the rule of noise.py drops."""
+    indexes = rounds_that_count(disturbances(rounds), wanted)
+    return {side: [turns[index] for index in indexes] for side, turns in rounds.items()}
 
 
 def median(rounds: Rounds, side: str, metric: str) -> float:
@@ -86,7 +97,7 @@ def describe_turn(metric: str, figures: Figures) -> str:
     if figures["compiling_cores"]:
         text += f", the JVM compiled with {figures['compiling_cores']:.2f} cores"
     if figures["others_cores"] > NOISY_CORES:
-        text += f", other programs used {figures['others_cores']:.1f} cores"
+        text += f", the host and other programs took {figures['others_cores']:.2f} cores"
     return text
 
 
@@ -95,18 +106,23 @@ def load(path: Path) -> dict[str, Any]:
     return stored
 
 
+def scenarios_of(path: Path, about: Mapping[str, Any]) -> dict[str, Rounds]:
+    """The stored rounds by scenario, or none if they are from another run than `about` describes."""
+    stored = load(path)
+    return dict(stored["scenarios"]) if stored["about"] == about else {}
+
+
 def save(path: Path, about: Mapping[str, Any], name: str, rounds: Rounds) -> None:
     """Store the rounds of a scenario. `about` describes their run, and the scenarios of another run are dropped.
 
-    A `remark` that was added to the file, such as which load was repeated and why, is kept as long as its run."""
-    stored = load(path)
-    remark = stored.get("remark", "") if stored["about"] == about else ""
-    scenarios = stored["scenarios"] if stored["about"] == about else {}
+    A scenario keeps the first rounds of its run, so that nobody can repeat it for a better result."""
+    scenarios = scenarios_of(path, about)
+    if name in scenarios:
+        return
     scenarios[name] = {
         side: [{metric: float(f"{value:.5g}") for metric, value in figures.items()} for figures in turns]
         for side, turns in rounds.items()
     }
     lines = ",\n".join(f"  {json.dumps(key)}: {json.dumps(entry)}" for key, entry in scenarios.items())
     path.parent.mkdir(exist_ok=True)
-    head = f' "about": {json.dumps(about)},\n "remark": {json.dumps(remark)},'
-    path.write_text(f'{{\n{head}\n "scenarios": {{\n{lines}\n }}\n}}\n')
+    path.write_text(f'{{\n "about": {json.dumps(about)},\n "scenarios": {{\n{lines}\n }}\n}}\n')

@@ -9,6 +9,7 @@ from functools import partial
 
 from laboratory import loads
 from laboratory.application_loads import commit_offsets, commit_transactions, pass_records, run_applications
+from laboratory.bare_server import send_requests
 from laboratory.cloud_volume import SMALL_VOLUME, VolumeLimits
 from laboratory.cluster_servers import ClusterServers
 from laboratory.cluster_variants import SYNC_DELAY_MS, NineNodes, SecureCluster, SlowSyncCluster, ThirtyNodes
@@ -22,19 +23,24 @@ from millstream.protocol.messages.produce import ACKS_ALL
 
 @dataclass(frozen=True, slots=True)
 class Side:
-    """`broker` is a key of BROKER_SETTINGS. Sides with the same one use the same process."""
+    """`broker` is a key of BROKER_SETTINGS. Sides with the same one use the same process.
+
+    `load` replaces the load of the scenario."""
 
     broker: str
     topic_configs: dict[str, str] = field(default_factory=dict)
+    load: Callable[[Turn], Figures] | None = None
 
 
 # "baseline" is another installation of Millstream, to see the effect of a change. "secure" is a `SecureCluster`.
+# "bare" is one `BareServer`, also beside clusters.
 BROKER_SETTINGS: dict[str, dict[str, str]] = {
-    "durable": {}, "os": {"flush": "os"}, "secure": {}, "kafka": {}, "baseline": {},
+    "durable": {}, "os": {"flush": "os"}, "secure": {}, "kafka": {}, "baseline": {}, "bare": {},
 }  # fmt: skip
 SIDES = {
     **{broker: Side(broker) for broker in BROKER_SETTINGS},
     "kafka-durable": Side("kafka", {"flush.messages": "1"}),
+    "bare": Side("bare", load=send_requests),
 }
 # (ours, theirs)
 COMPARISONS = (
@@ -82,10 +88,12 @@ class Scenario:
 _ALL = ("durable", "os", "kafka", "kafka-durable", "baseline")
 _OURS = ("durable", "baseline")
 _WITH_SECURE = ("durable", "secure", "kafka", "baseline")
+_WITH_BARE = ("bare", *_WITH_SECURE)
 _events = partial(loads.produce, payload_pattern="events")
 _eight = partial(_events, concurrency=32, partitions=8, partitions_per_request=8)
 _round_trip = partial(_events, mode="round-trip", concurrency=16, partitions=8, consumers=8)
 _headline = partial(loads.produce_to_replicas, concurrency=128, message_size=256)
+_shared = partial(_headline, client="librdkafka")
 
 # A JVM compiles what it has run often, so small requests warm it up sooner.
 _small_requests = partial(loads.produce_steadily, mb_per_s=20, records_per_batch=1)
@@ -168,6 +176,15 @@ PUBLISHED = (
 
 # These run only with `--only`, to show the effect of a change.
 ON_REQUEST = (
+    Scenario(
+        "shared", "three nodes, 128 senders that share one librdkafka producer, 256 B, acks=1",
+        _shared, sides=_WITH_BARE, cluster=ClusterServers,
+        writes_much=True, duration_s_min=60.0,
+    ),
+    Scenario(
+        "shared-linger", "`shared` with librdkafka's default, linger.ms=5",
+        partial(_shared, linger_ms=5), cluster=ClusterServers, warm_up_limit_s=25.0,
+    ),
     Scenario(
         "equal", "one record of 256 B per request, 128 connections",
         partial(loads.produce, concurrency=128, message_size=256), sides=_ALL,

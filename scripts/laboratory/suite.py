@@ -1,7 +1,8 @@
 """Runs scenarios. The brokers of all sides run at the same time, and get the load in turn.
 
 The speed of a machine changes within minutes, so only turns of the same round are compared. Every other round has the
-reverse order. Between two turns, the topic is deleted and the disk is synced.
+reverse order. Between two turns, the topic is deleted and the disk is synced. A round that the host or other
+programs have disturbed is repeated for all sides (noise.py).
 """
 
 from __future__ import annotations
@@ -16,12 +17,13 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from laboratory.bare_server import BareServer
 from laboratory.cluster_servers import MakeNode
 from laboratory.cluster_variants import SecureCluster
 from laboratory.loop_disk import LoopDisk, loop_disk
-from laboratory.noise import NoiseMeter
+from laboratory.noise import NoiseMeter, needs_another_round
 from laboratory.peer import Kafka
-from laboratory.results import Rounds, describe_turn
+from laboratory.results import Rounds, describe_turn, disturbances
 from laboratory.scenarios import BROKER_SETTINGS, SIDES, VOLUME_FILESYSTEM, Scenario
 from laboratory.servers import Millstream, UnderTest
 from laboratory.time_limit import time_limit
@@ -65,7 +67,9 @@ class Suite:
     _turn_count: int = 0
 
     def run(self, scenarios: Sequence[Scenario]) -> Generator[tuple[Scenario, Rounds | None]]:
-        """Yields each scenario with its figures, or with None if it has failed. The next one then gets new brokers."""
+        """Yields each scenario with the figures of all its rounds, including those that do not count.
+
+        A scenario that has failed has None, and the next one gets new brokers."""
         for _, same_brokers in itertools.groupby(scenarios, _brokers_of):
             left = list(same_brokers)
             while left:
@@ -100,12 +104,13 @@ class Suite:
 
     @contextmanager
     def _brokers(self, scenarios: list[Scenario], directory: Path) -> Iterator[dict[str, UnderTest]]:
-        makers: dict[str, MakeNode] = {"kafka": Kafka, "baseline": partial(Millstream, python=self.baseline)}
+        baseline = partial(Millstream, python=self.baseline)
+        makers: dict[str, MakeNode] = {"kafka": Kafka, "baseline": baseline, "bare": BareServer}
         servers: dict[str, UnderTest] = {}
         with ExitStack() as running:
             for name in sorted({SIDES[side].broker for each in scenarios for side in self._sides_of(each)}):
                 make = makers.get(name, Millstream)
-                cluster = SecureCluster if name == "secure" else scenarios[0].cluster
+                cluster = {"secure": SecureCluster, "bare": None}.get(name, scenarios[0].cluster)
                 place = directory / name, {**_WITHOUT_WAITING, **BROKER_SETTINGS[name]}
                 server = servers[name] = make(*place, None, ()) if cluster is None else cluster(*place, make)
                 running.callback(server.kill)
@@ -120,7 +125,7 @@ class Suite:
             server = setup.servers[SIDES[side].broker]
             turn = Turn(server, topic, SIDES[side].topic_configs, duration_s, setup.directory)
             with time_limit(TURN_LIMIT_S + duration_s, f"the turn of {side}"):
-                figures = _take_turn(scenario, turn, setup)
+                figures = _take_turn(SIDES[side].load or scenario.load, turn, setup)
             self.say(f"{scenario.name:<14}{label:<9}{side:<14}{describe_turn(scenario.metric, figures)}")
             return figures
 
@@ -131,7 +136,8 @@ class Suite:
             warm_up(partial(take_turn, warming, "kafka", "warm-up", turn_s), scenario.warm_up_limit_s * scenario.nodes)
             setup.warm_loads.add(warming.load)
         rounds: Rounds = {side: [] for side in sides}
-        for number in range(self.rounds):
+        while needs_another_round(found := disturbances(rounds), self.rounds):
+            number = len(found)
             for side in reversed(sides) if number % 2 else sides:
                 rounds[side].append(take_turn(scenario, side, f"round {number + 1}", self._duration_s_of(scenario)))
         return rounds
@@ -142,11 +148,11 @@ def _brokers_of(scenario: Scenario) -> tuple[object, ...]:
     return scenario.cluster, scenario.volume, "kafka" in scenario.sides
 
 
-def _take_turn(scenario: Scenario, turn: Turn, setup: _Setup) -> Figures:
+def _take_turn(load: Callable[[Turn], Figures], turn: Turn, setup: _Setup) -> Figures:
     os.sync()
     noise = NoiseMeter(setup.cpu_s)
     began, compiled_s = time.monotonic(), turn.server.compiler_cpu_s()
-    figures = scenario.load(turn)
+    figures = load(turn)
     figures["others_cores"] = noise.others_cores()
     figures["compiling_cores"] = max(turn.server.compiler_cpu_s() - compiled_s, 0.0) / (time.monotonic() - began)
     _delete_topic(turn.server, turn.topic)

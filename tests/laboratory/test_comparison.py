@@ -21,7 +21,7 @@ from laboratory.builds import python_of
 from laboratory.comparison import OURS, THEIRS, BuildFailed, Comparison, Contestant, Outcome, Sample, take_turns
 from laboratory.comparison_rows import ROWS
 from laboratory.intervals import estimate
-from laboratory.loads import connected_producers
+from laboratory.loads import connected_producers, connected_shared_producer
 from laboratory.servers import Place, Server
 from laboratory.together import together
 from laboratory.turn import Turn
@@ -130,6 +130,15 @@ def test_producers_fail_when_the_broker_repeats_or_refuses_records(fault, messag
         connected_producers(turn_on(broker, tmp_path), concurrency=1) as run,
     ):
         run(0.005)
+
+
+@pytest.mark.slow
+def test_turns_of_a_shared_producer_count_every_stored_record(tmp_path):
+    with millstream.Cluster(1) as broker:
+        with connected_shared_producer(turn_on(broker, tmp_path), concurrency=8) as run:
+            counts = [run(0.01) for _ in range(3)]
+
+        assert min(counts) >= 8 and sum(counts) == len(broker.records("load"))
 
 
 @pytest.mark.exhaustive

@@ -12,8 +12,10 @@ import pytest
 from style.source_files import ROOT
 
 from laboratory import loads, results
+from laboratory.bare_server import require_stored
 from laboratory.builds import optimisations_of
 from laboratory.free_memory import PIECE_BYTES, warm_free_memory
+from laboratory.noise import NOISY_CORES, needs_another_round, rounds_that_count
 from laboratory.performance_page import missing, render
 from laboratory.scenarios import BY_NAME, ON_REQUEST, PUBLISHED, SIDES
 from laboratory.suite import COMPILING_CORES_MAX, Suite, warm_up
@@ -142,13 +144,20 @@ def test_manual_has_no_bold_ratio_whose_range_includes_1():
     assert ranges and [(low, high) for low, high in ranges if float(low) <= 1 <= float(high)] == []
 
 
-def test_page_names_the_loads_that_other_programs_disturbed():
-    rounds = rounds_of("cores", durable=[1.0], kafka=[1.0])
-    assert "during `read`" not in table("machine", read=rounds)
+@pytest.mark.parametrize(
+    ("disturbances", "attempt_count", "counted"),
+    [
+        ([0.0, NOISY_CORES, 0.0, 0.0], 3, [0, 1, 2]),
+        ([0.0, 0.5, 0.0, 0.0, 0.0], 4, [0, 2, 3]),
+        ([0.9, 0.4, 0.8, 0.3, 0.7, 0.0, 0.0], 6, [1, 3, 5]),
+    ],
+)
+def test_only_disturbed_rounds_are_repeated_and_the_calmest_count(disturbances, attempt_count, counted):
+    attempts = []
+    while needs_another_round(attempts, 3):
+        attempts.append(disturbances[len(attempts)])
 
-    rounds["kafka"][0]["others_cores"] = 0.5
-
-    assert "Other programs used 0.5 cores during `read`." in table("machine", read=rounds)
+    assert (len(attempts), rounds_that_count(attempts, 3)) == (attempt_count, counted)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the suite runs only on Linux")
@@ -177,7 +186,8 @@ def test_sides_take_turns_in_changing_order_and_a_failed_scenario_does_not_end_t
     (_, nothing), (_, rounds) = suite.run([broken, memory])
 
     assert nothing is None and lines[0] == "broken failed: no answer"
-    assert [line.split()[3] for line in lines[1:]] == ["durable", "os", "os", "durable"]
+    assert [line.split()[3] for line in lines[1:5]] == ["durable", "os", "os", "durable"]
+    assert not needs_another_round(results.disturbances(rounds), 2)
     assert results.median(rounds, "os", "resident_mb") > 10
 
 
@@ -191,6 +201,7 @@ def test_sides_take_turns_in_changing_order_and_a_failed_scenario_does_not_end_t
         "passing",
         "commits",
         "transactions",
+        "shared",
         "secure-all",
         "slow-syncs",
         "topics",
@@ -210,15 +221,32 @@ def test_scenario_measures_millstream(name, monkeypatch):
     assert results.median(rounds, "durable", scenario.metric) > 0
 
 
-def test_remark_is_kept_only_as_long_as_its_run(tmp_path):
-    path, rounds = tmp_path / "results.json", rounds_of("took_s", durable=[1.0])
-    results.save(path, RUN, "topics", rounds)
-    path.write_text(path.read_text().replace('"remark": ""', '"remark": "repeated"'))
+@pytest.mark.exhaustive
+@pytest.mark.skipif(shutil.which("cc") is None, reason="needs a C compiler")
+def test_bare_server_takes_its_own_load_in_the_rounds_of_a_scenario():
+    lines = []
 
-    results.save(path, RUN, "start", rounds)
-    assert results.load(path)["remark"] == "repeated"
-    results.save(path, RUN | {"commit": "b"}, "start", rounds)
-    assert results.load(path)["remark"] == ""
+    [(_, rounds)] = Suite(sides=["bare"], rounds=1, duration_s=1, say=lines.append).run(
+        [dataclasses.replace(BY_NAME["shared"], duration_s_min=0.0)]
+    )
+
+    assert rounds is not None, lines
+    assert 0 < results.median(rounds, "bare", "p50_us") <= results.median(rounds, "bare", "p99_us")
+
+
+def test_turn_of_the_bare_server_fails_when_its_file_lacks_a_request():
+    require_stored(b"first, second", [b"second", b"first"])
+    with pytest.raises(BenchError, match="lacks 1 acknowledged"):
+        require_stored(b"first, second", [b"second", b"third"])
+
+
+def test_results_keep_the_first_measurement_of_a_load_in_a_run(tmp_path):
+    path, first = tmp_path / "results.json", rounds_of("took_s", durable=[2.0])
+    results.save(path, RUN, "topics", first)
+
+    results.save(path, RUN, "topics", rounds_of("took_s", durable=[1.0]))
+
+    assert results.scenarios_of(path, RUN) == {"topics": first}
 
 
 @pytest.mark.parametrize("page", ["docs/PERFORMANCE.md", "README.md"])
