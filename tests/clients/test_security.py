@@ -14,7 +14,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import jwt
 import pytest
 from aiokafka import AIOKafkaProducer
 from aiokafka.errors import KafkaConnectionError
@@ -23,6 +22,7 @@ from confluent_kafka.admin import AdminClient
 from kafka import KafkaProducer
 from support.exhaustive import mostly_exhaustive
 from support.processes.secure_broker import ALICE, PASSWORD, SCRAM_PASSWORD, SecureBroker, password_for
+from support.tokens import signed_token
 
 from millstream.broker.tools.bench.load import Second
 from millstream.broker.tools.bench.options import BenchOptions
@@ -130,7 +130,7 @@ def test_librdkafka_logs_in_with_a_token(secure: SecureBroker, topic: str) -> No
     def token(_: str) -> tuple[str, float]:
         now = time.time()
         claims = {"sub": "dave", "iat": now, "exp": now + 600}
-        return jwt.encode(claims, secure.token_key, "ES256", {"kid": "one"}), now + 600
+        return signed_token(claims, secure.token_key), now + 600
 
     settings = librdkafka_settings(secure, "SASL_SSL", "OAUTHBEARER") | {"oauth_cb": token}
     del settings["sasl.username"], settings["sasl.password"]

@@ -6,7 +6,6 @@ import json
 import time
 from pathlib import Path
 
-import jwt
 import pytest
 import trustme
 from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
@@ -22,6 +21,7 @@ from support.processes.secure_broker import (
     SecureBroker,
     write_certificate,
 )
+from support.tokens import signed_token
 
 import millstream
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
@@ -168,7 +168,7 @@ def test_mirror_logs_in_with_a_token_that_another_program_writes(
     with SecureBroker(tmp_path / "source") as source, millstream.Cluster(settings=settings) as target:
         now = int(time.time())
         claims = {"sub": ALICE, "iat": now, "exp": now + 600}
-        token.write_text(jwt.encode(claims, source.token_key, "ES256", {"kid": "one"}))
+        token.write_text(signed_token(claims, source.token_key))
         deliver(producer(source.addresses["PLAINTEXT"]), "orders", [{"value": b"1"}])
         config = tmp_path / "client.properties"
         config.write_text(

@@ -8,12 +8,12 @@ import ssl
 import time
 from contextlib import closing, suppress
 
-import jwt
 import pytest
 import trustme
 from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
 from support.network.served import until
+from support.tokens import signed_token
 
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.node.token_keys import TokenKeySource
@@ -40,7 +40,7 @@ def key_source(path, properties):
 def accepts(source, **claims):
     claims = {"sub": "alice", "iat": 1, "exp": time.time() + 3600, **claims}
     try:
-        source.keys.identify(jwt.encode(claims, KEY, "ES256", {"kid": "one"}))
+        source.keys.identify(signed_token(claims, KEY))
     except LoginFailed:
         return False
     return True

@@ -7,7 +7,6 @@ import ssl
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
-import jwt
 import pytest
 import trustme
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -17,6 +16,7 @@ from support.network.served import until
 from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
+from support.tokens import signed_token
 
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.event_loop.background import in_worker
@@ -49,7 +49,7 @@ def keys_of(server, options=dict):
 
 def accepts(source, name):
     try:
-        source.keys.identify(jwt.encode({"sub": "a", "iat": 1, "exp": 2**33}, KEYS[name], "ES256", {"kid": name}))
+        source.keys.identify(signed_token({"sub": "a", "iat": 1, "exp": 2**33}, KEYS[name], kid=name))
     except LoginFailed:
         return False
     return True

@@ -11,9 +11,9 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from urllib.parse import parse_qs
 
-import jwt
 import pytest
 from support.processes.secure_broker import ALICE, SecureBroker
+from support.tokens import signed_token
 
 from millstream.broker.tools.cli.app import run
 
@@ -47,7 +47,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureBroker]:
 @pytest.fixture
 def provider(broker: SecureBroker) -> Iterator[str]:
     now = int(time.time())
-    Provider.token = jwt.encode({"sub": ALICE, "iat": now, "exp": now + 600}, broker.token_key, "ES256", {"kid": "one"})
+    Provider.token = signed_token({"sub": ALICE, "iat": now, "exp": now + 600}, broker.token_key)
     server = HTTPServer(("127.0.0.1", 0), Provider)
     threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True).start()
     yield f"http://127.0.0.1:{server.server_port}/token"

@@ -10,12 +10,12 @@ import time
 from contextlib import suppress
 from typing import Any
 
-import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from jwt.algorithms import ECAlgorithm, RSAAlgorithm
 from support.garbage import only_new_objects
+from support.tokens import signed_token
 
 from millstream.broker.security.login import LoginFailed
 from millstream.broker.security.oauthbearer import MESSAGE_BYTES_MAX, OAuthServer, TokenKeys, TokenRules
@@ -30,7 +30,7 @@ def token(*, key: Any = KEY, algorithm: str = "ES256", kid: str | None = "one", 
     now = time.time()
     every = {"sub": "alice", "iat": now, "exp": now + 600, "aud": "kafka", "iss": "https://id", **claims}
     present = {name: value for name, value in every.items() if value is not None}
-    return jwt.encode(present, key, algorithm, {} if kid is None else {"kid": kid})
+    return signed_token(present, key, algorithm=algorithm, kid=kid)
 
 
 def keys(document: bytes = JWKS, **rules: Any) -> TokenKeys:
@@ -175,7 +175,8 @@ def test_token_without_a_real_signature_is_refused() -> None:
     header, claims = (base64.urlsafe_b64encode(part).rstrip(b"=") for part in (b'{"alg":"HS256","kid":"one"}', CLAIMS))
     forged = header + b"." + claims
     signature = base64.urlsafe_b64encode(hmac.digest(public, forged, "sha256")).rstrip(b"=")
-    for text in (token(key=None, algorithm="none"), (forged + b"." + signature).decode()):
+    unsigned = base64.urlsafe_b64encode(b'{"alg":"none","kid":"one"}').rstrip(b"=") + b"." + claims + b"."
+    for text in (unsigned.decode(), (forged + b"." + signature).decode()):
         with pytest.raises(LoginFailed):
             keys().identify(text)
 

@@ -8,10 +8,10 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-import jwt
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from support.processes.secure_broker import ALICE, SecureBroker, kerberos_login, password_for
+from support.tokens import signed_token
 from support.toolchains import clients
 from support.toolchains.client_process import ClientProcess, Refused
 from support.toolchains.installs import SOURCES
@@ -142,7 +142,7 @@ class Logins:
     def _token(self, credentials: Credentials) -> str:
         now = int(time.time())
         key = self._broker.token_key if credentials.are_right else self._other_key
-        return jwt.encode({"sub": ALICE, "iat": now, "exp": now + 600}, key, "ES256", {"kid": "one"})
+        return signed_token({"sub": ALICE, "iat": now, "exp": now + 600}, key)
 
     def _tickets(self, credentials: Credentials) -> dict[str, str]:
         assert self._kerberos is not None
