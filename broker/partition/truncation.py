@@ -67,8 +67,9 @@ def require_accepted(
     role, log, high_watermark = partition.following, partition.log, max(partition.high_watermark, acknowledged_end)
     if role is None or offset >= min(high_watermark, log.log_end_offset):
         return
-    # A log whose records are all in tiered storage does not know their epoch. Only an election can accept their loss.
-    if max(log.leader_epochs.epoch_of(high_watermark - 1), 0) < role.unclean_leader_epoch:
+    # An empty log knows no epoch. It has nothing to lose, unless its records are in tiered storage.
+    lowest_epoch = 0 if log.config.remote_storage_enable else UNDEFINED
+    if max(log.leader_epochs.epoch_of(high_watermark - 1), lowest_epoch) < role.unclean_leader_epoch:
         return
     if leader_high_watermark <= offset:
         role.shared_end_offset = offset

@@ -210,6 +210,28 @@ def test_replica_whose_records_are_all_uploaded_takes_over_from_an_outdated_lead
 
 
 @pytest.mark.exhaustive
+def test_replica_whose_records_have_all_expired_leaves_an_outdated_leader_its_new_records(site):
+    outdated, newest, third = nodes = site.begin()
+    site.create("orders", "1:2", {"segment.ms": "1000", "retention.ms": "20000"})
+    site.write(ORDERS, "ab")
+    backups = {node: site.copy(node, METADATA) for node in nodes}
+    outdated.kill()
+    site.write(ORDERS, "cdef")
+    site.until("they have expired", lambda: newest.table.find(*ORDERS).log.log_start_offset == 6)
+    site.kill(*nodes)
+    for node, files in backups.items():
+        site.replace(node, METADATA, files)
+    site.start(outdated, third)
+    site.run("configs alter topic orders --set retention.ms=-1")
+    site.write(ORDERS, "X")
+
+    site.start(newest)
+    site.settle()
+
+    assert "".join(site.read(ORDERS).values()) == "abX"
+
+
+@pytest.mark.exhaustive
 def test_replica_that_takes_over_finds_its_uploads_although_the_outdated_leader_has_uploaded(site):
     outdated, newest, third = nodes = site.begin()
     site.create("orders", "1:2", TIERED)
