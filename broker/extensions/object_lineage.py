@@ -58,8 +58,13 @@ class Lineage(msgspec.Struct, frozen=True, omit_defaults=True):
         listed = [Run(each.owner, each.start_offset, each.end_offset) for each in log.segments]
         later = self.between(log.next_offset, OFFSET_MAX)
         is_search_over = local_start <= log.next_offset and any(each.owner == owner for each in log.copying)
-        # Another node may have been restored from a later backup, whose uploads count.
-        discarded = tuple(Run(each.owner, max(each.start_offset, _end_of(log, each.owner))) for each in self.discarded)
+        # Another node may have been restored from a later backup, whose uploads count. And if only this node was
+        # restored, the original cluster continues, and nothing of it is discarded.
+        discarded = tuple(
+            Run(each.owner, max(each.start_offset, _end_of(log, each.owner)))
+            for each in self.discarded
+            if each.owner != owner
+        )
         if is_search_over or {each.owner for each in later} == {owner}:
             return Lineage(_joined([*listed, Run(owner, log.next_offset)]), log.start_offset, discarded=discarded)
         return Lineage(_joined([*listed, *later]), log.start_offset, log.next_offset, owner, discarded)

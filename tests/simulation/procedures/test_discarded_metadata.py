@@ -106,3 +106,18 @@ def test_metadata_is_accepted_from_a_backup_after_the_restore(site, node):
     take_metadata(site, "wednesday")
 
     assert keys_after_start(site) == "abcdWXYZ"
+
+
+def test_node_that_was_restored_into_the_running_cluster_starts_again(site, node):
+    restored = site.nodes[-1]
+    site.kill(restored)
+    site.remove(restored, DATA_DIRECTORY)
+    site.run_on_files(restored, f"restore {site.directory}/monday-{restored.node_id}")
+    site.start(restored)
+    upload(site, "ijkl")
+    site.settle()
+
+    site.kill(restored)
+    site.start(restored)
+
+    assert "".join(site.read(ORDERS).values()) == "abcdefghijkl"
