@@ -74,7 +74,7 @@ def hold_errors(client: Session, now_ms: int) -> int:
     """Note that a fetch has found errors and no records. Returns for how many ms its response should wait.
 
     Many clients repeat such a fetch at once, until they find the new leader. The response waits as long as the client
-    has been doing that. So the first one never waits, and neither does that of a client with the usual backoff."""
+    has been doing that. So the first one never waits, and neither does one after a pause of `ERRORS_HELD_MS_MAX`."""
     first_ms, due_ms = client.refused_ms or (now_ms, now_ms)
     if now_ms - due_ms >= ERRORS_HELD_MS_MAX:
         first_ms = now_ms
