@@ -72,7 +72,8 @@ def _extracted(ref: str) -> TemporaryDirectory[str]:
     directory = TemporaryDirectory(prefix="millstream-former-")
     atexit.register(directory.cleanup)
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        tar.extractall(directory.name, filter="data")
+        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has filters since 3.11.4
+        tar.extractall(directory.name)
     return directory
 
 
