@@ -175,6 +175,7 @@ def test_tests_of_compiled_modules_pass_with_the_sources(tmp_path):
     command = [sys.executable, "-m", "pytest", "-q", "-m", "not slow", f"--basetemp={tmp_path}"]
     command += [f"tests/{path}" for path in TESTS]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+    environment.pop("CI", None)  # the tests that compare both forms must skip here
 
     run = subprocess.run(
         command, cwd=ROOT, env={**environment, compiled.NO_EXTENSIONS: "1"}, capture_output=True, text=True

@@ -13,6 +13,7 @@ from millstream.broker.event_loop.slices import finish
 from millstream.broker.handlers import fetch
 from millstream.broker.log import AppendOrigin
 from millstream.broker.metadata import PartitionImage, RemoveTopicRecord
+from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.request import ANONYMOUS, Deferred, EncodedResponse, PartlyEncoded, RequestContext, Session
 from millstream.broker.security import Operation, Resource
 from millstream.broker.security.acls import Acl, AclEffect, PatternType
@@ -21,6 +22,7 @@ from millstream.broker.security.authorizer import Authorizer
 from millstream.protocol import ApiKey, ErrorCode, decode, encode, response_encoder
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic
 from millstream.protocol.records import ControlType, end_transaction_marker, iterate_batches
+from support.clocks import ManualMachine
 from support.log.batches import NOW_MS, batch
 from support.processes.data_node import DataNode
 from support.processes.metadata_node import LISTENER, NODE_ID, MetadataNode
@@ -93,6 +95,8 @@ class Scene(DataNode):
     def __init__(self, metadata, filesystem):
         super().__init__(metadata, filesystem=filesystem, has_journal=False)
         self.models, self.ids, self.after_change = {}, {}, lambda: None
+        machine = ManualMachine(NOW_MS, lambda: round(metadata.loop.time() * 1000))
+        self.services.clock = ExpiryClock(machine, machine.monotonic_ms)
         self.services.authorizer = Authorizer(AuditLog(self.services.clock), allow_if_no_acl=True)
         self.role_changes = 0
         self.deny(None)

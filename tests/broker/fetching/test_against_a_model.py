@@ -37,6 +37,25 @@ def test_responses_equal_those_of_the_model(seed: int) -> None:
     run(seed)
 
 
+def test_held_refusal_becomes_records_if_the_cause_ends_meanwhile() -> None:
+    key = KEYS[0]
+    with scene(*TOPICS, partitions=3) as node:
+        node.append(key, b"one")
+        node.commit(key)
+        node.deny(key[0])
+        client = Client(node, [key], version=12)
+        assert client.fetch(max_wait_ms=600_000)[key].error
+        node.metadata.loop.now_s += 0.05
+        client.send(max_wait_ms=600_000)
+        node.deny(None)
+        assert not client.answers
+
+        node.metadata.loop.now_s += 0.051
+        node.run_loop(3)
+
+        assert client.receive()[key].records
+
+
 @pytest.mark.exhaustive
 def test_responses_equal_those_of_the_model_with_more_seeds() -> None:
     for seed in range(5, 30):
