@@ -41,6 +41,7 @@ KNOWN_BUGS = (
     KnownBug("aiokafka", "lagging-follower", "rack-consumer looped: FETCH", SAME_CELL),
     KnownBug("java-2.8", "killed-leader", "rack-consumer looped: FETCH", OTHER_EVENT),
     # Its choice of a follower expires after 5 s, which is as long as its previous fetch waits at that node.
+    KnownBug("platformatic", "rolling-restart", "rack-consumer stalled", OTHER_EVENT),
     KnownBug("platformatic", "paused-node", "rack-consumer stalled", OTHER_EVENT),
     KnownBug("platformatic", "cut-off-node", "rack-consumer stalled", SAME_CELL),
     KnownBug("platformatic", "lagging-follower", "rack-consumer stalled", OTHER_EVENT),
@@ -70,6 +71,7 @@ KNOWN_BUGS = (
     KnownBug("sarama", "killed-coordinator", "ended: .*(connection re(fused|set)|EOF|available brokers)", SAME_CELL),
     KnownBug("sarama", "restart-of-all", "ended: .*(connection re(fused|set)|EOF|available brokers)", SAME_CELL),
     KnownBug("sarama", "restart-of-all", "ended: .*(leadership election|circuit breaker)", SAME_CELL),
+    KnownBug("kafkajs", "killed-leader", "ended: .*KafkaJS(NumberOfRetriesExceeded|Connection)", SAME_CELL),
     KnownBug("kafkajs", "cut-off-node", "ended: .*KafkaJS(NumberOfRetriesExceeded|Connection)", OTHER_EVENT),
     KnownBug("kafkajs", "restart-of-all", "ended: .*KafkaJS(NumberOfRetriesExceeded|Connection)", SAME_CELL),
     KnownBug("platformatic", "killed-leader", "ended: .*failed 4 times", SAME_CELL),
