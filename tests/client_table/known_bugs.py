@@ -67,6 +67,7 @@ KNOWN_BUGS = (
     KnownBug("kafka-python-2.0", "removed-node", "producer ended: NotLeaderForPartition", OTHER_EVENT),
     KnownBug("kafka-python-2.0", "restart-of-all", "producer ended: KafkaConnectionError", SAME_CELL),
     KnownBug("kafka-python-2.0", "paused-node", "ended: NoBrokersAvailable", OTHER_EVENT),
+    KnownBug("kafka-python-2.0", "restart-of-all", "ended: NoBrokersAvailable", OTHER_EVENT),
     KnownBug("sarama", "killed-leader", "ended: .*(connection re(fused|set)|EOF|available brokers)", SAME_CELL),
     KnownBug("sarama", "killed-coordinator", "ended: .*(connection re(fused|set)|EOF|available brokers)", SAME_CELL),
     KnownBug("sarama", "restart-of-all", "ended: .*(connection re(fused|set)|EOF|available brokers)", SAME_CELL),
@@ -80,6 +81,7 @@ KNOWN_BUGS = (
     KnownBug("platformatic", "restart-of-all", "ended: .*failed 4 times", SAME_CELL),
     # These pass a temporary error on to the application.
     KnownBug("kafka-python", "restart-of-all", "consumer ended: KafkaConnectionError", SAME_CELL),
+    KnownBug("kafka-python", "restart-of-all", "consumer ended: .*Unable to bootstrap", SAME_CELL),
     KnownBug("sarama", "failed-replica", "producer ended: .*Disk error", NOT_SEEN),
     KnownBug("rskafka", "failed-replica", "ended: .*KafkaStorageError", NOT_SEEN),
     KnownBug("franz-go", "killed-coordinator", "consumer ended: .*unable to dial", SAME_CELL),
