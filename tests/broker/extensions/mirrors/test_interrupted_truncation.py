@@ -46,7 +46,8 @@ class Failback:
         Commands(TOPIC, self.standby.direct, capfd).create("--from", self.old.bootstrap, "--once", OWN_SETTINGS)
         write(self.old.bootstrap, b"o", 20)
         write(self.standby.direct, b"n", 30)
-        self.wait_until_tiered()
+        # Only the active segment is left. An upload that is just beginning would create the store again in `half_cut`.
+        wait_until(lambda: listed_offset(self.old, TOPIC, EARLIEST_LOCAL) == 28)
 
     def begin(self):
         self.mirror.create("--from", self.standby.bootstrap, "--existing", OWN_SETTINGS)
