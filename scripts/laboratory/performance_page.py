@@ -6,14 +6,23 @@ All of them come from one commit and one day.
 from __future__ import annotations
 
 import re
-import statistics
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from laboratory.noise import NOISY_CORES
-from laboratory.results import LATENCIES, Rounds, includes_1, median, ratio_text, ratios, value_text
+from laboratory.results import (
+    LATENCIES,
+    Rounds,
+    counting,
+    disturbances,
+    includes_1,
+    median,
+    ratio_text,
+    ratios,
+    value_text,
+)
 from laboratory.scenarios import BY_NAME, PUBLISHED, Scenario
 from millstream.broker.tools.cli.output import counted
 
@@ -21,12 +30,17 @@ Stored = Mapping[str, Any]
 
 # The loads of the README's table, with their titles there. They include the worst rate and the worst p99.
 _README_LOADS = {
+    "shared": "three nodes, 128 senders that share one librdkafka producer, 256 B, acks=1, linger.ms=0, for 60 s",
+    "shared-linger": "the same with librdkafka's default, linger.ms=5, in short turns",
     "headline": "three nodes, 128 connections, 256 B, acks=1",
-    "headline-all": "the same with acks=all",
+    "headline-all": "128 connections with acks=all",
     "commits": "16 applications: offset commits",
     "batches": "batches of 40 events for 8 partitions",
     "volume-90": "a fixed 90 MB/s on a simulated cloud volume of 125 MB/s",
 }
+# The project's targets for three nodes.
+TARGET_RECORDS_PER_S, TARGET_P99_US, TARGET_TOPICS_S = 15_000, 10_000, 0.5
+_THREE_NODES = ("shared", "shared-linger", "headline", "headline-all", "spread")
 _ONE_NODE = ("event", "batches", "java", "read", "latency")
 _RATES = {"operations_per_s": "rate", "records_per_s": "rate"}
 # What the README says about the run, and what docs/PERFORMANCE.md adds.
@@ -43,7 +57,14 @@ def missing(stored: Stored) -> list[str]:
     return [each.name for each in PUBLISHED if set(each.sides) - {"baseline"} - set(found.get(each.name, ()))]
 
 
-def render(page: str, stored: Stored) -> str:
+def render(page: str, measured: Stored) -> str:
+    """`measured` has every round. The tables get only those that count."""
+    wanted, scenarios = measured["about"]["rounds"], measured["scenarios"]
+    stored = {
+        "about": measured["about"],
+        "scenarios": {name: counting(rounds, wanted) for name, rounds in scenarios.items()},
+        "dropped": {name: max(len(rounds["durable"]) - wanted, 0) for name, rounds in scenarios.items()},
+    }
     applications = {**_RATES, **LATENCIES, "cpu_us": "CPU for each", "cores": "CPU of the broker"}
     makers: dict[str, Callable[[Stored], str]] = {
         "speed": _speed,
@@ -52,7 +73,8 @@ def render(page: str, stored: Stored) -> str:
         "loads": _loads,
         "costs": _costs,
         "applications": partial(_by_metric, ("passing", "commits", "transactions", "partitions"), applications),
-        "three-nodes": partial(_by_metric, ("headline", "headline-all", "spread"), {**_RATES, **LATENCIES}),
+        "three-nodes": partial(_by_metric, _THREE_NODES, {**_RATES, **LATENCIES}),
+        "scale": _scale,
         "security": _security,
         "volume": partial(_by_metric, ("volume-50", "volume-90"), {"stored_bytes_per_s": "rate", **LATENCIES}),
         "growth": _growth,
@@ -74,7 +96,30 @@ def _speed(stored: Stored) -> str:
         rows.append([title, *figures, ratio_text(found) + (": no clear difference" if includes_1(found) else "")])
         noise += _noise(rounds, f'"{title}"')
     titles = ["load", "Millstream", "Millstream's p99", "Kafka as shipped", "Kafka's p99", "ratio of rates"]
-    return f"{_table(titles, rows)}\n{_measured(stored, _RUN)}{noise}\n"
+    dropped = _dropped(sum(stored["dropped"][name] for name in _README_LOADS))
+    return f"{_table(titles, rows)}\n{_targets(stored)}\n\n{_measured(stored, _RUN)} {dropped}.{noise}\n"
+
+
+def _targets(stored: Stored) -> str:
+    shared, topics = stored["scenarios"]["shared"], stored["scenarios"]["topics"]
+    is_met = {
+        "the rate": median(shared, "durable", "records_per_s") >= TARGET_RECORDS_PER_S,
+        "the p99": median(shared, "durable", "p99_us") < TARGET_P99_US,
+        "the time for topics": median(topics, "durable", "took_s") < TARGET_TOPICS_S,
+    }
+    met, missed = (" and ".join(name for name in is_met if is_met[name] is result) for result in (True, False))
+    verdict = f"met {met}, but missed {missed}" if met and missed else "met all three" if met else "missed all three"
+    return (
+        f"Our targets are {value_text(TARGET_RECORDS_PER_S, 'records_per_s')} with a p99 below "
+        f"{value_text(TARGET_P99_US, 'p99_us')} for the first row, and ten new topics in under "
+        f"{value_text(TARGET_TOPICS_S, 'took_s')}; this run {verdict}. In the rounds of the first row, "
+        f"a bare server that only reads, syncs and answers had {_median_text(shared, 'bare', 'records_per_s')} "
+        f"with a p99 of {_median_text(shared, 'bare', 'p99_us')}."
+    )
+
+
+def _dropped(count: int) -> str:
+    return f"The suite dropped {counted(count, 'disturbed round')}" if count else "The suite dropped no round"
 
 
 def _topics(stored: Stored) -> str:
@@ -84,17 +129,21 @@ def _topics(stored: Stored) -> str:
 
 
 def _machine(stored: Stored) -> str:
-    text = _measured(stored, f"{_RUN}, {_DETAILS}")
-    text += "".join(_noise(rounds, f"`{name}`") for name, rounds in stored["scenarios"].items())
-    if remark := stored.get("remark"):
-        text += f" {remark}"
-    return f"\n{text}\n"
+    loads = ", ".join(f"{count} of `{name}`" for name, count in stored["dropped"].items() if count)
+    dropped = _dropped(sum(stored["dropped"].values())) + (f": {loads}" if loads else "")
+    noise = "".join(_noise(rounds, f"`{name}`") for name, rounds in stored["scenarios"].items())
+    return f"\n{_measured(stored, f'{_RUN}, {_DETAILS}')} {dropped}.{noise}\n"
 
 
 def _noise(rounds: Rounds, load: str) -> str:
-    """A sentence to append if other programs disturbed the load."""
-    others = max(statistics.median(figures["others_cores"] for figures in turns) for turns in rounds.values())
-    return f" Other programs used {others:.1f} cores during {load}." if others > NOISY_CORES else ""
+    """A sentence to append if disturbed rounds count, because the machine did not become calm."""
+    found = [cores for cores in disturbances(rounds) if cores > NOISY_CORES]
+    if not found:
+        return ""
+    return (
+        f" The machine did not become calm during {load}: the host and other programs took up to {max(found):.2f} "
+        f"cores from {len(found)} of the rounds that count."
+    )
 
 
 def _measured(stored: Stored, template: str) -> str:
@@ -139,6 +188,16 @@ def _by_metric(names: Sequence[str], metrics: Mapping[str, str], stored: Stored)
             title, *cells = _beside_kafka(replace(BY_NAME[name], metric=metric), rounds)
             rows.append(["" if number else title, metrics[metric], *cells])
     return _table(["load", "", "Millstream", "Kafka as shipped", "ratio"], rows)
+
+
+def _scale(stored: Stored) -> str:
+    metrics = {"records_per_s": "rate", **LATENCIES}
+    rows = [
+        [f"`{name}`", *(_median_text(rounds, "bare", metric) for metric in metrics)]
+        for name, rounds in _in_order(stored)
+        if "bare" in rounds
+    ]
+    return _table(["the bare server in the rounds of", *metrics.values()], rows)
 
 
 def _security(stored: Stored) -> str:

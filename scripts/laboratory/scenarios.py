@@ -149,11 +149,20 @@ PUBLISHED = (
     ),
     Scenario(
         "headline", "three nodes, 128 connections, 256 B, acks=1",
-        _headline, sides=_WITH_SECURE, cluster=ClusterServers,
+        _headline, sides=_WITH_BARE, cluster=ClusterServers,
     ),
     Scenario(
         "headline-all", "`headline` with acks=all",
         partial(_headline, acks=ACKS_ALL), sides=_WITH_SECURE, cluster=ClusterServers,
+    ),
+    Scenario(
+        "shared", "three nodes, 128 senders that share one librdkafka producer, 256 B, acks=1",
+        _shared, sides=_WITH_BARE, cluster=ClusterServers,
+        writes_much=True, duration_s_min=60.0,
+    ),
+    Scenario(
+        "shared-linger", "`shared` with librdkafka's default, linger.ms=5",
+        partial(_shared, linger_ms=5), cluster=ClusterServers, warm_up_limit_s=25.0,
     ),
     Scenario(
         "spread", "`headline-all` with idempotence and 96 partitions",
@@ -176,15 +185,6 @@ PUBLISHED = (
 
 # These run only with `--only`, to show the effect of a change.
 ON_REQUEST = (
-    Scenario(
-        "shared", "three nodes, 128 senders that share one librdkafka producer, 256 B, acks=1",
-        _shared, sides=_WITH_BARE, cluster=ClusterServers,
-        writes_much=True, duration_s_min=60.0,
-    ),
-    Scenario(
-        "shared-linger", "`shared` with librdkafka's default, linger.ms=5",
-        partial(_shared, linger_ms=5), cluster=ClusterServers, warm_up_limit_s=25.0,
-    ),
     Scenario(
         "equal", "one record of 256 B per request, 128 connections",
         partial(loads.produce, concurrency=128, message_size=256), sides=_ALL,

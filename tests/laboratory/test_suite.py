@@ -98,7 +98,25 @@ def test_table_of_the_readme_has_the_rates_the_p99_and_the_ratio_of_rates():
     page = table("speed", commits=commits)
 
     assert "| 16 applications: offset commits | 1 per second | 4 ms | 2 per second | 5 ms | 0.50 |" in page
-    assert 'used 0.5 cores during "16 applications: offset commits"' in page
+    assert 'did not become calm during "16 applications: offset commits"' in page
+
+
+@pytest.mark.parametrize(
+    ("records_per_s", "p99_us", "took_s", "verdict"),
+    [
+        (15_000, 9999, 0.499, "met all three"),
+        (15_000, 10_000, 0.499, "met the rate and the time for topics, but missed the p99"),
+        (14_999, 9999, 0.5, "met the p99, but missed the rate and the time for topics"),
+        (14_999, 10_000, 0.5, "missed all three"),
+    ],
+)
+def test_readme_says_which_targets_the_run_has_met(records_per_s, p99_us, took_s, verdict):
+    turns = [{"records_per_s": records_per_s, "p99_us": p99_us, "others_cores": 0.0}]
+    shared = dict.fromkeys(("durable", "kafka", "bare"), turns)
+
+    page = table("speed", shared=shared, topics=rounds_of("took_s", durable=[took_s], kafka=[1.0]))
+
+    assert f"; this run {verdict}. " in page
 
 
 def test_table_of_applications_counts_less_cpu_time_as_better():
@@ -158,6 +176,24 @@ def test_only_disturbed_rounds_are_repeated_and_the_calmest_count(disturbances, 
         attempts.append(disturbances[len(attempts)])
 
     assert (len(attempts), rounds_that_count(attempts, 3)) == (attempt_count, counted)
+
+
+def test_page_drops_a_disturbed_round_of_all_brokers_whatever_its_result():
+    rounds = rounds_of("cores", durable=[2.0, 0.1, 2.0, 2.0], kafka=[1.0] * 4)
+    rounds["kafka"][1]["others_cores"] = 0.5
+
+    assert "| **0.50 (0.50–0.50)** |" in table("applications", partitions=rounds)
+    assert " 1 of `partitions`" in table("machine", partitions=rounds)
+    assert "during `partitions`" not in table("machine", partitions=rounds)
+
+
+def test_page_names_the_loads_for_which_the_machine_did_not_become_calm():
+    rounds = rounds_of("cores", durable=[1.0], kafka=[1.0])
+    assert "during `read`" not in table("machine", read=rounds)
+
+    rounds["kafka"][0]["others_cores"] = 0.5
+
+    assert "during `read`: the host and other programs took up to 0.50 cores from 1" in table("machine", read=rounds)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the suite runs only on Linux")
@@ -226,9 +262,7 @@ def test_scenario_measures_millstream(name, monkeypatch):
 def test_bare_server_takes_its_own_load_in_the_rounds_of_a_scenario():
     lines = []
 
-    [(_, rounds)] = Suite(sides=["bare"], rounds=1, duration_s=1, say=lines.append).run(
-        [dataclasses.replace(BY_NAME["shared"], duration_s_min=0.0)]
-    )
+    [(_, rounds)] = Suite(sides=["bare"], rounds=1, duration_s=1, say=lines.append).run([BY_NAME["headline"]])
 
     assert rounds is not None, lines
     assert 0 < results.median(rounds, "bare", "p50_us") <= results.median(rounds, "bare", "p99_us")
