@@ -37,7 +37,7 @@ KNOWN_BUGS = (
     KnownBug("kafkajs", "killed-leader", "rack-consumer stalled: after", SAME_CELL),
     KnownBug("kafkajs", "removed-node", "rack-consumer stalled: after", SAME_CELL),
     KnownBug("kafkajs", "restart-of-all", "rack-consumer stalled: after", OTHER_EVENT),
-    KnownBug("kafka-python", "killed-leader", "rack-consumer looped: FETCH", NOT_SEEN),
+    KnownBug("kafka-python", "killed-leader", "rack-consumer looped: FETCH", SAME_CELL),
     KnownBug("aiokafka", "lagging-follower", "rack-consumer looped: FETCH", SAME_CELL),
     KnownBug("java-2.8", "killed-leader", "rack-consumer looped: FETCH", OTHER_EVENT),
     # Its choice of a follower expires after 5 s, which is as long as its previous fetch waits at that node.
@@ -57,6 +57,8 @@ KNOWN_BUGS = (
     # These ask the same bootstrap node for as long as that accepts connections.
     KnownBug("kafkajs", "cut-off-node", "stalled: during", SAME_CELL),
     KnownBug("platformatic", "cut-off-node", "stalled: during", SAME_CELL),
+    # It can reconnect to the cut-off node each time that the node turns it away. On Kafka, its producers stall there.
+    KnownBug("confluent-kafka", "cut-off-node", "late-.*share-worker stalled: during", NOT_SEEN),
     # By default, these clients retry only a few times, or not at all.
     KnownBug("kafka-python-2.0", "rolling-restart", "producer ended: NotLeaderForPartition", SAME_CELL),
     KnownBug("kafka-python-2.0", "paused-node", "producer ended: NotLeaderForPartition", SAME_CELL),
@@ -80,6 +82,8 @@ KNOWN_BUGS = (
     KnownBug("platformatic", "cut-off-node", "ended: .*failed 4 times", SAME_CELL),
     KnownBug("platformatic", "restart-of-all", "ended: .*failed 4 times", SAME_CELL),
     # These pass a temporary error on to the application.
+    KnownBug("kafka-python", "killed-leader", "consumer ended: KafkaConnectionError", SAME_CELL),
+    KnownBug("kafka-python", "killed-coordinator", "consumer ended: KafkaConnectionError", OTHER_EVENT),
     KnownBug("kafka-python", "restart-of-all", "consumer ended: KafkaConnectionError", SAME_CELL),
     KnownBug("kafka-python", "restart-of-all", "consumer ended: .*Unable to bootstrap", SAME_CELL),
     KnownBug("sarama", "failed-replica", "producer ended: .*Disk error", NOT_SEEN),
