@@ -58,7 +58,7 @@ def missing(stored: Stored) -> list[str]:
 
 
 def render(page: str, measured: Stored) -> str:
-    """`measured` has every round. The tables get only those that count."""
+    """`measured` includes the disturbed rounds that the suite has dropped. The tables leave them out."""
     wanted, scenarios = measured["about"]["rounds"], measured["scenarios"]
     stored = {
         "about": measured["about"],

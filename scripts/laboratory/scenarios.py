@@ -33,7 +33,7 @@ class Side:
 
 
 # "baseline" is another installation of Millstream, to see the effect of a change. "secure" is a `SecureCluster`.
-# "bare" is one `BareServer`, also beside clusters.
+# "bare" is a single `BareServer`, even if the other brokers run as clusters.
 BROKER_SETTINGS: dict[str, dict[str, str]] = {
     "durable": {}, "os": {"flush": "os"}, "secure": {}, "kafka": {}, "baseline": {}, "bare": {},
 }  # fmt: skip

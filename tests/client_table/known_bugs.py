@@ -40,7 +40,7 @@ KNOWN_BUGS = (
     KnownBug("kafka-python", "killed-leader", "rack-consumer looped: FETCH", SAME_CELL),
     KnownBug("aiokafka", "lagging-follower", "rack-consumer looped: FETCH", SAME_CELL),
     KnownBug("java-2.8", "killed-leader", "rack-consumer looped: FETCH", OTHER_EVENT),
-    # Its choice of a follower expires after 5 s, which is as long as its previous fetch waits at that node.
+    # The consumer uses a follower for 5 s. Its previous fetch can wait at that follower for all of those 5 s.
     KnownBug("platformatic", "rolling-restart", "rack-consumer stalled", OTHER_EVENT),
     KnownBug("platformatic", "paused-node", "rack-consumer stalled", OTHER_EVENT),
     KnownBug("platformatic", "cut-off-node", "rack-consumer stalled", SAME_CELL),
@@ -52,12 +52,12 @@ KNOWN_BUGS = (
     KnownBug("rskafka", "paused-node", "late-.* stalled", OTHER_EVENT),
     KnownBug("rskafka", "cut-off-node", "late-.* stalled", OTHER_EVENT),
     KnownBug("rskafka", "reassignment", "late-.* stalled", SAME_CELL),
-    # It repeats FindCoordinator without a pause while the node in the response refuses connections.
+    # The consumer repeats FindCoordinator without a pause while its coordinator refuses connections.
     KnownBug("kafka-python", "killed-coordinator", "consumer looped: FIND_COORDINATOR", SAME_CELL),
     # These ask the same bootstrap node for as long as that accepts connections.
     KnownBug("kafkajs", "cut-off-node", "stalled: during", SAME_CELL),
     KnownBug("platformatic", "cut-off-node", "stalled: during", SAME_CELL),
-    # It can reconnect to the cut-off node each time that the node turns it away. On Kafka, its producers stall there.
+    # A new share worker can keep reconnecting to a cut-off node, although that node closes each connection.
     KnownBug("confluent-kafka", "cut-off-node", "late-.*share-worker stalled: during", NOT_SEEN),
     # By default, these clients retry only a few times, or not at all.
     KnownBug("kafka-python-2.0", "rolling-restart", "producer ended: NotLeaderForPartition", SAME_CELL),
