@@ -42,7 +42,7 @@ from millstream.broker.security.client import ClientSecurity
 from millstream.broker.security.oauth_client import TokenSource
 from millstream.broker.security.tls import client_context, server_context
 from millstream.broker.tools.cli import health
-from millstream.broker.tools.cli.configs import example
+from millstream.broker.tools.cli.admin.configs import example
 from millstream.broker.tools.processes.plan import plan_processes
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.configs import AlterableConfig, AlterConfigsResource, IncrementalAlterConfigsRequest

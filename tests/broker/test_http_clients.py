@@ -20,7 +20,7 @@ from millstream.broker.network.http_client import exchange
 from millstream.broker.node.token_keys import DOCUMENT_BYTES_MAX, TokenKeySource
 from millstream.broker.security.login import LoginFailed
 from millstream.broker.security.oauth_client import TokenSource
-from millstream.broker.tools.cli.node_control import call_node
+from millstream.broker.tools.cli.admin.node_control import call_node
 
 TIMEOUT_S = 30.0
 CLIENT = HttpClient(timeout_s=TIMEOUT_S)

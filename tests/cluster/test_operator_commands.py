@@ -23,7 +23,7 @@ from millstream.broker.client.reassignments import reassign, running_moves
 from millstream.broker.extensions.backup.manifest import read_manifest
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
-from millstream.broker.tools.cli.partition_moves import clear_throttle
+from millstream.broker.tools.cli.partitions.moves import clear_throttle
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.topics import (
     CreatableReplicaAssignment,

@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from millstream.broker.client import client, connection
-from millstream.broker.tools.cli import partition_moves
 from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.partitions import moves as partition_moves
 from simulation.world import SimulationStuck
 
 

@@ -16,7 +16,7 @@ from style.source_files import PACKAGES, ROOT, SourceFile, product_files, script
 # These modules are run, not imported.
 ENTRY_POINTS = {
     "millstream.__main__",
-    "millstream.broker.tools.cli.image_cub",
+    "millstream.broker.tools.cli.image.cub",
     "millstream.broker.tools.cli.process_moves",
     "millstream.broker.tools.cli.serve_process",
     "millstream.broker.tools.testing.host",

@@ -1,5 +1,5 @@
 """The `millstream` command line: `serve` and the client tools, which use a small blocking Kafka client.
 
-Read `app.py` and `commands.py` first. Most commands have a module with their name, such as `topics.py`. They share
-`options.py` and `output.py`. CONTRIBUTING.md shows how to add a command.
+Read `app.py` and `commands.py` first. The other modules here run a node, or are shared by all commands, as `options.py`
+and `output.py` are. Each folder has one family of commands. CONTRIBUTING.md shows how to add a command.
 """

@@ -58,7 +58,7 @@ def _execute(arguments: Sequence[str]) -> None:
         if options is not None:
             return run_broker(options)
     # Imported late: this imports typer, which a running broker does not need.
-    from millstream.broker.tools.cli.other_names import kafka_tool_of
+    from millstream.broker.tools.cli.other_tools.other_names import kafka_tool_of
 
     tool = kafka_tool_of(arguments)
     return _call(arguments) if tool is None else _call_as(tool, arguments)
@@ -78,8 +78,8 @@ def _call_as(tool: KafkaTool, arguments: Sequence[str]) -> None:
 
 def _call(arguments: Sequence[str]) -> None:
     from millstream.broker.tools.cli.commands import app_for
-    from millstream.broker.tools.cli.kafka_cli_compat import with_own_command
-    from millstream.broker.tools.cli.other_names import known_command
+    from millstream.broker.tools.cli.other_tools.kafka_cli_compat import with_own_command
+    from millstream.broker.tools.cli.other_tools.other_names import known_command
 
     arguments = with_own_command(known_command(arguments))
     try:

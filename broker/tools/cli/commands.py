@@ -12,8 +12,8 @@ import typer
 
 from millstream import __version__
 from millstream.broker.tools.cli.help_pages import HelpCommand, HelpGroup
-from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup, OwnCommand
 from millstream.broker.tools.cli.options import with_client
+from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup, OwnCommand
 
 # The text of `millstream --help`. Each entry equals the first sentence of the command's own --help.
 SUMMARIES: Mapping[str, str] = {
@@ -46,20 +46,27 @@ SUMMARIES: Mapping[str, str] = {
     "log": "Show the contents of the files in a data directory.",
 }
 
-# By default, the command NAME is `cli.NAME.app`. These are the module and attribute of each exception.
+# By default, the command NAME is `cli.admin.NAME.app`. These are the module and attribute of each exception.
 _ELSEWHERE = {
     "serve": "cli.node_commands.serve",
     "health": "cli.node_commands.health",
-    "produce": "cli.produce.produce",
-    "consume": "cli.consume.consume_topic",
-    "offsets": "cli.topics.offsets",
-    "apply": "cli.apply.apply",
+    "produce": "cli.records.produce.produce",
+    "consume": "cli.records.consume.consume_topic",
+    "offsets": "cli.topics.topics.offsets",
+    "topics": "cli.topics.topics.app",
+    "records": "cli.topics.record_deletion.app",
+    "groups": "cli.groups.groups.app",
+    "cluster": "cli.cluster.cluster.app",
+    "partitions": "cli.partitions.partitions.app",
+    "mirrors": "cli.mirrors.mirrors.app",
+    "storage": "cli.data_directory.storage.app",
+    "apply": "cli.admin.apply.apply",
     "bench": "bench.cli.bench",
-    "config": "cli.configs.example_app",
-    "backup": "cli.backup.backup",
-    "restore": "cli.backup.restore",
-    "recover": "cli.backup.recover",
-    "log": "cli.log_dump.app",
+    "config": "cli.admin.configs.example_app",
+    "backup": "cli.data_directory.backup.backup",
+    "restore": "cli.data_directory.backup.restore",
+    "recover": "cli.data_directory.backup.recover",
+    "log": "cli.data_directory.log_dump.app",
 }
 
 # Shell completion sets this environment variable when it runs the command.
@@ -112,7 +119,7 @@ def command_named(name: str) -> Any:
 
 def location_of(name: str) -> tuple[str, str]:
     """The module of a command, and its name there."""
-    module, _, attribute = _ELSEWHERE.get(name, f"cli.{name}.app").rpartition(".")
+    module, _, attribute = _ELSEWHERE.get(name, f"cli.admin.{name}.app").rpartition(".")
     return f"millstream.broker.tools.{module}", attribute
 
 

@@ -26,10 +26,10 @@ from millstream.broker.node.security import peer_security
 from millstream.broker.platform.data_directory import DiskSpace, disk_space
 from millstream.broker.text import size_text
 from millstream.broker.tools.cli.app import exit_code_of
-from millstream.broker.tools.cli.cluster_health import fenced_brokers
+from millstream.broker.tools.cli.cluster.findings import fenced_brokers
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import counted
-from millstream.broker.tools.cli.partition_moves import clear_throttle, full_sizes, new_plan, start_moves
+from millstream.broker.tools.cli.partitions.moves import clear_throttle, full_sizes, new_plan, start_moves
 from millstream.broker.tools.processes.child import connect_to_parent
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode

@@ -101,7 +101,7 @@ def run_broker(options: ServeOptions) -> None:
     if options.data is not None:
         settings.append(f"log.dirs={options.data}")
     if IMAGE_VARIABLE in os.environ:
-        from millstream.broker.tools.cli.image import plan_start
+        from millstream.broker.tools.cli.image.defaults import plan_start
 
         start = plan_start(config_file=options.config, environ=os.environ, settings=settings, port=options.port)
         config = start.prepare()

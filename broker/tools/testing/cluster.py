@@ -172,7 +172,7 @@ class Cluster(ClusterClient):
         return self._control_addresses()[0]
 
     def _tell_nodes(self, path: str) -> None:
-        from millstream.broker.tools.cli.node_control import call_node
+        from millstream.broker.tools.cli.admin.node_control import call_node
 
         for address in self._control_addresses():
             call_node(address, "POST", path)

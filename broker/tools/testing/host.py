@@ -2,8 +2,8 @@
 
 It loads the program once and forks the nodes, so a node starts in a few milliseconds and shares most of its memory.
 
-Every line of standard input is a request of cli/cluster_requests.py, or one of those below. Each one is answered with a
-line on standard output, which repeats its `id`.
+Every line of standard input is a request of cli/cluster/control_requests.py, or one of those below. Each one is
+answered with a line on standard output, which repeats its `id`.
 
     {"nodes": 3, "directory": "/tmp/x", "settings": {}, "is_temporary": true,
      "restore": null, "owner": 4711}      the first line; a backup, if any, and the process id of the test
@@ -26,8 +26,8 @@ from typing import Any, TextIO
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError
-from millstream.broker.tools.cli.cluster_requests import ClusterRequests
-from millstream.broker.tools.cli.local_cluster import LocalCluster
+from millstream.broker.tools.cli.cluster.control_requests import ClusterRequests
+from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
 
 STDIN, STDOUT, STDERR = 0, 1, 2
 OWNER_CHECK_S = 0.25

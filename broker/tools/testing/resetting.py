@@ -10,7 +10,7 @@ from pathlib import Path
 from millstream.broker.client.errors import ClientError
 from millstream.broker.extensions.faults.rules import RESET_FILE
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.tools.cli.node_control import call_node
+from millstream.broker.tools.cli.admin.node_control import call_node
 from millstream.broker.tools.testing.host_process import ClusterError
 
 # For how long a reset begins again after a problem that may pass, and the pause before it does.

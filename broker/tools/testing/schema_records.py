@@ -23,7 +23,7 @@ from millstream.broker.extensions.schemas.value_doubts import DoubtReport
 from millstream.broker.extensions.schemas.value_encoding import Encoder
 from millstream.broker.extensions.schemas.value_framing import Side, data_of, framed
 from millstream.broker.tools.cli.options import did_you_mean
-from millstream.broker.tools.cli.schema_values import value_encoder
+from millstream.broker.tools.cli.records.schema_values import value_encoder
 from millstream.broker.tools.testing.arguments import Parts, as_bytes, warn
 from millstream.broker.tools.testing.host_process import ClusterError
 from millstream.broker.tools.testing.stored_record import StoredRecord

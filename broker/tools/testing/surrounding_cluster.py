@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.tools.cli.control_socket import send_command
+from millstream.broker.tools.cli.cluster.control_socket import send_command
 from millstream.broker.tools.testing.arguments import setting_texts
 from millstream.broker.tools.testing.cluster import Cluster
 from millstream.broker.tools.testing.cluster_client import ClusterClient

@@ -8,7 +8,7 @@ import pytest
 
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.security.tls import client_context, server_context, used_certificates
-from millstream.broker.tools.cli.local_security import LocalSecurity
+from millstream.broker.tools.cli.cluster.local_security import LocalSecurity
 
 
 @pytest.fixture(scope="module")

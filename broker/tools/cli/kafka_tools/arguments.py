@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import typer
 
-from millstream.broker.tools.cli.kafka_cli_rewrites import take_option
 from millstream.broker.tools.cli.kafka_tools.invocation import CONSUMER, GROUPS, PRODUCER, KafkaTool
-from millstream.broker.tools.cli.kcat_options import with_attached_values
+from millstream.broker.tools.cli.other_tools.kafka_cli_rewrites import take_option
+from millstream.broker.tools.cli.other_tools.kcat_options import with_attached_values
 from millstream.broker.tools.cli.output import say_no_effect
 
 # The --timeout of kafka-consumer-groups has milliseconds, and ours has seconds. Smaller numbers are seconds.

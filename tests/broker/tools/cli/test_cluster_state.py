@@ -2,8 +2,8 @@
 
 import os
 
-from millstream.broker.tools.cli.cluster_screen import ROWS_MAX, LiveScreen, PlainScreen
-from millstream.broker.tools.cli.cluster_state import ClusterState, PartitionState
+from millstream.broker.tools.cli.cluster.screen import ROWS_MAX, LiveScreen, PlainScreen
+from millstream.broker.tools.cli.cluster.state import ClusterState, PartitionState
 
 
 def partitions(topic, count, *, leader=1):

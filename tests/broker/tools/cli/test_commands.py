@@ -19,8 +19,8 @@ from millstream.broker.client.producer import Producer
 from millstream.broker.client.reassignments import reassign
 from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, InputFormat, line_parser
 from millstream.broker.tools.cli.app import run
-from millstream.broker.tools.cli.line_import import LineImport
 from millstream.broker.tools.cli.options import connected
+from millstream.broker.tools.cli.records.line_import import LineImport
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
 

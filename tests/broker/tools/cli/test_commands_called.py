@@ -9,9 +9,9 @@ import sys
 import pytest
 import typer
 
-from millstream.broker.tools.cli.commands import SUMMARIES, command_named
-from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand
+from millstream.broker.tools.cli.commands import SUMMARIES, command_named, location_of
 from millstream.broker.tools.cli.node_commands import serve
+from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand
 from millstream.broker.tools.cli.serve import LogLevel, ServeOptions, parse_simple_arguments
 
 WAIT_S = 60
@@ -51,18 +51,8 @@ def test_broker_imports_no_other_command_and_no_typer() -> None:
 def test_other_commands_are_not_imported(arguments: list[str]) -> None:
     imported = imported_by(f"from millstream.broker.tools.cli.app import run; assert run({arguments}) == 0")
 
-    modules = {
-        "node_commands",
-        "produce",
-        "consume",
-        "topics",
-        "configs",
-        "groups",
-        "transactions",
-        "cluster",
-        "log_dump",
-    }
-    assert {name for name in modules if f"millstream.broker.tools.cli.{name}" in imported} == modules & set(arguments)
+    wanted = {location_of(name)[0] for name in SUMMARIES if name in arguments}
+    assert {location_of(name)[0] for name in SUMMARIES} & imported == wanted
     assert not imported & {
         "millstream.broker.tools.bench.cli",
         "millstream.broker.node.process",

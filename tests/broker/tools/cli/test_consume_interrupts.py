@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from millstream.broker.tools.cli.interrupts import Interrupts
+from millstream.broker.tools.cli.records.interrupts import Interrupts
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from style.source_files import ROOT
 
 from millstream.broker.cluster import read_first_users
 from millstream.broker.config import ConfigError, load_config
-from millstream.broker.tools.cli.image import plan_start
+from millstream.broker.tools.cli.image.defaults import plan_start
 from millstream.broker.tools.cli.serve import console_text, registry_text
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.wal import OsFilesystem

@@ -8,7 +8,7 @@ import pytest
 from style.source_files import ROOT
 from support.processes.ports import free_ports
 
-from millstream.broker.tools.cli.image_cub import main as cub
+from millstream.broker.tools.cli.image.cub import main as cub
 
 pytestmark = pytest.mark.slow
 

@@ -11,9 +11,9 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError, load_config
 from millstream.broker.platform.data_directory import DirectoryLock
 from millstream.broker.tools.cli.health import PORT_FILE
-from millstream.broker.tools.cli.image import plan_start
-from millstream.broker.tools.cli.image_properties import STOCK_FILE
-from millstream.broker.tools.cli.image_volumes import USUAL_VOLUMES
+from millstream.broker.tools.cli.image.defaults import plan_start
+from millstream.broker.tools.cli.image.properties import STOCK_FILE
+from millstream.broker.tools.cli.image.volumes import USUAL_VOLUMES
 
 MOUNTED_FILE = "mnt/shared/config/server.properties"
 

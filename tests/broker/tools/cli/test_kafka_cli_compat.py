@@ -10,8 +10,12 @@ from support.processes.broker_process import BrokerProcess
 
 from millstream.broker.metadata import NEWEST_LEVEL
 from millstream.broker.tools.cli.app import run
-from millstream.broker.tools.cli.kafka_cli_compat import translate_action, translate_options, with_own_command
-from millstream.broker.tools.cli.other_names import known_command
+from millstream.broker.tools.cli.other_tools.kafka_cli_compat import (
+    translate_action,
+    translate_options,
+    with_own_command,
+)
+from millstream.broker.tools.cli.other_tools.other_names import known_command
 
 
 @pytest.mark.parametrize(

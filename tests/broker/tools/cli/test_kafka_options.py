@@ -10,7 +10,7 @@ from millstream.broker.client.producer import Producer
 from millstream.broker.client.topics import create_topic
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
-from millstream.broker.tools.cli.topic_filters import PartitionFilter
+from millstream.broker.tools.cli.topics.filters import PartitionFilter
 from millstream.protocol.messages.metadata import MetadataResponsePartition
 
 pytestmark = pytest.mark.slow

@@ -16,11 +16,11 @@ from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import create_topic, delete_topic
-from millstream.broker.tools.cli import subscription
 from millstream.broker.tools.cli.app import run
-from millstream.broker.tools.cli.console_properties import Properties
 from millstream.broker.tools.cli.options import connected
-from millstream.broker.tools.cli.subscription import Subscription, Wanted
+from millstream.broker.tools.cli.records import subscription
+from millstream.broker.tools.cli.records.console_properties import Properties
+from millstream.broker.tools.cli.records.subscription import Subscription, Wanted
 
 pytestmark = pytest.mark.slow
 

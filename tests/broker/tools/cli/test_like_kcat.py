@@ -11,9 +11,9 @@ import pytest
 from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, InputFormat, InputRecord, line_parser
 from millstream.broker.security.client_config import with_librdkafka_settings
 from millstream.broker.tools.cli.app import run
-from millstream.broker.tools.cli.kcat_options import spelled_out
+from millstream.broker.tools.cli.other_tools.kcat_options import spelled_out
 from millstream.broker.tools.cli.output import warn
-from millstream.broker.tools.cli.produce_input import input_parser
+from millstream.broker.tools.cli.records.produce_input import input_parser
 from millstream.broker.tools.testing import ClusterClient
 
 KCAT_LINE = (

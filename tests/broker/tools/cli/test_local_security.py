@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.tools.cli.local_cluster import LocalCluster
+from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
 
 
 def test_other_users_of_this_machine_cannot_read_the_passwords(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from millstream.broker.tools.cli.local_cluster import LocalCluster
+from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
 from millstream.broker.tools.cli.settings_for_tests import settings_for_tests
 
 

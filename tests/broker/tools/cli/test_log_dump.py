@@ -15,7 +15,7 @@ from millstream.broker.share_coordinator.records import SharePartitionId, ShareS
 from millstream.broker.share_coordinator.records import encode_record as encode_share_record
 from millstream.broker.share_coordinator.state_batches import StateBatch
 from millstream.broker.tools.cli.app import run
-from millstream.broker.tools.cli.log_dump import dump_path
+from millstream.broker.tools.cli.data_directory.log_dump import dump_path
 from millstream.broker.transactions.records import TransactionRecord, encode_record
 from millstream.broker.transactions.transaction import V2, Transaction
 from millstream.protocol.records import Record, build_batch

@@ -9,8 +9,8 @@ import typer
 
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.commands import SUMMARIES, app_for
-from millstream.broker.tools.cli.kafka_cli_compat import translate_options
-from millstream.broker.tools.cli.other_names import known_command
+from millstream.broker.tools.cli.other_tools.kafka_cli_compat import translate_options
+from millstream.broker.tools.cli.other_tools.other_names import known_command
 
 
 def notes_of(line, capsys):

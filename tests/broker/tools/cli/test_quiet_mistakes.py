@@ -16,7 +16,7 @@ from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.registry import RegistryClient
 from millstream.broker.extensions.setup import read_setup
 from millstream.broker.tools.cli.app import run
-from millstream.broker.tools.cli.produce import produce
+from millstream.broker.tools.cli.records.produce import produce
 
 pytestmark = pytest.mark.slow
 

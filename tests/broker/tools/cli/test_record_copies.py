@@ -18,7 +18,7 @@ from millstream.broker.client.producer import Producer
 from millstream.broker.extensions.schemas.record_lines import InputFormat, InputRecord, line_parser
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
-from millstream.broker.tools.cli.record_formats import Format, formatter
+from millstream.broker.tools.cli.records.record_formats import Format, formatter
 from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import Record
 

@@ -16,7 +16,7 @@ from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.tools.cli.app import run
-from millstream.broker.tools.cli.offset_files import read_group_offsets
+from millstream.broker.tools.cli.groups.offset_files import read_group_offsets
 from millstream.broker.tools.cli.options import connected
 
 pytestmark = pytest.mark.slow

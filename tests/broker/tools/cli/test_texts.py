@@ -15,11 +15,11 @@ from kafka.partitioner.default import murmur2 as murmur2_of_kafka_python
 from millstream.broker.client.client import parse_addresses
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.line_files import read_lines
-from millstream.broker.tools.cli.cluster_screen import PlainScreen
-from millstream.broker.tools.cli.cluster_state import ClusterState
+from millstream.broker.tools.cli.cluster.screen import PlainScreen
+from millstream.broker.tools.cli.cluster.state import ClusterState
 from millstream.broker.tools.cli.options import parse_partitions, parse_settings, parse_time_ms
 from millstream.broker.tools.cli.output import format_cell, show_json, show_rows
-from millstream.broker.tools.cli.record_formats import Format, formatter, parse_format
+from millstream.broker.tools.cli.records.record_formats import Format, formatter, parse_format
 from millstream.broker.tools.terminal import literal_console
 from millstream.protocol.partitioner import murmur2
 from millstream.protocol.records import Record

@@ -8,7 +8,7 @@ import random
 import pytest
 
 from millstream.broker.tools.cli.app import run
-from millstream.broker.tools.cli.offset_files import read_group_offsets
+from millstream.broker.tools.cli.groups.offset_files import read_group_offsets
 
 LONG = "x" * 200_000
 HUGE_NUMBER = "9" * 5000

@@ -30,7 +30,7 @@ from millstream.broker.client.registry import RegistryClient
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.client.users import Credential, alter_user, describe_users
 from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource
-from millstream.broker.tools.cli.node_control import call_node
+from millstream.broker.tools.cli.admin.node_control import call_node
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.groups import (

@@ -1,0 +1,1 @@
+"""Commands that administer a cluster: settings, users, permissions, the quorum and faults."""

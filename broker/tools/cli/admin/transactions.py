@@ -1,0 +1,208 @@
+"""`millstream transactions`: list, describe and abort transactions, and find hanging ones."""
+
+from __future__ import annotations
+
+import time
+from typing import Annotated
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.transactions import (
+    DescribedTransaction,
+    OpenTransaction,
+    abort_transaction,
+    describe_transaction,
+    hanging_transactions,
+    list_transactions,
+    open_transactions,
+)
+from millstream.broker.metadata import TRANSACTION_STATE, name_partitions
+from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
+from millstream.broker.tools.cli.options import Json
+from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.output import counted, partition_names, say, show_json, show_result, show_rows
+from millstream.protocol import TopicPartition
+
+app = typer.Typer(
+    cls=KafkaGroup, no_args_is_help=True, help="List, describe and abort transactions, and find hanging ones."
+)
+
+# The default of --max-transaction-timeout. It equals the default of the broker's transaction.max.timeout.ms.
+MAX_TIMEOUT_MINUTES = 15
+
+
+@app.command("list", cls=KafkaCommand)
+def list_all(
+    client: Client,
+    duration_filter: Annotated[
+        int, typer.Option("--duration-filter", metavar="MS", help="Only transactions that are open for longer.")
+    ] = -1,
+    pattern: Annotated[
+        str | None,
+        typer.Option("--transactional-id-pattern", metavar="REGEX", help="Only transactional ids that match."),
+    ] = None,
+    as_json: Json = False,
+) -> None:
+    """List the transactional ids of all brokers, and the states of their transactions.
+
+    \b
+    Examples:
+      millstream transactions list
+      millstream transactions list --duration-filter 60000
+    """
+    rows = [
+        {
+            "transactional_id": found.transactional_id,
+            "state": found.state,
+            "producer_id": found.producer_id,
+            "coordinator": found.coordinator,
+        }
+        for found in list_transactions(client, longer_than_ms=duration_filter, pattern=pattern)
+    ]
+    columns = {
+        "transactional_id": "TRANSACTIONAL ID",
+        "state": "STATE",
+        "producer_id": "PRODUCER ID",
+        "coordinator": "COORDINATOR",
+    }
+    show_rows(rows, columns=columns, as_json=as_json, empty="There are no transactional ids.")
+    warn_if_incomplete(client, TRANSACTION_STATE, "transactional ids may be missing")
+
+
+@app.command("describe", cls=KafkaCommand)
+def describe(
+    client: Client,
+    transactional_id: Annotated[str, typer.Argument(metavar="ID", help="Transactional id of a producer.")],
+    as_json: Json = False,
+) -> None:
+    """Show the state of a transactional id, and the partitions of its transaction.
+
+    While the transaction is being completed, only the partitions without a marker are listed.
+
+    \b
+    Example:
+      millstream transactions describe billing-1
+    """
+    described = _as_object(describe_transaction(client, transactional_id))
+    if as_json:
+        show_json(described)
+    else:
+        columns = {name: name.replace("_", " ").upper() for name in described}
+        show_rows([described], columns=columns, as_json=False)
+
+
+def _as_object(described: DescribedTransaction) -> dict[str, object]:
+    state = described.state
+    return {
+        "transactional_id": state.transactional_id,
+        "state": state.transaction_state,
+        "producer_id": state.producer_id,
+        "producer_epoch": state.producer_epoch,
+        "timeout_ms": state.transaction_timeout_ms,
+        # The response has -1 if no transaction was started yet.
+        "start_ms": state.transaction_start_time_ms if state.transaction_start_time_ms >= 0 else None,
+        "coordinator": described.coordinator,
+        "partitions": partition_names(described.partitions),
+    }
+
+
+@app.command("find-hanging", cls=KafkaCommand)
+def find_hanging(
+    client: Client,
+    topic: Annotated[str | None, typer.Argument(help="Search only this topic.")] = None,
+    partition: Annotated[
+        int | None, typer.Option("--partition", "-p", min=0, help="Search only this partition of the topic.")
+    ] = None,
+    max_timeout: Annotated[
+        int,
+        typer.Option(
+            "--max-transaction-timeout",
+            min=0,
+            metavar="MINUTES",
+            help="The transaction.max.timeout.ms of the brokers. Transactions with newer records are ignored.",
+        ),
+    ] = MAX_TIMEOUT_MINUTES,
+    as_json: Json = False,
+) -> None:
+    """Find transactions that are open in a partition, but unknown to their coordinator.
+
+    Consumers with isolation.level=read_committed cannot read past such a transaction until it is aborted.
+
+    \b
+    Examples:
+      millstream transactions find-hanging
+      millstream transactions find-hanging orders --partition 0
+    """
+    if topic is None and partition is not None:
+        raise typer.BadParameter("name the topic too", param_hint="--partition")
+    partitions = _partitions(client, topic, partition)
+    still_open = open_transactions(client, partitions)
+    found = hanging_transactions(client, still_open, max_timeout_ms=max_timeout * 60_000)
+    columns = {
+        "topic": "TOPIC",
+        "partition": "PARTITION",
+        "start_offset": "START OFFSET",
+        "producer_id": "PRODUCER ID",
+        "producer_epoch": "PRODUCER EPOCH",
+        "idle_s": "IDLE SECONDS",
+    }
+    rows = [_hanging_row(one) for one in found]
+    show_rows(rows, columns=columns, as_json=as_json, empty="There are no hanging transactions.")
+    if found:
+        # Without its coordinator, a transaction seems to hang, and an operator might abort one that is committed.
+        warn_if_incomplete(client, TRANSACTION_STATE, "these transactions may only wait for their coordinator")
+    elif names := partition_names(dict.fromkeys((one.topic, one.partition) for one in still_open)):
+        say(
+            f"Transactions are open in {name_partitions(names)}. They hold back read_committed consumers too, until "
+            "their producer or their timeout ends them: see `millstream transactions list`."
+        )
+
+
+def _partitions(client: Client, topic: str | None, partition: int | None) -> list[TopicPartition]:
+    if topic is not None and partition is not None:
+        return [(topic, partition)]
+    topics = client.topics(None if topic is None else [topic])
+    leaders = {(found.name or "", one.partition_index): one.leader_id for found in topics for one in found.partitions}
+    if offline := [one for one, leader in leaders.items() if leader < 0]:
+        say(f"Left out {counted(len(offline), 'partition')} without a leader: see `millstream cluster health`.")
+    return [one for one, leader in leaders.items() if leader >= 0]
+
+
+def _hanging_row(found: OpenTransaction) -> dict[str, object]:
+    return {
+        "topic": found.topic,
+        "partition": found.partition,
+        "start_offset": found.producer.current_txn_start_offset,
+        "producer_id": found.producer.producer_id,
+        "producer_epoch": found.producer.producer_epoch,
+        "coordinator_epoch": found.producer.coordinator_epoch,
+        "idle_s": max(0, round(time.time() - found.producer.last_timestamp / 1000)),
+    }
+
+
+@app.command("abort", cls=KafkaCommand)
+def abort(
+    client: Client,
+    topic: Annotated[str, typer.Argument(help="Topic of the transaction.")],
+    partition: Annotated[int, typer.Option("--partition", "-p", min=0, help="Partition of the transaction.")],
+    start_offset: Annotated[
+        int, typer.Option("--start-offset", min=0, help="The first offset of the transaction, from find-hanging.")
+    ],
+    as_json: Json = False,
+) -> None:
+    """Abort a hanging transaction in one partition.
+
+    The coordinator is not informed. Do not abort a transaction that it still lists: the coordinator may commit it in
+    the other partitions.
+
+    \b
+    Example:
+      millstream transactions abort orders --partition 0 --start-offset 1234
+    """
+    producer_id = abort_transaction(client, topic, partition, start_offset).producer.producer_id
+    show_result(
+        {"topic": topic, "partition": partition, "start_offset": start_offset, "producer_id": producer_id},
+        f"Aborted the transaction of producer {producer_id} in {topic}-{partition}.",
+        as_json=as_json,
+    )

@@ -1,0 +1,346 @@
+"""`millstream cluster`: check a cluster and show its brokers, and run a local cluster."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError, check
+from millstream.broker.tools.cli.options import Json, NodeId, parse_settings
+from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows, warn
+from millstream.protocol import ApiKey
+from millstream.protocol.messages.controller import UnregisterBrokerRequest, UnregisterBrokerResponse
+
+if TYPE_CHECKING:
+    from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
+
+app = typer.Typer(
+    cls=KafkaGroup,
+    no_args_is_help=True,
+    help="Start a local cluster, or check the health of a cluster and show its brokers.",
+)
+
+Directory = Annotated[
+    Path,
+    typer.Option(
+        "--data",
+        "-d",
+        envvar="MILLSTREAM_CLUSTER",
+        metavar="DIRECTORY",
+        help="Directory for the data, settings and logs of all nodes.",
+    ),
+]
+DEFAULT_DIRECTORY = Path("cluster-data")
+SetupFile = Annotated[
+    str | None,
+    typer.Option(
+        "--setup",
+        metavar="FILE",
+        help="Set-up file that is applied before the cluster is ready. Default: KAFKA_SETUP_FILE.",
+    ),
+]
+
+
+@app.command("describe")
+def describe(client: Client, as_json: Json = False) -> None:
+    """Show the cluster id, the controller, and the brokers with their versions.
+
+    The command connects to each advertised address, and warns if that fails. A broker has no version if it does not
+    answer, is older than 0.5.0, or is not Millstream.
+
+    \b
+    Example:
+      millstream cluster describe -b localhost:9092
+    """
+    from millstream.broker.client.releases import releases_of
+
+    response = client.retry(lambda: client.metadata([]))
+    listed = sorted(response.brokers, key=lambda broker: broker.node_id)
+    releases = releases_of(client.bootstrap, [(broker.host, broker.port) for broker in listed])
+    for broker, release in zip(listed, releases, strict=True):
+        if isinstance(release, ClientError):
+            say(f"Node {broker.node_id} cannot be reached from here at its advertised address: {release}")
+    brokers = [
+        {
+            "node_id": broker.node_id,
+            "host": broker.host,
+            "port": broker.port,
+            "rack": broker.rack,
+            "controller": broker.node_id == response.controller_id,
+            "version": release if isinstance(release, str) else None,
+        }
+        for broker, release in zip(listed, releases, strict=True)
+    ]
+    if as_json:
+        show_json({"cluster_id": response.cluster_id, "controller_id": response.controller_id, "brokers": brokers})
+        return
+    show(f"Cluster {response.cluster_id}")
+    columns = {"node_id": "NODE", "host": "HOST", "port": "PORT", "rack": "RACK", "controller": "CONTROLLER"}
+    show_rows(brokers, columns={**columns, "version": "VERSION"}, as_json=False)
+
+
+@app.command("id")
+def cluster_id(client: Client) -> None:
+    """Print the cluster id.
+
+    \b
+    Example:
+      millstream cluster id
+    """
+    show(f"Cluster ID: {client.retry(lambda: client.metadata([])).cluster_id}")
+
+
+@app.command("health")
+def health(client: Client, as_json: Json = False) -> None:
+    """Check the nodes, the controllers and the replicas of all partitions.
+
+    The exit code is 0 if nothing needs attention, and 1 otherwise. Each partition is listed once, under its worst
+    problem. An unfinished upgrade and conflicting settings are shown, but do not change the exit code.
+
+    \b
+    Examples:
+      millstream cluster health -b localhost:9092
+      millstream cluster health --json
+    """
+    from millstream.broker.tools.cli.cluster.findings import check_health
+
+    found = check_health(client)
+    lines = [f"  {each.text}" for each in found.findings]
+    if as_json:
+        show_json(found.as_json())
+    elif not found.is_healthy:
+        show(f"Cluster {found.cluster_id} needs attention.", *lines)
+    else:
+        nodes, partitions = counted(len(found.nodes), "node"), counted(found.partition_count, "partition")
+        show(f"Cluster {found.cluster_id} is healthy: {nodes}, {partitions}.", *lines)
+    for note in () if as_json else found.notes:
+        say(note)
+    if not found.is_healthy:
+        raise typer.Exit(1)
+
+
+@app.command("api-versions")
+def api_versions(
+    client: Client,
+    node: Annotated[int | None, typer.Option("--node", "-n", help="Id of the broker. Default: any broker.")] = None,
+    as_json: Json = False,
+) -> None:
+    """Show the APIs and versions that a broker supports.
+
+    \b
+    Example:
+      millstream cluster api-versions --json
+    """
+    connection = client.any() if node is None else client.broker(node)
+    ranges = connection.api_versions
+    names = {int(key): key.name for key in ApiKey}
+    rows = [
+        {"key": key, "api": names.get(key, "unknown"), "min": ranges[key][0], "max": ranges[key][1]}
+        for key in sorted(ranges)
+    ]
+    show_rows(rows, columns={"key": "KEY", "api": "API", "min": "MIN", "max": "MAX"}, as_json=as_json)
+
+
+@app.command("unregister", cls=KafkaCommand)
+def unregister(client: Client, node: NodeId) -> None:
+    """Remove the registration of a node that you have stopped permanently.
+
+    Before you stop it, run `millstream partitions drain`. A warning names what it still has.
+
+    \b
+    Example:
+      millstream cluster unregister 3
+    """
+    from millstream.broker.tools.cli.cluster.findings import fenced_brokers
+
+    available, fenced = client.brokers(), fenced_brokers(client)
+    if node in available and node not in fenced:
+        raise ClientError(f"node {node} is running, and would join the cluster again: stop it first")
+    replicas = {
+        f"{topic.name}-{partition.partition_index}": partition.replica_nodes
+        for topic in client.topics(None)
+        for partition in topic.partitions
+        if node in partition.replica_nodes
+    }
+    response = client.send_to_any(UnregisterBrokerRequest(broker_id=node), UnregisterBrokerResponse)
+    check(response.error_code, response.error_message, about=f"node {node}")
+    say(f"Node {node} was removed from the cluster.")
+    _warn_of_remaining(node, replicas, registered={*available, *fenced} - {node})
+
+
+def _warn_of_remaining(node: int, replicas: dict[str, list[int]], *, registered: set[int]) -> None:
+    """Name the partitions that were still on an unregistered node. `replicas` has the nodes of each."""
+    from millstream.broker.metadata import name_partitions
+
+    if lost := [name for name, nodes in replicas.items() if registered.isdisjoint(nodes)]:
+        warn(
+            f"no replica is left of {', '.join(lost)}. To keep their records, start node {node} with its data "
+            "directory again, and drain it"
+        )
+    if reduced := [name for name, nodes in replicas.items() if not registered.isdisjoint(nodes)]:
+        warn(
+            f"a replica is missing of {name_partitions(reduced)}. "
+            f"`millstream partitions drain {node} --execute` replaces it"
+        )
+
+
+@app.command("start")
+def start(
+    nodes: Annotated[int, typer.Option("--nodes", "-n", min=1, max=99, help="Number of nodes.")] = 3,
+    data: Directory = DEFAULT_DIRECTORY,
+    port: Annotated[
+        int,
+        typer.Option(
+            "--port",
+            min=1,
+            max=65000,
+            help="Port of the first broker. The other brokers, and then the controllers, use the ports after it.",
+        ),
+    ] = 9092,
+    settings: Annotated[
+        list[str] | None,
+        typer.Option("--set", "-s", metavar="KEY=VALUE", help="A setting for every node. Can be repeated."),
+    ] = None,
+    setup: SetupFile = None,
+    secure: Annotated[
+        bool, typer.Option("--secure", help="Use TLS and SASL, with new certificates and a new user.")
+    ] = False,
+    as_json: Annotated[
+        bool, typer.Option("--json", help="Print one line of JSON when the cluster is ready, instead of text.")
+    ] = False,
+) -> None:
+    """Run a cluster on this machine until Ctrl-C, and show its state.
+
+    With three or more nodes, topics have three replicas, and a record with acks=all is on at least two of them before
+    it is acknowledged. To test failures, type a command such as kill 2, or run millstream cluster kill 2 in another
+    terminal.
+
+    \b
+    Examples:
+      millstream cluster start
+      millstream cluster start --nodes 5 --data /var/tmp/five --set num.partitions=6
+      millstream cluster start --secure
+      millstream cluster start --setup millstream.yaml
+    """
+    # Imported before the nodes are forked, so that it is loaded once for all of them.
+    import millstream.broker.node.node  # noqa: F401
+    from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
+    from millstream.broker.tools.cli.cluster.main_loops import HELP, Console, wake_on_signals
+
+    wanted = _node_settings(settings, setup)
+    wake = wake_on_signals()
+    cluster = LocalCluster(
+        data,
+        node_count=nodes,
+        first_port=port,
+        settings=wanted,
+        interrupt=wake,
+        is_secure=secure,
+        has_console=True,
+    )
+    for warning in cluster.warnings:
+        warn(warning)
+    console = Console(cluster, reads_terminal=sys.stdin.isatty())
+    try:
+        cluster.start(cluster.node_ids)
+        if as_json:
+            show_json(_ready_as_json(cluster))
+        else:
+            _print_ready(cluster, data, HELP)
+        sys.stdout.flush()
+        console.run(wake)
+    finally:
+        console.close()
+        say("Stopping all nodes ...")
+        cluster.stop(cluster.node_ids)
+        cluster.close()
+
+
+def _ready_as_json(cluster: LocalCluster) -> dict[str, object]:
+    """The connection details that `--json` prints when the cluster is ready."""
+    ready: dict[str, object] = {"bootstrap": cluster.bootstrap, "nodes": cluster.node_ids}
+    if cluster.security is not None:
+        ready["command_config"] = str(cluster.security.client_settings)
+    if cluster.schema_registry:
+        ready["schema_registry"] = cluster.schema_registry
+    if cluster.consoles:
+        ready["console"] = cluster.consoles[0]
+    return ready
+
+
+def _print_ready(cluster: LocalCluster, data: Path, commands: str) -> None:
+    """Print what a person needs to use the cluster."""
+    count = len(cluster.node_ids)
+    ready = "One node is" if count == 1 else f"{count} nodes are"
+    print(f"{ready} ready.\n  bootstrap   {cluster.bootstrap}\n  data        {data.resolve()}")
+    if cluster.consoles:
+        login = "" if cluster.security is None else "  (log in with the user and password below)"
+        print(f"  console     {'  '.join(cluster.consoles)}{login}")
+    if cluster.schema_registry:
+        print(f"  schemas     {cluster.schema_registry}")
+    if sys.stdin.isatty():
+        print(f"  commands    {commands}")
+    if cluster.security is not None:
+        path = cluster.security.client_settings
+        print(f"  clients     need these settings ({path}):\n\n{path.read_text()}")
+
+
+@app.command("run", context_settings={"allow_interspersed_args": False})
+def run(
+    command: Annotated[list[str], typer.Argument(metavar="COMMAND", help="The command and its arguments.")],
+    nodes: Annotated[int, typer.Option("--nodes", "-n", min=1, max=99, help="Number of nodes.")] = 1,
+    settings: Annotated[
+        list[str] | None,
+        typer.Option("--set", "-s", metavar="KEY=VALUE", help="A setting for every node. Can be repeated."),
+    ] = None,
+    setup: SetupFile = None,
+) -> None:
+    """Run a command with a cluster of its own, for example the tests of a program.
+
+    The command finds the address in KAFKA_BOOTSTRAP_SERVERS. It can run millstream cluster kill 2, and millstream
+    faults, without further options. The exit code is that of the command.
+
+    \b
+    Examples:
+      millstream cluster run --setup millstream.yaml -- npm test
+      millstream cluster run --nodes 3 -- mvn -q test
+    """
+    # Imported before the nodes are forked, so that it is loaded once for all of them.
+    import millstream.broker.node.node  # noqa: F401
+    from millstream.broker.tools.cli.cluster.main_loops import run_with_cluster
+
+    raise typer.Exit(run_with_cluster(command, nodes=nodes, settings=_node_settings(settings, setup)))
+
+
+def _node_settings(settings: list[str] | None, setup: str | None) -> dict[str, str]:
+    """The settings for all nodes, from the options and the environment.
+
+    Only the environment variables about the set-up file are used: the others would describe a single node."""
+    from millstream.broker.config.node_settings import SETUP_FILE, SETUP_KEYS
+    from millstream.broker.config.startup_sources import variable_of_key
+
+    found = {key: value for key in SETUP_KEYS if (value := os.environ.get(variable_of_key(key)))}
+    return found | parse_settings(settings or [], option="--set") | ({} if setup is None else {SETUP_FILE: setup})
+
+
+def _command(name: str, help: str) -> None:
+    @app.command(
+        name, short_help=help, help=f"{help} The cluster must be running with `millstream cluster start` or `run`."
+    )
+    def command(node: NodeId, data: Directory = DEFAULT_DIRECTORY) -> None:
+        from millstream.broker.tools.cli.cluster.control_socket import send_command
+
+        print(send_command(data, f"{name.removesuffix('-node')} {node}"))
+
+
+_command("kill", "Kill a node immediately (SIGKILL).")
+_command("stop", "Shut down a node (SIGTERM).")
+_command("pause", "Suspend a node's process (SIGSTOP), as if it were hanging.")
+_command("resume", "Resume a paused node.")
+_command("start-node", "Start a stopped or killed node again.")

@@ -1,0 +1,85 @@
+"""What the tests of a program ask of their local cluster. Each request and each answer is a line of JSON.
+
+    {"command": "start", "nodes": [1, 2, 3]}              also stop, kill, pause and resume
+    {"command": "configure", "settings": {}, "pid": 7}    restarts the serving nodes, if they have other settings
+    {"command": "release", "pid": 7}                      undoes `configure`, unless other processes still need it
+    {"command": "describe"}                               changes nothing
+
+The answer describes the cluster, or has `error` with the reason.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Mapping
+from typing import Any
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.config import ConfigError
+from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
+from millstream.broker.tools.cli.settings_for_tests import settings_for_tests
+
+
+class ClusterRequests:
+    """Answers the requests. `fixed` are the settings that the cluster was started with, and overrule all others."""
+
+    def __init__(self, cluster: LocalCluster, fixed: Mapping[str, str]) -> None:
+        self._cluster = cluster
+        self._fixed = fixed
+        # The processes between `configure` and `release`, such as the workers of pytest-xdist.
+        self._user_pids: set[int] = set()
+
+    def answer(self, request: Mapping[str, Any]) -> dict[str, Any]:
+        cluster, settings = self._cluster, request.get("settings", {})
+        try:
+            self._carry_out(request)
+        except (ClientError, ConfigError) as error:
+            return {"error": str(error)}
+        return {
+            "bootstrap": cluster.bootstrap,
+            "schema_registry": cluster.schema_registry,
+            "nodes": cluster.node_ids,
+            "serving": list(filter(cluster.is_serving, cluster.node_ids)),
+            "outdated": cluster.outdated_nodes(),
+            "overruled": [key for key, value in settings.items() if self._fixed.get(key, value) != value],
+        }
+
+    def _carry_out(self, request: Mapping[str, Any]) -> None:
+        cluster, nodes = self._cluster, request.get("nodes", [])
+        match request.get("command"):
+            case "start":
+                cluster.start(nodes)
+            case "stop":
+                cluster.stop(nodes)
+            case "kill":
+                cluster.stop(nodes, signal.SIGKILL)
+            case "pause":
+                for node_id in nodes:
+                    cluster.pause(node_id)
+            case "resume":
+                for node_id in nodes:
+                    cluster.resume(node_id)
+            case "configure":
+                self._configure(request.get("settings", {}))
+                if "pid" in request:  # the pytest plugin of 0.8.0 sends none
+                    self._user_pids.add(request["pid"])
+            case "release":
+                self._user_pids = {pid for pid in self._user_pids if pid != request.get("pid") and _is_alive(pid)}
+                if not self._user_pids:
+                    self._configure({})
+            case "describe":
+                pass
+            case other:
+                raise ClientError(f"unknown command {other!r}")
+
+    def _configure(self, settings: Mapping[str, str]) -> None:
+        self._cluster.change_settings({**settings_for_tests(self._cluster.directory), **settings, **self._fixed})
+
+
+def _is_alive(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return True

@@ -1,0 +1,473 @@
+"""A cluster on this machine, with one process for each node.
+
+    DIRECTORY/cluster.json               the nodes and their ports
+    DIRECTORY/node-1/node.properties     configuration; works with `millstream serve --config`, too
+    DIRECTORY/node-1/data                data directory
+    DIRECTORY/node-1/node.log            log output
+
+The nodes are forked from this process, so the program is loaded only once. On macOS, each loads it again, because the
+system's libraries may crash in a forked process. So does a node that restarts after Millstream's files have changed,
+because it would mix old and new modules. Each node shuts down when its parent exits, for whatever reason: it then reads
+the end of file from a pipe that the parent held open.
+
+This process keeps every port of the cluster reserved (local_ports.py).
+"""
+
+from __future__ import annotations
+
+import ctypes
+import json
+import logging
+import os
+import select
+import signal
+import sys
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.config import BrokerConfig, ConfigError
+from millstream.broker.config.node_settings import SETUP_FILE
+from millstream.broker.config.properties import escape_value, read_properties_file
+from millstream.broker.platform.data_directory import write_private
+from millstream.broker.platform.program_files import has_program_changed
+from millstream.broker.tools.cli.cluster.local_ports import HttpPorts, ReservedPorts, chosen_http_ports
+from millstream.broker.tools.cli.node_log import log_to_stderr
+from millstream.broker.tools.cli.output import counted, os_error_text
+from millstream.broker.tools.python_command import python_command
+from millstream.diagnostics_signal import diagnostics_blocked
+from millstream.wal import StorageError
+
+if TYPE_CHECKING:
+    from millstream.broker.tools.cli.cluster.local_security import LocalSecurity
+
+READY_TIMEOUT_S = 60.0
+STOP_TIMEOUT_S = 30.0
+PLAN_FILE = "cluster.json"
+# A node reports once to its parent process: READY, or REFUSED followed by the reason why it cannot start.
+READY, REFUSED = b"R", b"E"
+REPORT_BYTES_MAX = 4096
+# The directory with the certificates and passwords of a cluster that was started with `--secure`.
+SECURITY_DIRECTORY = "security"
+# Upper limit of the file descriptors that a forked node closes.
+OPEN_FILES_MAX = 4096
+# From Linux's <sys/prctl.h>.
+PR_SET_PDEATHSIG = 1
+
+
+@dataclass(frozen=True, slots=True)
+class NodePlan:
+    """A node and its ports, as saved in cluster.json."""
+
+    node_id: int
+    client_port: int
+    controller_port: int
+
+
+class Interrupted(ClientError):
+    """The start of nodes was interrupted."""
+
+
+class LocalCluster:
+    """Starts, stops and pauses the nodes.
+
+    `first_port` 0 means any free ports. An existing `directory` keeps its ports; `first_port` is then ignored.
+    If `is_secure`, the cluster has TLS and logins, with certificates and users in `directory`. If `has_console`, each
+    node has a console. Raises ConfigError or ClientError before anything in `directory` has changed.
+    `interrupt` is a file descriptor. When it becomes readable, `start` stops waiting and raises Interrupted.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        *,
+        node_count: int,
+        first_port: int,
+        settings: Mapping[str, str],
+        interrupt: int | None = None,
+        is_secure: bool = False,
+        has_console: bool = False,
+    ) -> None:
+        self.directory = directory
+        self._interrupts = [] if interrupt is None else [interrupt]
+        self._settings = _with_absolute_paths(settings)
+        self._running: dict[int, _Process] = {}
+        self._paused: set[int] = set()
+        # The value of `_settings` at the last start of each node.
+        self._started_with: dict[int, Mapping[str, str]] = {}
+        self._reserved = ReservedPorts(chosen_http_ports(settings, node_count))
+        try:
+            self.plan = _plan(directory, node_count, first_port, self._reserved)
+            self.security = self._security(is_secure=is_secure)
+            config = BrokerConfig.from_properties(self._settings_of(self.plan[0]))
+            # What the nodes will log about their settings and their set-up.
+            self.warnings = list(config.warnings)
+            if config.setup_file or config.create_topics:
+                from millstream.broker.extensions.setup.node_checks import checked_setup
+                from millstream.broker.metadata import EMPTY_IMAGE
+
+                metadata = None if self._has_data(self.plan[0]) else EMPTY_IMAGE
+                self.warnings += checked_setup(config, metadata=metadata, brokers_max=node_count).warnings
+            self._http_ports = HttpPorts(
+                self._reserved, node_count=node_count, uses_usual_ports=bool(first_port), has_console=has_console
+            )
+            self._http_ports.reserve_for(config, settings.keys())
+        except BaseException:
+            self._reserved.close()
+            raise
+        self._write_files()
+
+    @property
+    def bootstrap(self) -> str:
+        return ",".join(f"127.0.0.1:{node.client_port}" for node in self.plan)
+
+    @property
+    def schema_registry(self) -> str:
+        """The addresses of all schema registries, as their clients take them. Empty if there are none."""
+        return ",".join(self._http_ports.registry_urls)
+
+    @property
+    def consoles(self) -> list[str]:
+        """The address of each node's console. Each one shows the whole cluster."""
+        return self._http_ports.console_urls
+
+    @property
+    def node_ids(self) -> list[int]:
+        return [node.node_id for node in self.plan]
+
+    def state_of(self, node_id: int) -> str:
+        process = self._running.get(node_id)
+        if process is None:
+            return "stopped"
+        status = process.poll()
+        if status is None:
+            return f"{'paused' if node_id in self._paused else 'running'}, pid {process.pid}"
+        del self._running[node_id]
+        return f"exited with status {status}"
+
+    def is_serving(self, node_id: int) -> bool:
+        return self.state_of(node_id).startswith("running")
+
+    def start(self, node_ids: Sequence[int]) -> None:
+        """Start nodes and wait until they are ready. Raises ClientError as soon as one fails."""
+        self.launch(node_ids)
+        deadline = time.monotonic() + READY_TIMEOUT_S
+        starting = {self._running[node_id].reports: node_id for node_id in node_ids}
+        while starting:
+            wait_s = max(0.0, deadline - time.monotonic())
+            readable, _, _ = select.select([*starting, *self._interrupts], [], [], wait_s)
+            if not readable:
+                raise self._not_started(min(starting.values()), f"it was not ready after {READY_TIMEOUT_S:g} s")
+            if starting.keys().isdisjoint(readable):
+                raise Interrupted("interrupted while nodes were starting")
+            for reports in starting.keys() & readable:
+                node_id, report = starting.pop(reports), os.read(reports, REPORT_BYTES_MAX)
+                if report.startswith(REFUSED):
+                    raise ClientError(f"node {node_id} did not start: {report[1:].decode(errors='replace')}")
+                if not report:
+                    raise self._not_started(node_id, "its process has ended")
+
+    def _not_started(self, node_id: int, reason: str) -> ClientError:
+        path = self.log_path(node_id)
+        lines = path.read_text(errors="replace").splitlines() if path.exists() else []
+        last = f". Its log {path} ends with: {lines[-1]}" if lines else ""
+        return ClientError(f"node {node_id} did not start: {reason}{last}")
+
+    def launch(self, node_ids: Sequence[int]) -> None:
+        """Start nodes without waiting. They become ready when a majority of all nodes runs."""
+        loads_program = sys.platform == "darwin" or (bool(self._started_with) and has_program_changed())
+        for node_id in node_ids:
+            if self._running.get(node_id) is not None and self._running[node_id].poll() is None:
+                raise ClientError(f"node {node_id} is already running")
+            self._paused.discard(node_id)
+            self._started_with[node_id] = self._settings
+            self._running[node_id] = _Process(
+                self._path(node_id) / "node.properties", self.log_path(node_id), loads_program=loads_program
+            )
+
+    def stop(self, node_ids: Sequence[int], number: signal.Signals = signal.SIGTERM) -> None:
+        """Send a signal to nodes and wait until their processes have exited."""
+        self._paused.difference_update(node_ids)
+        stopping = {node_id: self._running.pop(node_id) for node_id in node_ids if node_id in self._running}
+        for process in stopping.values():
+            process.send(number)
+            process.send(signal.SIGCONT)  # a paused process handles no other signal than SIGKILL
+        deadline = time.monotonic() + STOP_TIMEOUT_S
+        for process in stopping.values():
+            process.wait_until_exited(deadline)
+
+    def change_settings(self, settings: Mapping[str, str]) -> None:
+        """Replace the settings, and restart the serving nodes if they differ. Ports and data stay.
+
+        Stopped and paused nodes get the settings at their next start. So do all nodes if no majority serves, because
+        they could not become ready again.
+        Raises ConfigError or ClientError. The cluster then runs with its former settings."""
+        former, wanted = self._settings, _with_absolute_paths(settings)
+        if wanted == former:
+            return
+        try:
+            self._use_settings(wanted)
+        except (ClientError, ConfigError):
+            self._use_settings(former)
+            raise
+        serving = list(filter(self.is_serving, self.node_ids))
+        has_majority = 2 * len(serving) > len(self.node_ids)
+        restarting = [each for each in self.outdated_nodes() if each in serving] if has_majority else []
+        try:
+            self._restart(restarting)
+        except ClientError:
+            self._use_settings(former)
+            self._restart(restarting)
+            raise
+
+    def _use_settings(self, settings: dict[str, str]) -> None:
+        self._settings = settings
+        self._http_ports.reserve_for(BrokerConfig.from_properties(self._settings_of(self.plan[0])), settings.keys())
+
+    def _restart(self, node_ids: Sequence[int]) -> None:
+        self.stop(node_ids)
+        self._write_files()
+        self.start(node_ids)
+
+    def outdated_nodes(self) -> list[int]:
+        """The running or paused nodes that were started with other settings than the current ones."""
+        alive = [node_id for node_id, process in self._running.items() if process.poll() is None]
+        return sorted(node_id for node_id in alive if self._started_with[node_id] != self._settings)
+
+    def close(self) -> None:
+        """Release the ports. They are also released when this process exits."""
+        self._reserved.close()
+
+    def pause(self, node_id: int) -> None:
+        if node_id in self._running:
+            self._running[node_id].send(signal.SIGSTOP)
+            self._paused.add(node_id)
+
+    def resume(self, node_id: int) -> None:
+        if node_id in self._running:
+            self._running[node_id].send(signal.SIGCONT)
+            self._paused.discard(node_id)
+
+    def log_path(self, node_id: int) -> Path:
+        return self._path(node_id) / "node.log"
+
+    def data_directory(self, node_id: int) -> Path:
+        return self._path(node_id) / "data"
+
+    def _path(self, node_id: int) -> Path:
+        return self.directory / f"node-{node_id}"
+
+    def _has_data(self, node: NodePlan) -> bool:
+        return self.data_directory(node.node_id).exists()
+
+    def _security(self, *, is_secure: bool) -> LocalSecurity | None:
+        has_security = (self.directory / SECURITY_DIRECTORY).exists()
+        if is_secure and not has_security and any(self._has_data(node) for node in self.plan):
+            # The users are created together with the cluster.
+            raise ClientError(
+                f"the cluster in {self.directory} has no logins, and --secure cannot add them: choose another "
+                "directory with --data"
+            )
+        if not (is_secure or has_security):
+            return None
+        # Imported late: most clusters do not need it.
+        from millstream.broker.tools.cli.cluster.local_security import LocalSecurity
+
+        return LocalSecurity(self.directory)
+
+    def _settings_of(self, node: NodePlan) -> dict[str, str]:
+        return {
+            "node.id": str(node.node_id),
+            "process.roles": "broker,controller",
+            "listeners": f"PLAINTEXT://127.0.0.1:{node.client_port},CONTROLLER://127.0.0.1:{node.controller_port}",
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.voters": ",".join(f"{n.node_id}@127.0.0.1:{n.controller_port}" for n in self.plan),
+            "log.dirs": str(self.data_directory(node.node_id).resolve()),
+            "min.insync.replicas": str(min(3, len(self.plan)) // 2 + 1),
+            **({} if self.security is None else self.security.node_settings(node.client_port, node.controller_port)),
+            **self._settings,
+        }
+
+    def _write_files(self) -> None:
+        self.directory.mkdir(parents=True, exist_ok=True)
+        if not (self.directory / PLAN_FILE).exists():
+            nodes = [[node.node_id, node.client_port, node.controller_port] for node in self.plan]
+            (self.directory / PLAN_FILE).write_text(json.dumps({"nodes": nodes}) + "\n")
+        if self.security is not None:
+            self.security.write_files()
+        for index, node in enumerate(self.plan):
+            settings = self._settings_of(node) | self._http_ports.settings_of(index)
+            path = self._path(node.node_id)
+            path.mkdir(exist_ok=True)
+            if self.security is not None:
+                self.security.add_users(path / "data")
+            lines = [f"{key}={escape_value(value)}\n" for key, value in settings.items()]
+            write_private(path / "node.properties", "".join(lines))
+
+
+def _with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:
+    """With these, node.properties works from any working directory."""
+    return {key: os.path.abspath(value) if key == SETUP_FILE and value else value for key, value in settings.items()}
+
+
+def _plan(directory: Path, node_count: int, first_port: int, reserved: ReservedPorts) -> list[NodePlan]:
+    """The nodes with their ports. An existing cluster keeps its ports."""
+    path = directory / PLAN_FILE
+    if path.exists():
+        known = [NodePlan(*entry) for entry in json.loads(path.read_text())["nodes"]]
+        if len(known) != node_count:
+            raise ClientError(
+                f"{directory} contains a cluster of {counted(len(known), 'node')}; start it with --nodes {len(known)}, "
+                "or give another directory with --data"
+            )
+        for node in known:
+            for port in (node.client_port, node.controller_port):
+                reserved.reserve(port, f"start a new cluster in another directory than {directory}")
+        return known
+    wanted = range(first_port, first_port + 2 * node_count) if first_port else [0] * (2 * node_count)
+    ports = [reserved.reserve(port, "give another --port") for port in wanted]
+    return [NodePlan(number + 1, ports[number], ports[node_count + number]) for number in range(node_count)]
+
+
+class _Process:
+    """A forked process that runs one node."""
+
+    def __init__(self, properties: Path, log_path: Path, *, loads_program: bool) -> None:
+        config = BrokerConfig.from_properties(read_properties_file(str(properties)))
+        ready_reader, ready_writer = os.pipe()
+        # The parent holds the write end open for as long as it lives.
+        parent_reader, self._parent_writer = os.pipe()
+        with diagnostics_blocked():
+            self.pid = os.fork()
+            if self.pid == 0:
+                os.close(ready_reader)
+                os.close(self._parent_writer)
+                _run(properties, config, log_path, ready_writer, parent_reader, loads_program=loads_program)
+        os.close(ready_writer)
+        os.close(parent_reader)
+        # The pipe on which the node reports READY or REFUSED. It reaches its end if the process exits first.
+        self.reports = ready_reader
+        self._status: int | None = None
+
+    def poll(self) -> int | None:
+        """The exit status, or None while the process runs."""
+        if self._status is None:
+            pid, status = os.waitpid(self.pid, os.WNOHANG)
+            if pid:
+                self._set_exited(status)
+        return self._status
+
+    def send(self, number: signal.Signals) -> None:
+        if self.poll() is None:
+            os.kill(self.pid, number)
+
+    def wait_until_exited(self, deadline: float) -> None:
+        """Kills the process if it has not exited by `deadline`."""
+        while self.poll() is None:
+            if time.monotonic() > deadline:
+                os.kill(self.pid, signal.SIGKILL)
+                self._set_exited(os.waitpid(self.pid, 0)[1])
+                return
+            time.sleep(0.01)
+
+    def _set_exited(self, status: int) -> None:
+        self._status = os.waitstatus_to_exitcode(status)
+        os.close(self.reports)
+        os.close(self._parent_writer)
+
+
+def _run(
+    properties: Path,
+    config: BrokerConfig,
+    log_path: Path,
+    ready_writer: int,
+    parent_reader: int,
+    *,
+    loads_program: bool,
+) -> None:
+    """Run the node in the child process. Never returns."""
+    try:
+        # A session of its own: Ctrl-C on the terminal reaches only the parent, which then stops the nodes.
+        os.setsid()
+        log = os.open(log_path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+        null = os.open(os.devnull, os.O_RDONLY)
+        for source, target in ((null, 0), (log, 1), (log, 2)):
+            os.dup2(source, target)
+        signal.set_wakeup_fd(-1)  # inherited from the parent, like the file descriptors
+        _close_all_except(ready_writer, parent_reader)
+        _resume_when_parent_exits()
+        if loads_program:
+            _load_program_again(properties, ready_writer, parent_reader)
+        _serve(config, ready_writer, parent_reader)
+    finally:
+        os._exit(1)
+
+
+def _load_program_again(properties: Path, *descriptors: int) -> None:
+    """Replace the program of this process by a new one, which runs `run_loaded_node`. Never returns."""
+    for each in descriptors:
+        os.set_inheritable(each, True)
+    os.execv(
+        sys.executable, [*python_command(__name__, run_loaded_node.__name__), str(properties), *map(str, descriptors)]
+    )
+
+
+def run_loaded_node() -> None:
+    """Run the node that the arguments of this process describe. Never returns."""
+    properties, *descriptors = sys.argv[1:]
+    _serve(BrokerConfig.from_properties(read_properties_file(properties)), *map(int, descriptors))
+
+
+def _serve(config: BrokerConfig, ready_writer: int, parent_reader: int) -> None:
+    status = 1
+    logger = logging.getLogger("millstream")
+    try:
+        log_to_stderr("INFO")
+        threading.Thread(target=_stop_when_parent_exits, args=(parent_reader,), daemon=True).start()
+        from millstream.broker.node.process import REFUSALS, run_node
+
+        try:
+            node_count = max(1, len(config.controller_quorum_voters))
+            status = run_node(config, on_ready=lambda node: _report_ready(ready_writer), process_count=node_count)
+        except (*REFUSALS, ClientError, ConfigError, StorageError, OSError) as error:
+            reason = os_error_text(error) if isinstance(error, OSError) else str(error)
+            logger.error("%s", reason)
+            os.write(ready_writer, (REFUSED + reason.encode(errors="replace"))[:REPORT_BYTES_MAX])
+    except BaseException:
+        logger.exception("The node failed.")
+    finally:
+        os._exit(status)
+
+
+def _close_all_except(*kept: int) -> None:
+    """Close the file descriptors inherited from the parent.
+
+    They include the write ends of other nodes' pipes; if these stayed open, those nodes would not notice that the
+    parent has exited.
+    """
+    begin = 3
+    for fd in sorted(kept):
+        os.closerange(begin, fd)
+        begin = fd + 1
+    os.closerange(begin, OPEN_FILES_MAX)
+
+
+def _resume_when_parent_exits() -> None:
+    """Ask for SIGCONT when the parent exits.
+
+    A paused node could not shut down when its parent has exited. Only Linux can send a signal then."""
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGCONT)
+
+
+def _report_ready(ready_writer: int) -> None:
+    os.write(ready_writer, READY)
+
+
+def _stop_when_parent_exits(parent_reader: int) -> None:
+    os.read(parent_reader, 1)  # returns at the end of file, when the parent has exited
+    os.kill(os.getpid(), signal.SIGTERM)

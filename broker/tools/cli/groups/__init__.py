@@ -1,0 +1,1 @@
+"""`millstream groups`. Read `groups.py` first."""

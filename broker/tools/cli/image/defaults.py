@@ -1,0 +1,180 @@
+"""The configuration of a broker in the Docker image. All defaults of the image are decided here.
+
+The first of these sources that has a setting counts:
+
+1. the command line
+2. variables that name a setting
+3. the configuration file, which may be a mounted `server.properties` or the image's own (properties.py)
+4. the special variables of other Kafka images (image_environment.py)
+5. the image's defaults for the listeners, the admin port and the data directory
+
+The exceptions keep the containers of 0.8.0 working: a data directory that is already in use or on a volume
+(volumes.py), and an unusable `log.dirs` or `advertised.listeners` in the file. The image's scripts set
+MILLSTREAM_IMAGE, which makes `serve` and `storage format` use this module.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from millstream.broker.cluster import was_used, write_first_cluster_id, write_first_users
+from millstream.broker.config import BrokerConfig, ConfigError, clients_need_login
+from millstream.broker.config.image_environment import cluster_id_of, settings_of_image, without_own_variables
+from millstream.broker.config.listeners import on_every_interface
+from millstream.broker.config.startup_sources import GivenSettings, without_harmless_typos
+from millstream.broker.config.zookeeper import ZOOKEEPER_CONNECT
+from millstream.broker.hosts import host_and_port, is_unspecified, parse_host
+from millstream.broker.security import SCRAM_MECHANISMS
+from millstream.broker.tools.cli.health import DEFAULT_PORT, PORT_FILE
+from millstream.broker.tools.cli.image.properties import changes_in, read_image_settings
+from millstream.broker.tools.cli.image.volumes import Volumes
+from millstream.wal import OsFilesystem
+
+_MOUNTED_FILES = ("mnt/shared/config/server.properties", "bitnami/kafka/config/server.properties")
+# Kafka's installations have a server.properties in these directories. It is read only if the command names it.
+_OTHER_CONFIG_DIRECTORIES = (
+    "opt/bitnami/kafka/config",
+    "opt/kafka/config",
+    "opt/kafka/config/kraft",
+    "etc/kafka",
+    "etc/kafka/kraft",
+    "etc/kafka/docker",
+)
+_INIT_SCRIPTS = "docker-entrypoint-initdb.d"  # of Bitnami's image
+_DIRECTORY_VARIABLES = ("KAFKA_LOG_DIRS", "KAFKA_LOG_DIR", "KAFKA_CFG_LOG_DIRS", "KAFKA_CFG_LOG_DIR")
+_OPEN_CONSOLE = {"admin.host": "0.0.0.0", "admin.console.remote.enable": "true"}
+_KAFKA_PORT = 9092
+_KAFKA_LISTENER = f"PLAINTEXT://0.0.0.0:{_KAFKA_PORT}"
+_ONLY_PLAINTEXT = re.compile(r"\s*PLAINTEXT://[^,]*", re.IGNORECASE)
+_DEFAULT_LISTENER = re.compile(rf"(^|,)\s*PLAINTEXT://(0\.0\.0\.0|\[::])?:{_KAFKA_PORT}\b", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class ImageStart:
+    """The configuration of the container's node, and the id and SCRAM users that a new cluster gets."""
+
+    config: BrokerConfig
+    cluster_id: str
+    passwords: Mapping[str, str] = field(repr=False)
+    root: Path
+
+    def prepare(self) -> BrokerConfig:
+        """Write the files that the node and the health check need. Returns `config` with any further warning."""
+        directory, port = self.config.data_directory, self.config.admin_port
+        if (self.cluster_id or self.passwords) and not was_used(directory):
+            if self.cluster_id:
+                write_first_cluster_id(OsFilesystem(), directory, self.cluster_id)
+            if self.passwords:
+                write_first_users(OsFilesystem(), directory, self.passwords, list(SCRAM_MECHANISMS))
+        try:
+            (self.root / PORT_FILE.lstrip("/")).write_text(str(port), encoding="ascii")
+        except OSError:  # the container's filesystem is read-only
+            if port > 0 and port != DEFAULT_PORT:
+                return self.config.with_warnings([f"the container's health check needs KAFKA_ADMIN_PORT={port}"])
+        return self.config
+
+
+def plan_start(
+    *,
+    config_file: str | None = None,
+    environ: Mapping[str, str],
+    settings: Sequence[str] = (),
+    port: int | None = None,
+    root: Path = Path("/"),
+) -> ImageStart:
+    """Like `load_config`, with the image's defaults. May claim a volume. Raises ConfigError and ClientError."""
+    warnings: list[str] = []
+    variables = _users_variables(environ, warnings)
+    given = read_image_settings(config_file or _mounted_file(root, warnings), variables, settings)
+    given = _without_invalid_address(given, warnings)
+    derived = settings_of_image(environ, given.values)
+    defaults = {"admin.port": str(DEFAULT_PORT), **_default_listeners(given, warnings)}
+    volumes = Volumes(root, config_file)
+    given = given.with_defaults(defaults | derived.settings)
+    if variables.keys().isdisjoint(_DIRECTORY_VARIABLES) and not given.is_argument("log.dirs"):
+        configured = given.values.get("log.dirs") or given.values.get("log.dir", "")
+        node_id = given.values.get("node.id") or given.values.get("broker.id") or "1"
+        directory = volumes.choose_directory(configured.strip(), node_id.strip(), warnings)
+        given = given.without("log.dirs").with_defaults({"log.dirs": directory})
+    if "advertised.listeners" in defaults:
+        given = given.without("advertised.host.name", "advertised.port")  # the default contains them
+    config = given.to_config(port)
+    if _is_open_to_everybody(config) and given.values.keys().isdisjoint(_OPEN_CONSOLE):
+        config = given.with_defaults(_OPEN_CONSOLE).to_config(port)
+    warnings += volumes.warn_of_unused(config.data_directory) + _warn_of_init_scripts(root / _INIT_SCRIPTS)
+    return ImageStart(config.with_warnings(warnings), cluster_id_of(environ), derived.scram_users, root)
+
+
+def _users_variables(environ: Mapping[str, str], warnings: list[str]) -> dict[str, str]:
+    """The variables with which the user sets a setting."""
+    # Compose files pass on variables without a value. The Dockerfile sets the admin port for a plain `serve`.
+    unset = dict.fromkeys(_DIRECTORY_VARIABLES, "") | {"KAFKA_ADMIN_PORT": str(DEFAULT_PORT)}
+    variables = {name: value for name, value in without_own_variables(environ).items() if unset.get(name) != value}
+    return without_harmless_typos(variables, warnings)
+
+
+def _mounted_file(root: Path, warnings: list[str]) -> str | None:
+    for directory in _OTHER_CONFIG_DIRECTORIES:
+        if os.path.isfile(file := root / directory / "server.properties") and _may_have_settings(file):
+            warnings.append(f"{file} is not read. To use it, mount it on {root / _MOUNTED_FILES[0]}")
+    return next((str(root / name) for name in _MOUNTED_FILES if os.path.isfile(root / name)), None)
+
+
+def _may_have_settings(file: Path) -> bool:
+    changes = changes_in(str(file))
+    return changes is None or bool(changes.strip())
+
+
+def _warn_of_init_scripts(directory: Path) -> list[str]:
+    if not os.path.isdir(directory) or (os.access(directory, os.R_OK) and not os.listdir(directory)):
+        return []
+    return [
+        f"the scripts in {directory} are not run. Create topics and users with a set-up file "
+        "(docs/guides/setup-file.md), or run the scripts in another service when this one is healthy"
+    ]
+
+
+def _without_invalid_address(given: GivenSettings, warnings: list[str]) -> GivenSettings:
+    """Drop an invalid PLAINTEXT address of the file, such as 0.0.0.0. Release 0.8.0 ignored it, and started."""
+    key = "advertised.listeners"
+    is_from_file = not (given.is_argument(key) or given.variable_of(key))
+    if is_from_file and not given.variable_of("listeners") and _ONLY_PLAINTEXT.fullmatch(given.values.get(key, "")):
+        try:
+            BrokerConfig.from_properties({"listeners": _KAFKA_LISTENER, key: given.values[key]})
+        except ConfigError as error:
+            warnings.append(f"{key} of the configuration file is ignored: {error}")
+            return given.without(key)
+    return given
+
+
+def _default_listeners(given: GivenSettings, warnings: list[str]) -> dict[str, str]:
+    """The node listens on all interfaces. Unless the user gives an address, clients connect to localhost:9092."""
+    values = given.values
+    if advertised := values.get("advertised.listeners"):
+        # A variable has already set `listeners`. Otherwise Kafka's default applies, if it has the advertised name.
+        fits_default = _ONLY_PLAINTEXT.fullmatch(advertised)
+        return {"listeners": _KAFKA_LISTENER if fits_default else on_every_interface(advertised)}
+    if "listeners" in values and (given.variable_of("listeners") or not _DEFAULT_LISTENER.search(values["listeners"])):
+        return {}
+    # Compose files for Kafka 2 give the address in two settings.
+    host = parse_host(values.get("advertised.host.name", "").strip())
+    port = values.get("advertised.port", "").strip()
+    if not host or is_unspecified(host):
+        host = "localhost"
+        if ZOOKEEPER_CONNECT in values or "listeners" in values:
+            warnings.append(
+                "advertised.listeners is not set, so clients are sent to localhost. For clients in other containers, "
+                f"set KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://NAME-OF-THIS-SERVICE:{_KAFKA_PORT}"
+            )
+    address = host_and_port(host, int(port) if port.isdecimal() else _KAFKA_PORT)
+    return {"listeners": _KAFKA_LISTENER, "advertised.listeners": f"PLAINTEXT://{address}"}
+
+
+def _is_open_to_everybody(config: BrokerConfig) -> bool:
+    """If so, a public console adds no rights: any client can already read and write everything."""
+    is_public = any(listener.is_wildcard for listener in config.listeners)
+    return is_public and not clients_need_login(config.authorizer_class_name, config.listeners)

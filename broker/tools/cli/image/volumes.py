@@ -1,0 +1,239 @@
+"""Chooses the data directory of a container, and warns of volumes that stay unused.
+
+The first of these is used:
+
+1. `log.dirs` from a variable or the command line
+2. the directory that 0.8.0 chose, if it has data. That release ignored `log.dirs` in a file, and knew fewer volumes
+3. `log.dirs` from the configuration file. If it is unusable and has no data, the choice of 4 replaces it if that has
+   data, and otherwise 0.8.0's directory. If it is unusable and may have data, the node refuses to start. If it
+   is empty and on no volume, a usable volume of 4 or on /data outranks it, unless that volume is for settings
+4. a volume on one of USUAL_VOLUMES, preferably one with data. The user's volume on /data outranks those that have no
+   data and that 0.8.0 did not know
+5. /data
+
+Several nodes may share the volume that outranks their `log.dirs` (claims.py). Rule 2 then applies to each node's
+own directory.
+
+This module never moves or changes data.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection
+from pathlib import Path
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.cluster import was_used
+from millstream.broker.config import BrokerConfig, ConfigError
+from millstream.broker.node.start_checks import KAFKAS_NAMES
+from millstream.broker.platform.data_directory import BACKUP_LOCK_FILE, CLAIM_FILE, DirectoryInUse, require_writable
+from millstream.broker.tools.cli.image.claims import claim, directory_of, name_of_node
+
+_VOLUMES_OF_0_8 = ("bitnami/kafka", "bitnami", "tmp/kraft-combined-logs", "var/lib/kafka/data")
+# Where compose files mount Kafka's data, by priority. docker/image/install-links creates these directories.
+USUAL_VOLUMES = (
+    "bitnami/kafka/data",
+    *_VOLUMES_OF_0_8,
+    "tmp/kafka-logs",
+    "tmp/kraft-broker-logs",
+    "tmp/kraft-controller-logs",
+    "opt/kafka/data",
+    "opt/bitnami/kafka/data",
+    "var/lib/kafka",
+    "kafka/data",
+    "kafka",
+)
+# The data directory within such a volume, which may still contain Kafka's own files.
+_SUBDIRECTORY = "millstream"
+# Two of these names identify a data directory, even a damaged one. A directory of Kafka or of the user may have one.
+_OWN_NAMES = ("meta.properties", "metadata", "journal", BACKUP_LOCK_FILE)
+
+_ANONYMOUS_VOLUME = re.compile(r"/[0-9a-f]{64}/_data$|/volumes/[0-9a-f]{64}$")  # of Docker, and of containerd
+_NEVER_DATA = re.compile(r"(proc|sys|dev|run|etc|var/log)(/|$)|tmp$|.*\b(config|secrets|certs)$")
+_NAME_OF_DATA = re.compile(r"data|(kafka|kraft).*logs")
+
+
+class Volumes:
+    """The directories that are mounted in a container whose filesystem begins at `root`."""
+
+    def __init__(self, root: Path, config_file: str | None) -> None:
+        self._root = root
+        self._config_file = config_file
+        self._default = root / "data"
+        self._mount_points = _mount_points(root)
+        self._mounted = [each for each in self._mount_points if os.path.isdir(each)]
+        self._usual = self._mounted_among(USUAL_VOLUMES)
+
+    def choose_directory(self, configured: str, node_id: str, warnings: list[str]) -> str:
+        """The data directory, if neither a variable nor the command line sets it. `configured` is that of the file.
+
+        Raises ClientError if the volume belongs to another user."""
+        known = self._mounted_among(_VOLUMES_OF_0_8)
+        former = known[0] / _SUBDIRECTORY if known else self._default
+        usual = self._usual_directory(known, former)
+        chosen = Path(configured) if configured else usual
+        problem = _why_unusable(configured) if configured else ""
+        node = name_of_node(node_id, chosen) if configured and not problem else ""
+        if node and self._outranks(usual, chosen) and not self._is_for_settings(usual, former):
+            usual = claim(usual, node, warnings, has_data=_may_have_data(usual))
+            warnings.append(
+                f"log.dirs of the configuration file is ignored, because {chosen} is on no volume, unlike {usual}. "
+                f"KAFKA_LOG_DIRS={chosen} overrules this"
+            )
+            chosen = usual
+        own = directory_of(former, node, has_other_data=_may_have_data(chosen)) if node else former
+        if problem and (replacement := self._replacement(configured, former, usual)):
+            warnings.append(f"log.dirs of the configuration file is ignored, and {replacement} is used: {problem}")
+            chosen = replacement
+        elif own is not None and chosen.resolve() != own.resolve() and _may_have_data(own):
+            warnings.append(self._how_to_move(own, chosen))
+            chosen = own
+        volume = self._volume_of(chosen)
+        existing = next(each for each in (chosen, *chosen.parents) if os.path.exists(each))
+        if volume is not None and (problem := _wrong_owner(existing)):
+            raise ClientError(f"cannot write to the volume on {volume}. {problem}")
+        return str(chosen)
+
+    def warn_of_unused(self, directory: str) -> list[str]:
+        """A warning for each volume that seems to be meant for the data, but does not contain `directory`."""
+        used = self._volume_of(Path(directory))
+        unused = [each for each in self._usual if each != used]
+        if used is None:
+            unused += [each for each in self._mounted if each not in unused and self._may_be_for_data(each)]
+        is_shared = used == self._default and os.path.exists(self._default / CLAIM_FILE)
+        is_other = self._default not in (*unused, Path(directory).resolve())
+        if is_other and not is_shared and _is_data_directory(self._default):
+            unused.append(self._default)
+        risk = "" if used else ", which a new container will not have"
+        return [
+            f"the volume on {volume} is not used: the data is in {directory}{risk}. "
+            + (_wrong_owner(volume) or f"KAFKA_LOG_DIRS={_directory_in(volume)} uses that volume, but moves no data")
+            for volume in unused
+        ]
+
+    def _mounted_among(self, names: Collection[str]) -> list[Path]:
+        return [self._root / name for name in names if self._root / name in self._mounted]
+
+    def _usual_directory(self, known: Collection[Path], former: Path) -> Path:
+        others = [each for each in self._usual if _directory_in(each) != former]
+        with_data = [each for each in others if _may_have_data(_directory_in(each))]
+        if not (with_data or known) and self._default in self._mounted and os.access(self._default, os.W_OK):
+            return self._default
+        # 0.8.0 started beside the other volumes, so one that is not writable only gets a warning.
+        usable = with_data or [each for each in self._usual if each in known or os.access(each, os.W_OK)]
+        return _directory_in(usable[0]) if usable else self._default
+
+    def _outranks(self, usual: Path, configured: Path) -> bool:
+        """Whether only `usual` outlasts the container, and choosing it abandons no file in `configured`."""
+        volume = self._volume_of(configured)
+        # A container with a read-only filesystem usually has /tmp in memory.
+        is_temporary = volume is None or (volume == self._root / "tmp" and self._mount_points[volume] == "tmpfs")
+        if not is_temporary or _may_have_data(configured) or (configured.is_dir() and os.listdir(configured)):
+            return False
+        return self._volume_of(usual) is not None and not _why_unusable(str(usual))
+
+    def _is_for_settings(self, usual: Path, former: Path) -> bool:
+        """Whether the volume of `usual` contains the configuration file, and no release has used it for data.
+
+        Several brokers may share such a volume, and only one of them could lock a data directory there."""
+        if self._config_file is None or usual == former or _may_have_data(usual):
+            return False
+        return self._volume_of(Path(self._config_file)) == self._volume_of(usual)
+
+    def _replacement(self, configured: str, former: Path, usual: Path) -> Path | None:
+        """The directory to use instead of an unusable one.
+
+        Data in `former` stays in use, as under 0.8.0. Otherwise returns None if `configured` may have data."""
+        if _may_have_data(former):
+            return former
+        names = [name.strip(" \"'") for name in configured.split(",")]
+        if any(self._may_have_been_used(Path(name)) for name in names if name):
+            return None
+        return usual if _may_have_data(usual) else former
+
+    def _may_have_been_used(self, directory: Path) -> bool:
+        if os.access(directory, os.R_OK | os.X_OK):
+            return was_used(str(directory)) and not _is_kafkas(directory)
+        # An unreadable directory, such as one in /root, can only have data if it is on a volume.
+        return _may_have_data(directory) and any(map(directory.resolve().is_relative_to, self._mount_points))
+
+    def _volume_of(self, directory: Path) -> Path | None:
+        path = directory.resolve()
+        return next((each for each in (path, *path.parents) if each in self._mounted), None)
+
+    def _how_to_move(self, former: Path, wanted: Path) -> str:
+        stays = f"{former} already has data, so it stays in use instead of {wanted}"
+        if _may_have_data(wanted):
+            return f"{stays}, which has data too. Set KAFKA_LOG_DIRS to the right one, or move the other one away"
+        mount = "" if self._volume_of(wanted) else f"mount a volume on {wanted}, "
+        return (
+            f"{stays}. To move the data, stop the container without removing it, {mount}copy the contents of {former} "
+            f"to {wanted}, and set KAFKA_LOG_DIRS={wanted}. docs/reference/other-tools.md has the commands"
+        )
+
+    def _may_be_for_data(self, volume: Path) -> bool:
+        if _NEVER_DATA.match(str(volume.relative_to(self._root))) or not os.access(volume, os.R_OK):
+            return False
+        has_data = os.path.exists(volume / "meta.properties") or _may_have_data(volume / _SUBDIRECTORY)
+        return has_data or bool(_NAME_OF_DATA.search(volume.name)) or not os.listdir(volume)
+
+
+def _mount_points(root: Path) -> dict[Path, str]:
+    """The mount points and their filesystem types, without the anonymous volume that a new container gets on /data."""
+    try:
+        lines = os.fsdecode((root / "proc/self/mountinfo").read_bytes()).split("\n")
+    except FileNotFoundError:
+        return {root / name: "" for name in USUAL_VOLUMES if os.path.ismount(root / name)}
+    found = {}
+    for line in filter(None, lines):
+        source, target = line.split(" ")[3:5]
+        if target != "/" and not (target == "/data" and _ANONYMOUS_VOLUME.search(source)):
+            path = root / re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), target[1:])
+            found[path] = line.partition(" - ")[2].partition(" ")[0]
+    return dict(sorted(found.items()))
+
+
+def _why_unusable(configured: str) -> str:
+    """Why a node cannot start with this value of `log.dirs`. Empty if it can."""
+    try:
+        directory = BrokerConfig.from_properties({"log.dirs": configured}).data_directory
+        require_writable(directory)
+    except (ConfigError, DirectoryInUse) as error:
+        return str(error)
+    return f"{directory} is a data directory of Apache Kafka" if _is_kafkas(Path(directory)) else ""
+
+
+def _is_kafkas(directory: Path) -> bool:
+    return not _is_data_directory(directory) and any(os.path.exists(directory / name) for name in KAFKAS_NAMES)
+
+
+def _directory_in(volume: Path) -> Path:
+    """The volume itself is the data directory if it was mounted on /data before, or if `log.dirs` named it."""
+    inner = volume / _SUBDIRECTORY
+    return volume if _is_data_directory(volume) and not _may_have_data(inner) else inner
+
+
+def _is_data_directory(directory: Path) -> bool:
+    return sum(os.path.exists(directory / name) for name in _OWN_NAMES) > 1
+
+
+def _may_have_data(directory: Path) -> bool:
+    """True also for an unreadable directory, so that no empty cluster silently takes its place."""
+    try:
+        os.listdir(directory)
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError | NotADirectoryError)
+    return _is_data_directory(directory)
+
+
+def _wrong_owner(directory: Path) -> str:
+    """What to do if the directory is not writable because another user owns it. Otherwise empty."""
+    owner = directory.stat().st_uid
+    if os.access(directory, os.W_OK) or owner == os.getuid():
+        return ""
+    return (
+        f"{directory} belongs to user {owner}, and this container runs as user {os.getuid()}. "
+        f'Run it as the owner: docker run --user {owner}, or user: "{owner}" in the compose file'
+    )

@@ -1,0 +1,1 @@
+"""`millstream mirrors`. Read `mirrors.py` first."""

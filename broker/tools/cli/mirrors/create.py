@@ -1,0 +1,246 @@
+"""`millstream mirrors create` and `alter`: what a mirror copies, and how it connects to the other cluster."""
+
+from __future__ import annotations
+
+from typing import Annotated
+from urllib.parse import unquote
+
+import msgspec
+import typer
+
+from millstream.broker.client.client import Client, parse_addresses
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.mirrors import NOT_CHECKED, AlterMirror, CreateMirror, Outcome, PlanMirror, send_command
+from millstream.broker.tools.cli.mirrors.options import (
+    BootstrapServer,
+    ClusterConfig,
+    Name,
+    OtherRegistry,
+    Settings,
+    SourceConfig,
+    end_with_differences,
+)
+from millstream.broker.tools.cli.options import (
+    DEFAULT_BOOTSTRAP,
+    Json,
+    connected,
+    parse_settings,
+    parse_time_ms,
+)
+from millstream.broker.tools.cli.output import counted, say, show_json
+
+Source = Annotated[
+    str | None, typer.Option("--from", metavar="HOST:PORT,...", help="Address of the cluster to copy from.")
+]
+Target = Annotated[
+    str | None,
+    typer.Option(
+        "--to",
+        metavar="HOST:PORT,...",
+        help="Address of a cluster to copy to. The records get other offsets there, and groups are translated.",
+    ),
+]
+CopiedTopics = Annotated[
+    str, typer.Option("--topics", "-t", metavar="REGEX", help="An expression for the whole names of the topics.")
+]
+Prefix = Annotated[
+    str,
+    typer.Option(
+        "--prefix",
+        metavar="TEXT",
+        help="Copies have the names of their sources after this prefix, such as `east.`. So two clusters can copy "
+        "topics of each other.",
+    ),
+]
+Existing = Annotated[
+    bool,
+    typer.Option(
+        "--existing", help="Also copy to topics that exist here. Their records that the source lacks are deleted."
+    ),
+]
+FromTime = Annotated[
+    str | None, typer.Option("--from-time", metavar="TIME", help="Begin with the first record at or after this time.")
+]
+Records = Annotated[
+    int | None,
+    typer.Option(
+        "--records",
+        min=0,
+        metavar="N",
+        help="Begin with the newest N offsets of each partition. Batches are copied whole.",
+    ),
+]
+Once = Annotated[
+    bool, typer.Option("--once", help="Copy what the source has now, and end the mirror. The copies are writable.")
+]
+
+
+def create(
+    name: Name,
+    source: Source = None,
+    target: Target = None,
+    topics: CopiedTopics = ".*",
+    prefix: Prefix = "",
+    settings: Settings = None,
+    existing: Existing = False,
+    from_time: FromTime = None,
+    records: Records = None,
+    once: Once = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only name the records that --existing deletes.")] = False,
+    command_config: SourceConfig = None,
+    schema_registry: OtherRegistry = None,
+    bootstrap_server: BootstrapServer = DEFAULT_BOOTSTRAP,
+    cluster_config: ClusterConfig = None,
+    as_json: Json = False,
+) -> None:
+    """Copy topics from another cluster, or to one, and keep the copies up to date.
+
+    The source can be Apache Kafka from 2.1 on, or another Millstream. Other brokers are untried. The copies have the
+    same offsets, so a consumer only changes its address. They are read-only until `promote` or `failover`.
+
+    With --once, the exit status is 3 if the copy lacks topics, records, the offsets of all groups, or all schemas.
+
+    \b
+    Examples:
+      millstream mirrors create main --from kafka.example.org:9092 --topics 'orders.*'
+      millstream mirrors create main --from kafka.example.org:9093 --command-config client.properties
+      millstream mirrors create sample --from kafka.example.org:9092 --topics orders --records 10000 --once
+      millstream mirrors create back --to kafka.example.org:9092 --topics 'orders.*'
+    """
+    if (source is None) == (target is None):
+        raise typer.BadParameter("give --from to copy from another cluster, or --to to copy to one")
+    if target is not None and (once or existing or from_time is not None or records is not None):
+        raise typer.BadParameter("--existing, --from-time, --records and --once need --from")
+    texts = {
+        **_settings_of_options(source, target, topics, prefix, from_time, records),
+        **connection_settings(command_config, schema_registry),
+        **parse_settings(settings or [], option="--set"),
+    }
+    is_incomplete = False
+    with connected(bootstrap_server, command_config=cluster_config) as client:
+        if existing or dry_run:
+            plan = _plan(client, PlanMirror(name, texts, existing))
+            say_deletions(plan, dry_run=dry_run)
+            if dry_run:
+                if as_json:
+                    show_json({"messages": plan.messages})
+                return
+        outcome = send_command(client, CreateMirror(name, texts, existing), Outcome)
+        if once:
+            from millstream.broker.tools.cli.mirrors.once import copy_once
+
+            is_incomplete = not copy_once(client, name, outcome)
+    if as_json:
+        show_json(msgspec.to_builtins(msgspec.structs.replace(outcome, is_partial=None)))
+    elif not once:
+        say(f"Copying {counted(len(outcome.topics), 'topic')}. To watch it: millstream mirrors status {name}")
+        for refusal in outcome.refusals:
+            say(f"Not copied: {refusal}")
+    if is_incomplete:
+        end_with_differences("the copy lacks what is named above, and the mirror has ended")
+
+
+def _plan(client: Client, command: PlanMirror) -> Outcome:
+    try:
+        return send_command(client, command, Outcome)
+    except ClientError as error:
+        if "does not know the command" not in str(error):
+            raise
+        return Outcome(messages=[f"{NOT_CHECKED}: which records are deleted, because the node has an older release."])
+
+
+def say_deletions(plan: Outcome, *, dry_run: bool) -> None:
+    for message in plan.messages:
+        say(message)
+    if dry_run:
+        say("This was a dry run, so nothing has changed.")
+
+
+def alter(
+    name: Name,
+    source: Annotated[
+        str | None, typer.Option("--from", metavar="HOST:PORT,...", help="A new address of the other cluster.")
+    ] = None,
+    settings: Settings = None,
+    reset: Annotated[
+        list[str] | None, typer.Option("--reset", metavar="KEY", help="Use the default of this setting again.")
+    ] = None,
+    command_config: SourceConfig = None,
+    schema_registry: OtherRegistry = None,
+    bootstrap_server: BootstrapServer = DEFAULT_BOOTSTRAP,
+    cluster_config: ClusterConfig = None,
+) -> None:
+    """Change settings of a mirror, such as a new password. Nothing is copied again.
+
+    \b
+    Examples:
+      millstream mirrors alter main --command-config client.properties
+      millstream mirrors alter main --set mirror.replication.throttled.rate=1000000
+    """
+    changes: dict[str, str | None] = {**connection_settings(command_config, schema_registry)}
+    changes |= parse_settings(settings or [], option="--set")
+    changes |= dict.fromkeys(reset or [])
+    if source is not None:
+        changes["bootstrap.servers"] = _addresses(source)
+    if not changes:
+        raise typer.BadParameter(
+            "give what to change, with --set, --reset, --from, --schema-registry or --command-config"
+        )
+    with connected(bootstrap_server, command_config=cluster_config) as client:
+        outcome = send_command(client, AlterMirror(name, changes), Outcome)
+    for message in [f"Changed {name}.", *outcome.messages]:
+        say(message)
+
+
+def _settings_of_options(
+    source: str | None, target: str | None, topics: str, prefix: str, from_time: str | None, records: int | None
+) -> dict[str, str]:
+    """The settings for which `create` has options of their own."""
+    given = {
+        "bootstrap.servers": _addresses(source or target or ""),
+        "topics.include": topics,
+        "mirror.direction": None if target is None else "out",
+        "mirror.topic.prefix": prefix or None,
+        "mirror.start.time": None if from_time is None else str(parse_time_ms(from_time)),
+        "mirror.start.records": None if records is None else str(records),
+    }
+    return {key: value for key, value in given.items() if value is not None}
+
+
+def _addresses(text: str) -> str:
+    """The addresses without names of listeners, which nodes of earlier releases refuse. Raises InvalidArgument."""
+    parse_addresses(text)
+    return ",".join([each.rpartition("://")[2] for each in text.split(",")])
+
+
+def connection_settings(command_config: str | None, schema_registry: str | None) -> dict[str, str]:
+    return {**_source_settings(command_config), **_registry_settings(schema_registry)}
+
+
+def _source_settings(path: str | None) -> dict[str, str]:
+    """The connection settings in the client properties file at `path`.
+
+    Certificates are included, because the nodes need them to connect to the other cluster."""
+    if path is None:
+        return {}
+    from millstream.broker.security.client_config import portable_settings
+
+    return portable_settings(path)
+
+
+def _registry_settings(url: str | None) -> dict[str, str]:
+    """The mirror's settings for a schema registry.
+
+    A login in the URL moves to a separate setting, because the URL setting is not hidden like a password."""
+    if url is None:
+        return {}
+    logins, addresses = [], []
+    for each in url.split(","):
+        scheme, separator, rest = each.rpartition("://")
+        login, _, address = rest.rpartition("@")
+        logins.append(login)
+        addresses.append(f"{scheme}{separator}{address}")
+    return {
+        "schema.registry.url": ",".join(addresses),
+        "schema.registry.basic.auth.user.info": unquote(next(filter(None, logins), "")),
+    }

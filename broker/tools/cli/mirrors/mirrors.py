@@ -1,0 +1,99 @@
+"""`millstream mirrors`: copy topics from another cluster, watch the mirrored topics, and make them ordinary."""
+
+from __future__ import annotations
+
+from typing import NoReturn
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.mirrors import ChangeTopics, DeleteMirror, Outcome, describe_mirror, send_command
+from millstream.broker.metadata import name_partitions
+from millstream.broker.tools.cli.mirrors.create import alter, create, say_deletions
+from millstream.broker.tools.cli.mirrors.options import DryRun, Name, Topics, end_with_differences
+from millstream.broker.tools.cli.mirrors.promote import compare_with_source, copy_late, failover, promote, sync
+from millstream.broker.tools.cli.mirrors.status import list_all, status
+from millstream.broker.tools.cli.mirrors.verify import verify
+from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.output import counted, say
+
+app = typer.Typer(
+    cls=KafkaGroup,
+    no_args_is_help=True,
+    help="Copy topics from another cluster at equal offsets, and move to the copy.",
+)
+app.command("create", cls=KafkaCommand)(create)
+app.command("alter", cls=KafkaCommand)(alter)
+app.command("list", cls=KafkaCommand)(list_all)
+app.command("status", cls=KafkaCommand)(status)
+
+
+@app.command("pause", cls=KafkaCommand)
+def pause(client: Client, name: Name, topics: Topics = ".*") -> None:
+    """Stop copying until `resume`. The copies stay readable."""
+    outcome = _change(client, ChangeTopics(name, "pause", topics), "Paused")
+    # Topics in the other states that refuse a pause copy nothing.
+    if copying := [refusal for refusal in outcome.refusals if "LOG_TRUNCATION" in refusal.partition(":")[2]]:
+        _fail(outcome, f"{counted(len(copying), 'topic')} will go on copying after the comparison. Pause again then")
+
+
+@app.command("resume", cls=KafkaCommand)
+def resume(client: Client, name: Name, topics: Topics = ".*") -> None:
+    """Continue to copy after `pause`."""
+    from millstream.broker.patterns import name_matcher
+
+    outcome = _change(client, ChangeTopics(name, "resume", topics), "Resumed")
+    matches = name_matcher(topics)
+    failed = [
+        f"{topic.name}-{each.partition}"
+        for topic in describe_mirror(client, name).topics
+        for each in topic.partitions
+        if each.state == "FAILED" and matches(topic.name)
+    ]
+    if failed:
+        _fail(
+            outcome, f"failed copies do not resume: {name_partitions(failed)}. See `millstream mirrors status {name}`"
+        )
+
+
+@app.command("recover", cls=KafkaCommand)
+def recover(client: Client, name: Name, topics: Topics = ".*", dry_run: DryRun = False) -> None:
+    """Continue with copies that have failed. Their records that the source lacks are named, and then deleted."""
+    plan = send_command(client, ChangeTopics(name, "recover", topics, dry_run=True), Outcome)
+    say_deletions(plan, dry_run=dry_run)
+    if not dry_run:
+        _change(client, ChangeTopics(name, "recover", topics), "Recovering")
+
+
+def _change(client: Client, command: ChangeTopics, done: str) -> Outcome:
+    outcome = send_command(client, command, Outcome)
+    for refusal in outcome.refusals:
+        say(f"Unchanged: {refusal}")
+    say(f"{done} {counted(len(outcome.topics), 'topic')}.")
+    return outcome
+
+
+def _fail(outcome: Outcome, message: str) -> NoReturn:
+    """Exit with 3 if the command has worked for some topics, and otherwise with 1."""
+    if outcome.topics:
+        end_with_differences(message)
+    raise ClientError(message)
+
+
+app.command("sync", cls=KafkaCommand)(sync)
+app.command("promote", cls=KafkaCommand)(promote)
+app.command("failover", cls=KafkaCommand)(failover)
+app.command("verify", cls=KafkaCommand)(verify)
+app.command("copy-late", cls=KafkaCommand)(copy_late)
+
+
+@app.command("delete", cls=KafkaCommand)
+def delete(client: Client, name: Name, dry_run: DryRun = False) -> None:
+    """Delete a mirror. Its copies must be promoted first. No topic is deleted."""
+    late = compare_with_source(client, ChangeTopics(name, "compare-briefly")).refusals
+    outcome = send_command(client, DeleteMirror(name, dry_run), Outcome)
+    deleted, kept = ("This would delete", "keep") if dry_run else ("Deleted", "kept")
+    say(f"{deleted} {name}, and {kept} {counted(len(outcome.topics), 'topic')} with all records.")
+    for message in [*outcome.messages, *late]:
+        say(message)

@@ -1,0 +1,1 @@
+"""`millstream partitions`. Read `partitions.py` first."""

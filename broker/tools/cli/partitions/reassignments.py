@@ -1,0 +1,161 @@
+"""`millstream partitions plan`, `apply`, `status` and `list`: move partitions as described in a file.
+
+The file is that of kafka-reassign-partitions (reassignment_files.py).
+
+These commands do not wait, and print what Kafka's tool prints, because scripts read it.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Sequence
+from typing import Annotated
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.moves import Move
+from millstream.broker.client.reassignments import check_directories, reassignments, running_moves
+from millstream.broker.tools.cli.options import Throttle, parse_nodes
+from millstream.broker.tools.cli.output import partition_names, show
+from millstream.broker.tools.cli.partitions.moves import available_nodes, clear_throttle, new_plan, start_moves
+from millstream.broker.tools.cli.partitions.reassignment_files import read_directories, read_replicas, replicas_as_json
+from millstream.protocol import TopicPartition
+
+PlanFile = Annotated[str, typer.Argument(metavar="PLAN.json", help="A file from `plan` or kafka-reassign-partitions.")]
+
+
+def plan(
+    client: Client,
+    topics: Annotated[list[str], typer.Argument(metavar="TOPIC", help="The topics to spread.")],
+    to: Annotated[str, typer.Option("--to", metavar="NODE,...", help="The nodes that may have replicas.")],
+    as_json: Annotated[bool, typer.Option("--json", help="Print only the new replicas, for `apply`.")] = False,
+) -> None:
+    """Print the replicas of topics, and how to spread them evenly over some nodes, in the format of Kafka's tool.
+
+    \b
+    Example:
+      millstream partitions plan orders payments --to 1,2,3 --json > plan.json
+    """
+    nodes = available_nodes(client, parse_nodes(to))
+    client.topics(topics)  # fails if one does not exist
+    wanted = new_plan(client, topics=topics, nodes=nodes)
+    wanted.place(wanted.before, nodes)
+    wanted.balance()
+    after = replicas_as_json({**wanted.before, **wanted.changes()})
+    if as_json:
+        show(after)
+        return
+    show("Current partition replica assignment", replicas_as_json(wanted.before), "")
+    show("Proposed partition reassignment configuration", after)
+
+
+def apply(
+    client: Client,
+    file: PlanFile,
+    throttle: Throttle = None,
+    additional: Annotated[
+        bool,
+        typer.Option(
+            "--additional", help="Start even if partitions are moving already. This can change their throttle."
+        ),
+    ] = False,
+) -> None:
+    """Start to move partitions as described in a file. `status` shows the progress, and removes the throttle.
+
+    \b
+    Example:
+      millstream partitions apply plan.json --throttle 50000000
+    """
+    wanted = read_replicas(file)
+    moving = running_moves(client)
+    if moving and not additional:
+        raise ClientError(
+            "partitions are still moving: wait with `millstream partitions progress`, or add --additional"
+        )
+    available_nodes(client, sorted({node for nodes in wanted.values() for node in nodes}))
+    check_directories(client, read_directories(file))
+    present = _replicas(client, wanted)
+    if missing := sorted(wanted.keys() - present.keys()):
+        raise ClientError(f"partition {_names(missing[:1])} does not exist")
+    show("Current partition replica assignment", "", replicas_as_json(present), "")
+    show("Save this to use as the --reassignment-json-file option during rollback")
+    moves = [
+        Move(*key, [node for node in present[key] if node not in moving.get(key, ())], after)
+        for key, after in wanted.items()
+    ]
+    start_moves(client, moves, throttle=throttle)
+    if throttle is not None:
+        command = shlex.join(["millstream", "partitions", "status", file])
+        show(
+            f"Warning: You must run `{command}` periodically, until the reassignment completes, to ensure the throttle "
+            "is removed."
+        )
+        show(f"The inter-broker throttle limit was set to {throttle} B/s")
+    show(f"Successfully started partition reassignment{'s' if len(wanted) > 1 else ''} for {_names(sorted(wanted))}")
+
+
+def status(
+    client: Client,
+    file: PlanFile,
+    preserve_throttles: Annotated[
+        bool, typer.Option("--preserve-throttles", help="Keep the throttle when all partitions have arrived.")
+    ] = False,
+) -> None:
+    """Show whether partitions have moved as described in a file. If nothing is moving, also remove the throttle.
+
+    \b
+    Example:
+      millstream partitions status plan.json
+    """
+    wanted = read_replicas(file)
+    moving = running_moves(client)
+    present = _replicas(client, wanted)
+    if not moving and not preserve_throttles:
+        clear_throttle(client)
+    show("Status of partition reassignment:")
+    for key, after in sorted(wanted.items()):
+        replicas = present.get(key, [])
+        if key in moving:
+            show(f"Reassignment of partition {_names([key])} is still in progress.")
+        elif replicas == after:
+            show(f"Reassignment of partition {_names([key])} is completed.")
+        else:
+            show(
+                f"There is no active reassignment of partition {_names([key])}, but replica set is "
+                f"{_joined(replicas)} rather than {_joined(after)}."
+            )
+
+
+def list_moves(client: Client) -> None:
+    """List the partitions that are moving, and the nodes that get or lose a replica.
+
+    \b
+    Example:
+      millstream partitions list
+    """
+    found = reassignments(client)
+    show("Current partition reassignments:" if found else "No partition reassignments found.")
+    for key, one in sorted(found.items()):
+        adding = f" adding: {_joined(one.adding_replicas)}." if one.adding_replicas else ""
+        removing = f" removing: {_joined(one.removing_replicas)}." if one.removing_replicas else ""
+        show(f"{_names([key])}: replicas: {_joined(one.replicas)}.{adding}{removing}")
+
+
+def _replicas(client: Client, partitions: Collection[TopicPartition]) -> dict[TopicPartition, list[int]]:
+    """The present replicas of those partitions that exist."""
+    return {
+        key: partition.replica_nodes
+        for topic in client.topics(None)
+        for partition in topic.partitions
+        if (key := (topic.name or "", partition.partition_index)) in partitions
+    }
+
+
+def _names(partitions: Sequence[TopicPartition]) -> str:
+    return ",".join(partition_names(partitions))
+
+
+def _joined(nodes: Sequence[int]) -> str:
+    return ",".join(map(str, nodes))

@@ -1,0 +1,1 @@
+"""`millstream produce` and `consume`. Read `produce.py` and `consume.py` first."""

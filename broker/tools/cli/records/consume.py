@@ -1,0 +1,273 @@
+"""`millstream consume`: prints the records of a topic, one per line."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from enum import StrEnum
+from functools import cache
+from typing import Annotated
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.consumer import Batches, Progress
+from millstream.broker.client.errors import Unreachable
+from millstream.broker.client.group_consumer import GroupConsumer
+from millstream.broker.client.record_objects import Decode, no_schema
+from millstream.broker.extensions.schemas.value_framing import Side, framed
+from millstream.broker.text import unescaped
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
+from millstream.broker.tools.cli.options import (
+    ConsoleProperties,
+    Json,
+    SchemaRegistry,
+    needing,
+    parse_pairs,
+    parse_time_ms,
+)
+from millstream.broker.tools.cli.output import progress_bar, say, say_no_effect
+from millstream.broker.tools.cli.records.console_properties import KEEPS_OWN_STYLE, Properties
+from millstream.broker.tools.cli.records.consume_positions import BEGINNING, checked_start
+from millstream.broker.tools.cli.records.interrupts import Interrupts, ended_like_ctrl_c
+from millstream.broker.tools.cli.records.record_formats import (
+    KAFKA_STYLE,
+    KCAT_STYLE,
+    OWN_STYLE,
+    Format,
+    Formatter,
+    Template,
+    formatter,
+    parse_format,
+)
+from millstream.broker.tools.cli.records.subscription import Subscription, Wanted
+from millstream.broker.tools.cli.topics.patterns import chosen_topics, pattern_of
+from millstream.protocol.records import Record
+
+
+class IsolationLevel(StrEnum):
+    """The values of a consumer's isolation.level."""
+
+    READ_UNCOMMITTED = "read_uncommitted"
+    READ_COMMITTED = "read_committed"
+
+
+def consume_topic(
+    client: Client,
+    topic: Annotated[str, typer.Argument(help="Topic to read.")],
+    start: Annotated[
+        str,
+        typer.Option(
+            "--from",
+            "-o",
+            metavar="POSITION",
+            help="Where to start: beginning, end, an offset, -N for the last N records of each partition, "
+            "an ISO 8601 time, or @ and milliseconds since 1970.",
+        ),
+    ] = BEGINNING,
+    until: Annotated[
+        str | None,
+        typer.Option("--until", metavar="TIME", help="Stop before each partition's first record from this time."),
+    ] = None,
+    partition: Annotated[
+        list[int] | None, typer.Option("--partition", "-p", min=0, help="Read only this partition. Can be repeated.")
+    ] = None,
+    max_messages: Annotated[
+        int | None, typer.Option("--max-messages", "-n", min=1, help="Stop after this many records.")
+    ] = None,
+    follow: Annotated[
+        bool, typer.Option("--follow", "-f", help="Wait for new records instead of stopping at the end.")
+    ] = False,
+    timeout_ms: Annotated[
+        int | None,
+        typer.Option("--timeout-ms", help="Wait for new records, and stop if none arrives for so long. -1: no limit."),
+    ] = None,
+    regex: Annotated[
+        bool, typer.Option("--regex", help="TOPIC is a regular expression: read all topics that match it now.")
+    ] = False,
+    format: Annotated[
+        str,
+        typer.Option(
+            "--format",
+            "-F",
+            metavar="FORMAT",
+            help="What to print for each record: value, key-value, full, json, or a template such as '%k: %s\\n'.",
+        ),
+    ] = Format.VALUE,
+    key_separator: Annotated[
+        str, typer.Option("--key-separator", "-K", help="Printed between key and value with --format key-value.")
+    ] = "\t",
+    group: Annotated[
+        str | None,
+        typer.Option(
+            "--group",
+            "-g",
+            help="Read as a member of this consumer group: start at its committed offsets and commit every second. "
+            "With --partition, use its offsets without joining it.",
+        ),
+    ] = None,
+    isolation_level: Annotated[
+        IsolationLevel,
+        typer.Option("--isolation-level", help="read_committed omits records of open and aborted transactions."),
+    ] = IsolationLevel.READ_UNCOMMITTED,
+    shows_null: Annotated[bool, typer.Option("-Z", hidden=True, help="Print NULL for nothing, as kcat does.")] = False,
+    console_properties: ConsoleProperties = None,
+    schema_registry: SchemaRegistry = None,
+    as_json: Json = False,
+) -> None:
+    """Read a topic and print one line for each record.
+
+    Stops at the offset that was the end of each partition at the start, unless --follow is given.
+
+    Several processes with the same --group divide the partitions among them. If one stops, the others take over its
+    partitions. If it was killed, they read the records again that it had not committed.
+
+    With --schema-registry, keys and values that have a schema are printed as JSON, and all others as they are.
+
+    A template has these fields: %k key, %s value, %h headers, %t topic, %p partition, %o offset, %T timestamp in
+    milliseconds, %K and %S sizes in bytes. It needs a \\n for a new line.
+
+    \b
+    Examples:
+      millstream consume orders
+      millstream consume orders --schema-registry http://127.0.0.1:8081 --json | jq .value.id
+      millstream consume orders --format '%p %o %k %s\\n'
+      millstream consume orders --from end --follow --format full
+      millstream consume orders --from 2026-01-31T12:00:00 --max-messages 10 --json
+      millstream consume orders --group billing --follow
+
+    These options of kafka-console-consumer work too: --topic, --from-beginning, --offset, --property print.key=true.
+    """
+    start, follow = checked_start(start), follow or timeout_ms is not None
+    until_ms = None if until is None else parse_time_ms(until)
+    if follow and until_ms is not None:
+        say_no_effect("waiting for new records", "--until only reads those that exist")
+        follow = False
+    kind = Format.JSON if as_json else parse_format(format)
+    properties = Properties(dict(parse_pairs(console_properties or (), option="--formatter-property")))
+    like_kafka = not properties.flag(KEEPS_OWN_STYLE) and current_tool() and kind is Format.VALUE
+    line_of = formatter(
+        kind,
+        unescaped(key_separator),
+        properties=properties,
+        decode=_decoder(client, schema_registry, properties),
+        for_terminal=sys.stdout.isatty(),
+        style=KCAT_STYLE if shows_null else KAFKA_STYLE if like_kafka else OWN_STYLE,
+    )
+    line_end = b"" if isinstance(kind, Template) else properties.data("line.separator", "\n")
+    printer = _Printer(line_of, line_end, 0 if properties.text("max.messages") else max_messages, timeout_ms)
+    read_committed = isolation_level is IsolationLevel.READ_COMMITTED
+    _read(client, Wanted(topic, regex, partition, start, group, read_committed, follow, until_ms), properties, printer)
+
+
+def _read(client: Client, wanted: Wanted, properties: Properties, printer: _Printer) -> None:
+    waits = current_tool() is not None and wanted.follow
+    creates_topic = waits and properties.flag("allow.auto.create.topics", default=True)
+    # With -e or --until, kafka-console-consumer always commits: a script may rely on that to read each record once.
+    subscription = Subscription(client, wanted, Properties({}) if current_tool() and not waits else properties)
+    properties.report_unused()
+    topics = [wanted.topic]
+    if wanted.is_pattern and not waits:
+        topics = chosen_topics(client, None, [pattern_of(wanted.topic)], internal=False)
+    if subscription.member is not None:
+        printer.handle_signals()
+    topic, group = topics[0] if len(topics) == 1 else wanted.topic, wanted.group
+    with (
+        needing(client, "READ", topic, ["--consumer", "--topic", topic, *(["--group", group] if group else [])]),
+        _ended_well(client, subscription.member, follow=wanted.follow),
+        ended_like_ctrl_c() if waits else nullcontext(),
+    ):
+        batches = subscription.batches(creates_topic=creates_topic) if waits else subscription.existing_batches(topics)
+        printer.print_all(batches, subscription.progress)
+    if waits:
+        say(f"Processed a total of {printer.count} messages")
+
+
+def _decoder(client: Client, schema_registry: str | None, properties: Properties) -> Decode:
+    if schema_registry is None and sys.stdout.isatty() and "value.deserializer" not in properties:
+        return _hinting_at_registry()
+    if not schema_registry:
+        return no_schema
+    # Imported late: most topics have no schema.
+    from millstream.broker.tools.cli.records.registry_client import registry_of
+    from millstream.broker.tools.cli.records.schema_values import ValueDecoder
+
+    return ValueDecoder(registry_of(client, schema_registry))
+
+
+def _hinting_at_registry() -> Decode:
+    """Decodes nothing, but names the option at the first value that seems to have a schema."""
+    say_once = cache(say)
+
+    def hint(record: Record, side: Side) -> None:
+        if side == "value" and framed(record.value, record.headers, side) is not None:
+            say_once("Note: some values seem to have a schema. To see them as JSON, add --schema-registry URL.")
+
+    return hint
+
+
+@contextmanager
+def _ended_well(client: Client, member: GroupConsumer | None, *, follow: bool) -> Iterator[None]:
+    """Commit and leave the group at the end, also after Ctrl-C or when the output pipe is closed."""
+    try:
+        yield
+    except BrokenPipeError:
+        # The reader of our output has closed the pipe, as `head` does. Without this, Python reports another error when
+        # it flushes stdout at exit.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+    except Unreachable:
+        member = None  # skip the commit: it would only time out as well
+        raise
+    except KeyboardInterrupt:
+        # The response to the interrupted request may still arrive. A new connection keeps it from being taken for the
+        # response to the commit.
+        client.disconnect()
+        if not follow:  # with --follow, Ctrl-C is the normal way to stop
+            raise
+    finally:
+        if member is not None:
+            member.close()
+
+
+class _Printer:
+    """Prints up to `limit` records, and stops if none arrives for `timeout_ms`."""
+
+    def __init__(self, line_of: Formatter, line_end: bytes, limit: int | None, timeout_ms: int | None) -> None:
+        self._line_of = line_of
+        self._line_end = line_end
+        self._limit = limit
+        self._timeout_ms = timeout_ms
+        self._interrupts = Interrupts()
+        self.count = 0
+
+    def handle_signals(self) -> None:
+        """For a group: SIGTERM, which service managers send, also commits what was printed."""
+        self._interrupts.install(signal.SIGINT, signal.SIGTERM)
+
+    def print_all(self, batches: Batches, progress: Progress) -> None:
+        out, limit, line_of = sys.stdout.buffer, self._limit, self._line_of
+        if limit == 0:
+            return
+        if self._timeout_ms is not None and self._timeout_ms >= 0:
+            progress.idle_s_max = self._timeout_ms / 1000
+        # No progress bar if the records are printed to the terminal, or if there is no end.
+        total = None if sys.stdout.isatty() else progress.remaining()
+        with progress_bar("Consuming", total=total) if total else nullcontext(_no_progress) as advance:
+            for (topic, partition), records in batches:
+                taken = records if limit is None else records[: limit - self.count]
+                lines = self._line_end.join([line_of(topic, partition, record) for record in taken] + [b""])
+                with self._interrupts.deferred():
+                    out.write(lines)
+                    out.flush()
+                    progress.positions[topic, partition] = taken[-1].offset + 1
+                    self.count += len(taken)
+                advance(len(taken))
+                if self.count == limit:
+                    break
+
+
+def _no_progress(size: int) -> None:
+    """Used when no progress bar is shown."""

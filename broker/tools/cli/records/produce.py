@@ -1,0 +1,300 @@
+"""`millstream produce`: produces one record for each line of its input."""
+
+from __future__ import annotations
+
+import errno
+import os
+import time
+from dataclasses import dataclass
+from enum import StrEnum
+from functools import partial
+from typing import Annotated
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.configs import describe_configs
+from millstream.broker.client.errors import ClientError, InvalidArgument
+from millstream.broker.client.line_files import LineChecks, LineLimit, read_lines
+from millstream.broker.client.producer import Producer
+from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat
+from millstream.broker.tools.cli.options import (
+    ConsoleProperties,
+    Json,
+    SchemaRegistry,
+    did_you_mean,
+    needing,
+    parse_pairs,
+    with_options,
+)
+from millstream.broker.tools.cli.output import counted, progress_bar, say_no_effect, show_result, warn
+from millstream.broker.tools.cli.records.console_properties import Properties
+from millstream.broker.tools.cli.records.line_import import LineImport
+from millstream.broker.tools.cli.records.produce_input import ConsoleReader, input_parser, whole_files
+from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol.config_numbers import ResourceType
+from millstream.protocol.messages.produce import ACKS_ALL
+from millstream.protocol.records import Compression
+
+MESSAGE_BYTES_DEFAULT = 1024 * 1024
+# An input line may be this many times longer than max.message.bytes, because a JSON escape takes six bytes.
+LINE_FACTOR = 6
+# The same factor with compression. Few records are compressed to less than a hundredth.
+COMPRESSED_LINE_FACTOR = 100
+
+
+class Acks(StrEnum):
+    NONE = "0"
+    LEADER = "1"
+    ALL = "all"
+
+
+class Codec(StrEnum):
+    NONE = "none"
+    GZIP = "gzip"
+    SNAPPY = "snappy"
+    LZ4 = "lz4"
+    ZSTD = "zstd"
+
+
+@dataclass(frozen=True, slots=True)
+class Schemas:
+    """The address of a registry, and the ids of schemas. Without an id, the latest one of the topic is used."""
+
+    registry: str
+    value_id: int | None
+    key_id: int | None
+
+
+def _schema_options(
+    schema_registry: SchemaRegistry = None,
+    schema_id: Annotated[
+        int | None,
+        typer.Option("--schema-id", min=1, help="Id of the schema of the values. Default: the latest of TOPIC-value."),
+    ] = None,
+    key_schema_id: Annotated[
+        int | None,
+        typer.Option(
+            "--key-schema-id",
+            min=1,
+            help="Id of the schema of the keys. Default: the latest of TOPIC-key. Without one, keys are text.",
+        ),
+    ] = None,
+) -> Schemas | None:
+    """The options about schemas. None if the records have no schema."""
+    if schema_registry:
+        return Schemas(schema_registry, schema_id, key_schema_id)
+    if schema_id is not None or key_schema_id is not None:
+        raise typer.BadParameter("it is needed for the schema", param_hint="--schema-registry")
+    return None
+
+
+@with_options(_schema_options)
+def produce(
+    client: Client,
+    topic: Annotated[
+        str, typer.Argument(help="Topic to write to. It is created if auto.create.topics.enable is set on the broker.")
+    ],
+    file: Annotated[
+        str | None, typer.Option("--file", "-f", help="Read the lines from this file instead of standard input.")
+    ] = None,
+    value_file: Annotated[
+        list[str] | None,
+        typer.Option("--value-file", metavar="FILE", help="Write this whole file as one record. Can be repeated."),
+    ] = None,
+    format: Annotated[
+        InputFormat,
+        typer.Option(
+            "--format",
+            "-F",
+            help="What a line contains: a value, or a record as `millstream consume --json` or `kcat -J` prints it.",
+        ),
+    ] = InputFormat.VALUE,
+    key_separator: Annotated[
+        str | None,
+        typer.Option(
+            "--key-separator",
+            "-K",
+            help="Use the text before the first separator, such as : or \\t, as the key. Without it, keys are null.",
+        ),
+    ] = None,
+    key: Annotated[str | None, typer.Option("--key", "-k", help="Use this key for every record.")] = None,
+    header: Annotated[
+        list[str] | None,
+        typer.Option("--header", "-H", metavar="NAME=VALUE", help="Add this header to every record. Can be repeated."),
+    ] = None,
+    partition: Annotated[
+        int | None, typer.Option("--partition", "-p", min=0, help="Write all records to this partition.")
+    ] = None,
+    acks: Annotated[
+        Acks,
+        typer.Option(
+            "--acks", help="Wait for no acknowledgement (0), for the leader (1), or for all in-sync replicas (all)."
+        ),
+    ] = Acks.ALL,
+    compression: Annotated[
+        Codec, typer.Option("--compression", "-z", help="Compression of the record batches.")
+    ] = Codec.NONE,
+    tombstones: Annotated[
+        bool,
+        typer.Option(
+            "--tombstones", help="Write a null value for an empty one. It deletes the key in a compacted topic."
+        ),
+    ] = False,
+    skip_lines: Annotated[
+        int, typer.Option("--skip-lines", min=0, help="Leave out the first lines, which a former import has written.")
+    ] = 0,
+    as_written: Annotated[
+        bool,
+        typer.Option("--as-written", help="Take each line as a record: also a blank one, or a part of JSON or CSV."),
+    ] = False,
+    like_kcat: Annotated[bool, typer.Option("-P", hidden=True, help="Read the input as kcat does.")] = False,
+    console_properties: ConsoleProperties = None,
+    *,
+    schemas: Schemas | None,
+    as_json: Json = False,
+) -> None:
+    """Produce one record for each line of standard input or of a file.
+
+    Records are sent as soon as their lines are read. A key goes to the same partition as with Kafka's Java client.
+
+    With --format json, records keep their key, value, headers and timestamp. They also keep their partition, unless it
+    is missing in the line or --partition is given.
+
+    With --schema-registry, values are JSON, and are written with their schema in Avro, JSON or Protobuf.
+
+    \b
+    Examples:
+      echo hello | millstream produce greetings
+      millstream produce users --key-separator : --file users.txt --compression zstd
+      echo '{"id": 7}' | millstream produce orders --schema-registry http://127.0.0.1:8081
+      millstream produce orders -H source=import --acks 1 --json < orders.ndjson
+      millstream consume orders --json --isolation-level read_committed | millstream produce copy --format json
+
+    These options of kafka-console-producer work too: --topic, --property parse.key=true, --property key.separator=:
+    """
+    headers = [(each, None) if like_kcat and "=" not in each else _header(each) for each in header or []]
+    # With both, kcat gives the key to the lines that have none.
+    _check_keys(format, key_separator, None if like_kcat and key_separator else key, tombstones=tombstones)
+    _check_files(file, value_file or [])  # before the topic is created
+    if value_file and key_separator is not None:
+        say_no_effect("--key-separator", "a whole file is one value")
+        key_separator = None
+    encoders = NO_SCHEMAS if schemas is None else _encoders(client, topic, schemas)
+    parse = input_parser(
+        format,
+        encoders,
+        typed_separator=key_separator,
+        key=key,
+        tombstones=tombstones,
+        like_kcat=like_kcat,
+        warn=lambda sentence: warn(f"{sentence} (first in line {lines.line_number})"),
+    )
+    if console_properties:
+        if schemas or key or key_separator or tombstones or format is InputFormat.JSON:
+            raise typer.BadParameter(
+                "they cannot be combined with options for keys, null values, JSON or schemas",
+                param_hint="parse.headers, null.marker and ignore.error",
+            )
+        parse = ConsoleReader(Properties(dict(parse_pairs(console_properties, option="--reader-property"))))
+    keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
+    checks = LineChecks(
+        "add --as-written",
+        warn,
+        keeps_blank,
+        has_schema=encoders.value is not None,
+        joins_json=not like_kcat,
+        needs_objects=format is InputFormat.JSON,
+    )
+    started_s = time.monotonic()
+    with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
+        _require_topic(client, topic)
+        producer = Producer(
+            client,
+            topic,
+            acks=ACKS_ALL if acks is Acks.ALL else int(acks.value),
+            compression=Compression[compression.name],
+            partition=partition,
+            warn=warn,
+        )
+        lines: LineImport = LineImport(producer, parse, headers=headers, skip=skip_lines)
+        size = os.path.getsize(file) if file else None
+        with progress_bar("Producing", total=size) as advance:
+            limit = partial(_line_limit, client, topic, compression)
+            chunks = (
+                whole_files(value_file, limit())
+                if value_file
+                else read_lines(file, None if as_written else checks, limit)
+            )
+            lines.write(chunks, advance)
+        is_confirmed = producer.confirm()
+    if not is_confirmed:
+        warn("a broker has not answered in time, so the last records may not be written yet. --timeout waits longer")
+    seconds, count = time.monotonic() - started_s, producer.written_count
+    show_result(
+        {"topic": topic, "records": count, "bytes": producer.value_bytes, "seconds": seconds},
+        f"{'Produced' if is_confirmed else 'Sent'} {counted(count, 'record')} to {topic}.",
+        as_json=as_json,
+    )
+
+
+def _header(text: str) -> tuple[str, bytes]:
+    [(name, value)] = parse_pairs([text], option="--header")
+    # Python decodes arguments that are not UTF-8 to surrogates. Restore their original bytes.
+    return name, value.encode("utf-8", "surrogateescape")
+
+
+def _check_files(file: str | None, value_files: list[str]) -> None:
+    if file is not None and value_files:
+        raise typer.BadParameter("use either it or --file", param_hint="--value-file")
+    for name in value_files if file is None else [file]:
+        if not os.path.exists(name):
+            raise InvalidArgument(f"cannot read {name}: {os.strerror(errno.ENOENT)}")
+
+
+def _check_keys(format: InputFormat, key_separator: str | None, key: str | None, *, tombstones: bool) -> None:
+    if format is InputFormat.JSON and (key_separator is not None or tombstones):
+        raise typer.BadParameter("the lines have their own keys and null values", param_hint="--format json")
+    if key is not None and (key_separator is not None or format is InputFormat.JSON):
+        raise typer.BadParameter("the lines have their own keys", param_hint="--key")
+    if key_separator == "":
+        raise typer.BadParameter("it must not be empty", param_hint="--key-separator")
+
+
+def _encoders(client: Client, topic: str, schemas: Schemas) -> Encoders:
+    # Imported late: most topics have no schema.
+    from millstream.broker.tools.cli.records.registry_client import registry_of
+    from millstream.broker.tools.cli.records.schema_values import value_encoder
+
+    registry = registry_of(client, schemas.registry)
+    value = value_encoder(registry, f"{topic}-value", schemas.value_id)
+    if value is None:
+        raise ClientError(
+            f"the schema registry at {registry.address} has no subject {topic}-value: register a schema for it, "
+            "choose one with --schema-id, or write plain text with --schema-registry ''. To copy a topic, use this "
+            "option for both commands"
+        )
+    return Encoders(value_encoder(registry, f"{topic}-key", schemas.key_id), value)
+
+
+def _require_topic(client: Client, topic: str) -> None:
+    """Wait until the topic exists. Raises KafkaError, with a similar name if the topic stays missing."""
+    try:
+        client.topics([topic], create=True)
+    except KafkaError as error:
+        if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            raise
+        others = [each.name or "" for each in client.metadata(None).topics if each.name != topic]
+        raise KafkaError(error.code, error.message + did_you_mean(topic, others)) from None
+
+
+def _line_limit(client: Client, topic: str, compression: Codec) -> LineLimit:
+    """The length above which a line cannot fit into the topic's max.message.bytes."""
+    try:
+        (setting,) = describe_configs(client, ResourceType.TOPIC, topic, keys=["max.message.bytes"])
+        record_bytes_max = int(setting.value or MESSAGE_BYTES_DEFAULT)
+        name = f"the topic's max.message.bytes={record_bytes_max}"
+    except (KafkaError, ClientError, ValueError):  # for example, the user may not read the topic's settings
+        record_bytes_max = MESSAGE_BYTES_DEFAULT
+        name = "the default max.message.bytes, and the topic's own setting cannot be read"
+    return LineLimit(record_bytes_max * (LINE_FACTOR if compression is Codec.NONE else COMPRESSED_LINE_FACTOR), name)

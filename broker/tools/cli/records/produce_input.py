@@ -1,0 +1,103 @@
+"""What `millstream produce` adds to the shared reader: kcat's rules, Kafka's headers and nulls, and whole files."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from functools import cache, partial
+
+import typer
+
+from millstream.broker.client.line_files import LINE_BYTES_MAX, Chunk, LineLimit
+from millstream.broker.client.producer import InvalidRecord
+from millstream.broker.extensions.schemas.record_lines import (
+    Encoders,
+    InputFormat,
+    InputRecord,
+    LineParser,
+    line_parser,
+    separator_forms,
+)
+from millstream.broker.tools.cli.records.console_properties import Properties
+from millstream.protocol.records import Header
+
+
+def input_parser(
+    kind: InputFormat,
+    encoders: Encoders,
+    *,
+    typed_separator: str | None,
+    key: str | None,
+    tombstones: bool,
+    like_kcat: bool,
+    warn: Callable[[str], None],
+) -> LineParser:
+    warn_once = cache(warn)
+    parser = partial(line_parser, kind, tombstones=tombstones, encoders=encoders, key=key, warn=warn_once)
+    parse = parser(key_separator=typed_separator)
+    if kind is InputFormat.JSON or not like_kcat:
+        return parse
+    parse_value = parser(key_separator=None)
+    typed, meant = separator_forms(typed_separator or "")
+
+    def parse_line(line: bytes) -> InputRecord | None:
+        if not line and not (tombstones and key is not None):
+            warn_once("-P skips empty lines, as kcat does. `millstream produce` writes them")
+            return None
+        record = parse(line) if meant in line or typed in line else parse_value(line)
+        return record._replace(key=None) if record and tombstones and record.key == b"" else record
+
+    return parse_line
+
+
+class ConsoleReader:
+    """Parses a line like Kafka's LineMessageReader: optional headers, an optional key, and the value."""
+
+    def __init__(self, properties: Properties) -> None:
+        has_headers, has_key = properties.flag("parse.headers"), properties.flag("parse.key")
+        self._after_headers = properties.data("headers.delimiter", "\t") if has_headers else None
+        self._after_key = properties.data("key.separator", "\t") if has_key else None
+        self._after_name = properties.data("headers.key.separator", ":")
+        self._null = properties.data("null.marker") if "null.marker" in properties else None
+        self._ignores_errors = properties.flag("ignore.error")
+        if b"" in (self._after_headers, self._after_key, self._after_name):
+            raise typer.BadParameter("a separator must not be empty", param_hint="--reader-property")
+        try:
+            self._between_headers = re.compile(properties.data("headers.separator", ","))
+        except re.error as error:
+            raise typer.BadParameter(f"it is no regular expression: {error}", param_hint="headers.separator") from None
+        properties.report_unused()
+
+    def __call__(self, line: bytes) -> InputRecord:
+        """Raises InvalidRecord."""
+        headers, rest = self._split(line, self._after_headers, "headers.delimiter")
+        key, value = self._split(rest, self._after_key, "key.separator")
+        pairs = [] if headers is None or headers == self._null else self._between_headers.split(headers)
+        return InputRecord(self._or_null(key), self._or_null(value), [self._header(pair) for pair in pairs if pair])
+
+    def _split(self, text: bytes, separator: bytes | None, name: str) -> tuple[bytes | None, bytes]:
+        if separator is None or (self._ignores_errors and separator not in text):
+            return None, text
+        first, found, rest = text.partition(separator)
+        if not found:
+            raise InvalidRecord(f"the {name} is missing")
+        return first, rest
+
+    def _header(self, pair: bytes) -> Header:
+        name, value = self._split(pair, self._after_name, "headers.key.separator")
+        if name is None:
+            return pair.decode("utf-8", "surrogateescape"), None
+        return name.decode("utf-8", "surrogateescape"), self._or_null(value)
+
+    def _or_null(self, data: bytes | None) -> bytes | None:
+        return None if data == self._null else data
+
+
+def whole_files(files: Sequence[str], limit: LineLimit) -> Iterator[Chunk]:
+    """Each file as if it were one line. Raises InvalidRecord or OSError."""
+    limit = limit if limit.bytes_max <= LINE_BYTES_MAX else LineLimit()
+    for name in files:
+        with open(name, "rb") as file:
+            content = file.read(limit.bytes_max + 1)
+        limit.check(name, len(content))
+        yield [content], len(content)

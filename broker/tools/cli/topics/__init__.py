@@ -1,0 +1,1 @@
+"""`millstream topics`, `offsets` and `records`."""

@@ -1,0 +1,491 @@
+"""`millstream topics`: list, create, describe, alter, empty and delete topics. `millstream offsets`: their offsets."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Collection, Iterable, Mapping
+from typing import Annotated, Any
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.configs import describe_topics_configs
+from millstream.broker.client.errors import ClientError, UnknownTopic, check
+from millstream.broker.client.offsets import end_offsets, first_offsets, list_offsets
+from millstream.broker.client.reassignments import reassignments
+from millstream.broker.client.topics import add_partitions
+from millstream.broker.client.topics import create_topic as send_create
+from millstream.broker.client.topics import delete_topics as send_delete
+from millstream.broker.metadata.state_topics import StateChange, warn_of_change
+from millstream.broker.tools.cli.admin.coordinator_warnings import warn_of_settings
+from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
+from millstream.broker.tools.cli.kafka_tools.topics_output import Moves, show_creation, show_topics
+from millstream.broker.tools.cli.options import (
+    Json,
+    NamesOnly,
+    did_you_mean,
+    named_partitions,
+    parse_settings,
+    parse_time_ms,
+    suggesting,
+    with_options,
+)
+from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.output import raise_all, say, show, show_json, show_result, show_rows, warn
+from millstream.broker.tools.cli.topics.filters import PartitionFilter, filter_options
+from millstream.broker.tools.cli.topics.patterns import (
+    Matching,
+    chosen_topics,
+    matching_partitions,
+    matching_topics,
+    partition_range,
+)
+from millstream.broker.tools.cli.topics.record_deletion import empty
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
+from millstream.protocol.config_numbers import ConfigSource
+from millstream.protocol.messages.configs import DescribeConfigsResourceResult
+from millstream.protocol.messages.list_offsets import EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, MAX_TIMESTAMP
+from millstream.protocol.messages.metadata import MetadataResponseTopic
+
+NO_LEADER = -1
+_TIERED_COLUMNS = {"earliest": "EARLIEST", "earliest_local": "EARLIEST LOCAL"}
+
+app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, create, describe, alter, empty and delete topics.")
+app.command("empty", cls=KafkaCommand)(empty)
+
+Names = Annotated[list[str] | None, typer.Argument(metavar="TOPIC", help="Names of the topics.")]
+IfExists = Annotated[bool, typer.Option("--if-exists", help="Ignore topics that do not exist.")]
+ExcludeInternal = Annotated[bool, typer.Option("--exclude-internal", help="Leave out internal topics.")]
+
+
+@app.command("list", cls=KafkaCommand)
+def list_topics(
+    client: Client,
+    internal: Annotated[bool, typer.Option("--internal", help="Include internal topics.")] = False,
+    matching: Matching = None,
+    names: NamesOnly = False,
+    as_json: Json = False,
+) -> None:
+    """List the topics with their number of partitions and replicas.
+
+    \b
+    Examples:
+      millstream topics list
+      millstream topics list --internal --json
+      millstream topics list --matching 'orders.*'
+    """
+    if tool := imitated_tool():
+        show(*matching_topics(client, matching or [".*"], internal=not tool.has("--exclude-internal")) or [""])
+        return
+    wanted = set(matching_topics(client, matching, internal=internal) if matching else ())
+    rows = [
+        {
+            "topic": topic.name,
+            "partitions": len(topic.partitions),
+            "replicas": max((len(p.replica_nodes) for p in topic.partitions), default=0),
+            "internal": topic.is_internal,
+        }
+        for topic in client.topics(None)
+        if internal or not topic.is_internal
+    ]
+    if matching:
+        rows = [row for row in rows if row["topic"] in wanted]
+    if names:
+        show(*(str(row["topic"]) for row in rows))
+        return
+    columns = {"topic": "TOPIC", "partitions": "PARTITIONS", "replicas": "REPLICAS"}
+    show_rows(rows, columns=columns, as_json=as_json, empty="No topic matches." if matching else "There are no topics.")
+
+
+@app.command("create", cls=KafkaCommand)
+def create_topic(
+    client: Client,
+    topic: Annotated[str, typer.Argument(help="Name of the new topic.")],
+    partitions: Annotated[
+        int, typer.Option("--partitions", "-p", help="Number of partitions. -1: the broker's num.partitions.")
+    ] = -1,
+    replication_factor: Annotated[
+        int,
+        typer.Option(
+            "--replication-factor", "-r", help="Number of replicas. -1: the broker's default.replication.factor."
+        ),
+    ] = -1,
+    replica_assignment: Annotated[
+        str | None,
+        typer.Option("--replica-assignment", metavar="NODES", help="The replicas of each partition, as in 1:2,2:3."),
+    ] = None,
+    config: Annotated[
+        list[str] | None,
+        typer.Option("--config", "-c", metavar="KEY=VALUE", help="A setting of the topic. Can be repeated."),
+    ] = None,
+    if_not_exists: Annotated[
+        bool, typer.Option("--if-not-exists", help="Succeed without a change if the topic exists.")
+    ] = False,
+    validate_only: Annotated[
+        bool, typer.Option("--validate-only", help="Only check whether the topic could be created.")
+    ] = False,
+    as_json: Json = False,
+) -> None:
+    """Create a topic.
+
+    \b
+    Examples:
+      millstream topics create orders --partitions 6
+      millstream topics create users -c cleanup.policy=compact -c retention.ms=-1
+    """
+    settings = parse_settings(config or [], option="--config")
+    assignment = [] if replica_assignment is None else _parse_assignment(replica_assignment)
+    if assignment and (partitions, replication_factor) != (-1, -1):
+        raise typer.BadParameter("it replaces --partitions and --replication-factor", param_hint="--replica-assignment")
+    created = False
+    if not (if_not_exists and _existing(client, [topic])):
+        try:
+            send_create(
+                client,
+                topic,
+                partitions=partitions,
+                replication_factor=replication_factor,
+                assignment=assignment,
+                configs=settings,
+                validate_only=validate_only,
+            )
+            created = not validate_only
+        except KafkaError as error:
+            # Several scripts that have waited for the broker create their topics at the same time.
+            if not if_not_exists or error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise
+    if created:
+        warn_of_settings(client, topic)
+    if imitated_tool():
+        show_creation(topic, created=created)
+        return
+    show_result(
+        {"topic": topic, "created": created},
+        f"Created topic {topic}." if created else f"Topic {topic} was not created.",
+        as_json=as_json,
+    )
+
+
+def _parse_assignment(text: str) -> list[list[int]]:
+    if not all(node.strip().isdecimal() for node in re.split("[,:]", text)):
+        raise typer.BadParameter(f"{text!r} must have the form 1:2,2:3", param_hint="--replica-assignment")
+    return [[int(node) for node in nodes.split(":")] for nodes in text.split(",")]
+
+
+@app.command("describe", cls=KafkaCommand)
+@with_options(filter_options)
+def describe_topics(
+    client: Client,
+    topics: Annotated[
+        list[str] | None, typer.Argument(metavar="TOPIC", help="Names of the topics. Default: all.")
+    ] = None,
+    matching: Matching = None,
+    exclude_internal: ExcludeInternal = False,
+    topic_id: Annotated[str | None, typer.Option("--topic-id", help="Only the topic with this id.")] = None,
+    if_exists: IfExists = False,
+    with_overrides: Annotated[
+        bool, typer.Option("--topics-with-overrides", help="Only topics that have settings of their own.")
+    ] = False,
+    *,
+    only: PartitionFilter,
+    as_json: Json = False,
+) -> None:
+    """Show the leader, replicas and in-sync replicas of each partition, and the settings of the topics.
+
+    \b
+    Examples:
+      millstream topics describe orders
+      millstream topics describe --json
+      millstream topics describe --under-replicated-partitions
+    """
+    wanted = topics or None
+    if matching:
+        wanted = chosen_topics(client, topics, matching, internal=not exclude_internal, may_be_none=if_exists)
+    if wanted and if_exists:
+        wanted = _existing(client, wanted)
+    with suggesting(client, wanted or []):
+        found = [topic for topic in client.topics(wanted) if not (exclude_internal and topic.is_internal)]
+    if topic_id is not None:
+        found = [topic for topic in found if _id_text(topic) == topic_id]
+        if not found and not if_exists:
+            raise UnknownTopic(f"no topic has the id {topic_id}")
+    moves = _moves(client) if only.under_replicated or imitated_tool() else {}
+    adding = {one: move.adding_replicas for one, move in moves.items()}
+    configs = describe_topics_configs(client, [topic.name or "" for topic in found])
+    described: list[dict[str, Any]] = [
+        {
+            "topic": topic.name,
+            "topic_id": _id_text(topic),
+            "internal": topic.is_internal,
+            "configs": _overrides(configs.get(topic.name or "", {}).values()),
+            "partitions": _partition_rows(topic, only, configs.get(topic.name or "", {}), adding),
+        }
+        for topic in found
+    ]
+    if only.is_chosen:
+        described = [topic for topic in described if topic["partitions"]]
+    if imitated_tool():
+        show_topics(
+            client,
+            described,
+            configs,
+            moves,
+            with_summaries=not only.is_chosen,
+            with_partitions=only.is_chosen or not with_overrides,
+        )
+    else:
+        _show_described(client, [each for each in described if each["configs"] or not with_overrides], as_json=as_json)
+
+
+def _show_described(client: Client, described: list[dict[str, Any]], *, as_json: bool) -> None:
+    for topic in described:
+        if topic["configs"].get("remote.storage.enable") == "true":
+            _add_first_offsets(client, topic["topic"], topic["partitions"])
+    if as_json:
+        show_json(described)
+        return
+    columns = {
+        "partition": "PARTITION",
+        "leader": "LEADER",
+        "leader_epoch": "EPOCH",
+        "replicas": "REPLICAS",
+        "isr": "ISR",
+    }
+    for topic in described:
+        settings = " ".join(f"{name}={value}" for name, value in topic["configs"].items())
+        show(f"{topic['topic']}  id {topic['topic_id']}  {settings}".rstrip())
+        is_tiered = any("earliest" in row for row in topic["partitions"])
+        show_rows(topic["partitions"], columns=columns | _TIERED_COLUMNS if is_tiered else columns, as_json=False)
+
+
+def _existing(client: Client, topics: list[str]) -> list[str]:
+    existing = {found.name for found in client.topics(None)}
+    return [topic for topic in topics if topic in existing]
+
+
+def _id_text(topic: MetadataResponseTopic) -> str:
+    return base64.urlsafe_b64encode(topic.topic_id).decode().rstrip("=")
+
+
+def _moves(client: Client) -> Moves:
+    """The running reassignments. Like Kafka's tool, assume none if the user may not list them."""
+    if ApiKey.LIST_PARTITION_REASSIGNMENTS not in client.retry(client.any).api_versions:
+        return {}
+    try:
+        return reassignments(client)
+    except KafkaError as error:
+        if error.code is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            raise
+        return {}
+
+
+def _overrides(configs: Iterable[DescribeConfigsResourceResult]) -> dict[str, str | None]:
+    return {config.name: config.value for config in configs if config.config_source == ConfigSource.TOPIC}
+
+
+def _partition_rows(
+    topic: MetadataResponseTopic,
+    only: PartitionFilter,
+    configs: Mapping[str, DescribeConfigsResourceResult],
+    adding: Mapping[TopicPartition, Collection[int]],
+) -> list[dict[str, object]]:
+    setting = configs.get("min.insync.replicas")
+    min_isr = int(setting.value) if setting and setting.value else 1
+    return [
+        {
+            "partition": partition.partition_index,
+            "leader": partition.leader_id,
+            "leader_epoch": partition.leader_epoch,
+            "replicas": partition.replica_nodes,
+            "isr": partition.isr_nodes,
+        }
+        for partition in sorted(topic.partitions, key=lambda partition: partition.partition_index)
+        if only.shows(partition, min_isr=min_isr, adding=adding.get((topic.name or "", partition.partition_index), ()))
+    ]
+
+
+def _add_first_offsets(client: Client, topic: str, rows: list[dict[str, object]]) -> None:
+    """Add the earliest and the earliest local offset to each row.
+
+    With tiered storage, the records between them are only in the object store."""
+    partitions = {(topic, int(str(row["partition"]))): row for row in rows if row["leader"] != NO_LEADER}
+    try:
+        earliest, earliest_local = [list_offsets(client, partitions, time) for time in (EARLIEST, EARLIEST_LOCAL)]
+    except KafkaError:
+        return  # describe the topic without these offsets
+    for key, row in partitions.items():
+        row["earliest"], row["earliest_local"] = earliest[key].offset, earliest_local[key].offset
+
+
+@app.command("alter", cls=KafkaCommand)
+def alter_topic(
+    client: Client,
+    partitions: Annotated[
+        int, typer.Option("--partitions", "-p", min=1, help="New total number of partitions. It can only grow.")
+    ],
+    topic: Annotated[str | None, typer.Argument(help="Name of the topic.")] = None,
+    matching: Matching = None,
+    if_exists: IfExists = False,
+    as_json: Json = False,
+) -> None:
+    """Add partitions to a topic. To change its settings, use `millstream configs alter`.
+
+    New records may then go to another partition than older records with the same key. --matching leaves out internal
+    topics.
+
+    \b
+    Example:
+      millstream topics alter orders --partitions 12
+    """
+    altered, failures = [], []
+    names = chosen_topics(client, None if topic is None else [topic], matching, internal=False, may_be_none=if_exists)
+    for name in _existing(client, names) if if_exists else names:
+        try:
+            add_partitions(client, name, partitions)
+        except KafkaError as error:
+            failures.append(error)
+            continue
+        warn_of_change(name, StateChange.ADD_PARTITIONS, warn)
+        altered.append({"topic": name, "partitions": partitions})
+        if not as_json:
+            say(f"Topic {name} now has {partitions} partitions.")
+    if as_json and altered:
+        show_json(altered if matching else altered[0])
+    raise_all(failures)
+
+
+@app.command("delete", cls=KafkaCommand)
+def delete_topics(
+    client: Client,
+    topics: Names = None,
+    matching: Matching = None,
+    if_exists: IfExists = False,
+    as_json: Json = False,
+) -> None:
+    """Delete topics with all their records.
+
+    --matching leaves out internal topics. `millstream topics list --matching` shows what it would delete.
+
+    A broker that is down meanwhile keeps its copies, in directories whose names end with `-stray`.
+
+    \b
+    Examples:
+      millstream topics delete orders payments
+      millstream topics delete --matching 'test-.*'
+    """
+    topics = chosen_topics(client, topics, matching, internal=False, may_be_none=if_exists)
+    existing = {found.name or "" for found in client.topics(None)}
+    wanted = [topic for topic in topics if topic in existing or not if_exists]
+    response = send_delete(client, wanted)
+    failures = []
+    for result in response.responses:
+        try:
+            check(result.error_code, result.error_message, about=f"topic {result.name}")
+        except KafkaError as error:
+            question = "" if result.name in existing else did_you_mean(result.name or "", existing)
+            failures.append(KafkaError(error.code, f"{error.message}{question}"))
+    deleted = [result.name for result in response.responses if result.error_code == 0]
+    for name in deleted:
+        warn_of_change(name or "", StateChange.DELETE, warn)
+    show_result(
+        {"deleted": deleted},
+        f"Deleted: {', '.join(str(name) for name in deleted)}." if deleted else "",
+        as_json=as_json,
+    )
+    raise_all(failures)
+
+
+_NAMED_TIMES = {
+    "earliest": EARLIEST,
+    "latest": LATEST,
+    "max-timestamp": MAX_TIMESTAMP,
+    "earliest-local": EARLIEST_LOCAL,
+    "latest-tiered": LATEST_TIERED,
+    # The numbers of the protocol, which kafka-get-offsets also accepts.
+    "-2": EARLIEST,
+    "-1": LATEST,
+    "-3": MAX_TIMESTAMP,
+    "-4": EARLIEST_LOCAL,
+    "-5": LATEST_TIERED,
+}
+
+
+def offsets(
+    client: Client,
+    topics: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="TOPIC[:PARTITION,...]", help="Topics, or some of their partitions. Default: all."),
+    ] = None,
+    matching: Matching = None,
+    exclude_internal: ExcludeInternal = False,
+    partitions: Annotated[
+        str, typer.Option("--partitions", metavar="NUMBERS", help="Only these partitions of each topic, as in 0,1.")
+    ] = "",
+    topic_partitions: Annotated[
+        str,
+        typer.Option(
+            "--topic-partitions",
+            metavar="RULES",
+            help="Patterns with partitions, as in 'orders:0,web-.*:1-3'. The end of a range is exclusive.",
+        ),
+    ] = "",
+    at: Annotated[
+        str | None,
+        typer.Option(
+            "--at",
+            metavar="TIME",
+            help="Show the offset of the first record at or after this time. TIME is an ISO 8601 time, @ and "
+            "milliseconds since 1970, earliest, latest, or max-timestamp (the record with the latest timestamp). "
+            "Tiered storage adds earliest-local (the first record on the leader's disk) and latest-tiered (the last "
+            "one in the object store).",
+        ),
+    ] = None,
+    as_json: Json = False,
+) -> None:
+    """Show the earliest and the end offset of partitions, or the offset at a given time.
+
+    The end offset is the offset that the next record will get. With --at, the offset is -1 if all records are older.
+
+    \b
+    Examples:
+      millstream offsets orders
+      millstream offsets orders:0,1 --at 2026-01-31T12:00:00
+      millstream offsets orders --at max-timestamp --json
+    """
+    timestamp = None if at is None else _timestamp(at)
+    ranges = [partition_range(each) for each in partitions.split(",")]
+    if not topics and not matching:
+        wanted = matching_partitions(client, topic_partitions, internal=not exclude_internal)
+    elif topic_partitions:
+        raise typer.BadParameter("it names the topics itself", param_hint="--topic-partitions")
+    else:
+        wanted = named_partitions(client, chosen_topics(client, topics, matching, internal=not exclude_internal))
+    wanted = [one for one in wanted if any(one[1] in numbers for numbers in ranges)]
+    if not wanted:
+        raise ClientError("no partition matches")
+    if imitated_tool():
+        found = list_offsets(client, wanted, LATEST if timestamp is None else timestamp)
+        ordered = sorted(wanted, key=lambda one: f"{one[0]}-{one[1]}")  # as text, like Kafka's tool
+        show(*(f"{one[0]}:{one[1]}:{found[one].offset}" for one in ordered if found[one].offset >= 0))
+        return
+    if timestamp is None:
+        earliest, latest = first_offsets(client, wanted), end_offsets(client, wanted)
+        rows = [
+            {"topic": one[0], "partition": one[1], "earliest": earliest[one], "latest": latest[one]} for one in wanted
+        ]
+        columns = {"topic": "TOPIC", "partition": "PARTITION", "earliest": "EARLIEST", "latest": "END"}
+    else:
+        found = list_offsets(client, wanted, timestamp)
+        rows = [
+            {"topic": one[0], "partition": one[1], "offset": found[one].offset, "timestamp": found[one].timestamp}
+            for one in wanted
+        ]
+        columns = {"topic": "TOPIC", "partition": "PARTITION", "offset": "OFFSET", "timestamp": "TIMESTAMP"}
+    show_rows(rows, columns=columns, as_json=as_json)
+
+
+def _timestamp(at: str) -> int:
+    if at in _NAMED_TIMES:
+        return _NAMED_TIMES[at]
+    return parse_time_ms(f"@{at}" if at.isdecimal() and len(at) != len("20260131") else at)
