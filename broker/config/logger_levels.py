@@ -39,6 +39,14 @@ FORMER_NAMES = {
     "admin.console": "extensions.console",
     "admin.console.move_limits": "extensions.console.cluster.move_limits",
     "admin.console.topic_copies": "extensions.console.topics.duplicates",
+    "extensions.mirrors.link": "extensions.mirrors.incoming.link",
+    "extensions.mirrors.mirrored_partition": "extensions.mirrors.incoming.mirrored_partition",
+    "extensions.mirrors.outgoing_groups": "extensions.mirrors.outgoing.groups",
+    "extensions.mirrors.outgoing_rounds": "extensions.mirrors.outgoing.rounds",
+    "extensions.mirrors.refresh": "extensions.mirrors.incoming.refresh",
+    "extensions.mirrors.resuming": "extensions.mirrors.incoming.resuming",
+    "extensions.mirrors.rewinder": "extensions.mirrors.incoming.rewinder",
+    "extensions.mirrors.source_reader": "extensions.mirrors.incoming.source_reader",
     "log.aborted_transactions": "log.segments.aborted_transactions",
     "log.checkpoint.log_checkpoint": "log.replica.partition_log",
     "log.checkpoint_files": "log.checkpoint.checkpoint_files",
@@ -58,8 +66,8 @@ FORMER_NAMES = {
     "log.segment_check": "log.segments.segment_check",
     "log.segment_summary": "log.segments.segment_summary",
     "log.unsynced_tail": "log.recovery.unsynced_tail",
-    "mirrors.copied_partition": "extensions.mirrors.mirrored_partition",
-    "mirrors.outgoing_copy": "extensions.mirrors.outgoing_rounds",
+    "mirrors.copied_partition": "extensions.mirrors.incoming.mirrored_partition",
+    "mirrors.outgoing_copy": "extensions.mirrors.outgoing.rounds",
     "partition.checkpoint": "partition.high_watermark_file",
     "partition.log_directory_sync": "log.replica.partition_log",
     "partition.partition": "log.replica.partition_log",
@@ -141,8 +149,8 @@ def _full_name(name: str) -> str:
     For example, `millstream.broker.mirrors` becomes `millstream.broker.extensions.mirrors`. If there is no such logger,
     the name is returned unchanged."""
     before, package, module = name.partition("millstream.broker.")
-    if not before and module in FORMER_NAMES:
-        return package + FORMER_NAMES[module]
+    if not before and (present := FORMER_NAMES.get(module) or FORMER_NAMES.get(f"extensions.{module}")):
+        return package + present
     for folder in ("extensions", "tools"):
         full_name = name.replace("millstream.broker.", f"millstream.broker.{folder}.", 1)
         if full_name in logging.root.manager.loggerDict:

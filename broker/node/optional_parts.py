@@ -431,7 +431,7 @@ class Mirroring:
         return self._mirrors
 
     async def _carry_out(self, command: bytes) -> bytes:
-        from millstream.broker.extensions.mirrors.commands import carry_out
+        from millstream.broker.extensions.mirrors.commands.commands import carry_out
 
         return await carry_out(self._mirrors or self._begin(), command)
 

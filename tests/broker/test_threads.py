@@ -23,8 +23,7 @@ from support.processes.confluent import deliver, producer
 
 import millstream
 from millstream.broker.client.connection import Connection
-from millstream.broker.extensions.mirrors.portions import MirrorMemory
-from millstream.broker.extensions.mirrors.source_reader import (
+from millstream.broker.extensions.mirrors.incoming.source_reader import (
     Delivery,
     Fetched,
     FetchLimits,
@@ -32,6 +31,7 @@ from millstream.broker.extensions.mirrors.source_reader import (
     Position,
     SourceReader,
 )
+from millstream.broker.extensions.mirrors.transfer_sizes import MirrorMemory
 from millstream.broker.log import LogConfig, OpenSegment, closed_segments
 from millstream.broker.log.checkpoint.checkpoint_files import CheckpointFiles
 from millstream.broker.log.files.disk import Disk, LogDisk, LogFilesystem

@@ -17,7 +17,8 @@ from types import ModuleType, SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from millstream.broker.client.errors import ClientError, Unreachable
-from millstream.broker.extensions.mirrors import link, mirrors, source_reader
+from millstream.broker.extensions.mirrors import mirrors
+from millstream.broker.extensions.mirrors.incoming import link, source_reader
 from millstream.broker.extensions.mirrors.source import Source, SourceMetadata
 from millstream.protocol import ApiKey
 from millstream.protocol.errors import ErrorCode

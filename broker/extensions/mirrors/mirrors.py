@@ -14,12 +14,12 @@ from millstream.broker.cluster import ControllerChannel
 from millstream.broker.config import ConfigError
 from millstream.broker.controller.mirrors import Change, Refusals, unknown_mirror
 from millstream.broker.event_loop.slices import Steps, finish
-from millstream.broker.extensions.mirrors.link import Link
-from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
-from millstream.broker.extensions.mirrors.portions import MirrorMemory
-from millstream.broker.extensions.mirrors.refresh import Refresher, runner_of
-from millstream.broker.extensions.mirrors.rewinder import Rewinder
+from millstream.broker.extensions.mirrors.incoming.link import Link
+from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
+from millstream.broker.extensions.mirrors.incoming.refresh import Refresher, runner_of
+from millstream.broker.extensions.mirrors.incoming.rewinder import Rewinder
 from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings, require_named_token
+from millstream.broker.extensions.mirrors.transfer_sizes import MirrorMemory
 from millstream.broker.handler_support import Services
 from millstream.broker.health.background import service_finding
 from millstream.broker.health.findings import Finding
@@ -30,7 +30,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import MirrorChangeRequest, MirrorChangeResponse
 
 if TYPE_CHECKING:
-    from millstream.broker.extensions.mirrors.outgoing import Outgoing
+    from millstream.broker.extensions.mirrors.outgoing.outgoing_mirror import Outgoing
 
 logger = logging.getLogger(__name__)
 
@@ -232,7 +232,7 @@ class Mirrors:
         for name, settings in self.outgoing.items():
             runs_here = runner_of(image, name) == self.services.node_id
             if runs_here and name not in self.senders:
-                from millstream.broker.extensions.mirrors.outgoing import Outgoing
+                from millstream.broker.extensions.mirrors.outgoing.outgoing_mirror import Outgoing
 
                 self.senders[name] = Outgoing(image.mirrors[name], settings, self.services, self._memory)
             elif not runs_here and name in self.senders:

@@ -167,11 +167,13 @@ def test_logger_of_an_extension_can_be_named_without_that_folder(name: str) -> N
     assert not logger.isEnabledFor(logging.DEBUG)
 
 
-@pytest.mark.parametrize("former", FORMER_NAMES)
-def test_former_name_of_a_logger_changes_the_present_one(former: str) -> None:
-    name, present = f"millstream.broker.{former}", f"millstream.broker.{FORMER_NAMES[former]}"
-    for module in FORMER_NAMES.values():
-        import_module(f"millstream.broker.{module}")
+@pytest.mark.parametrize(
+    ("former", "module"), [*FORMER_NAMES.items(), ("mirrors.link", "extensions.mirrors.incoming.link")]
+)
+def test_former_name_of_a_logger_changes_the_present_one(former: str, module: str) -> None:
+    name, present = f"millstream.broker.{former}", f"millstream.broker.{module}"
+    for each in FORMER_NAMES.values():
+        import_module(f"millstream.broker.{each}")
     check_logger_alterations([Alteration(name, SET, "TRACE")])
     alter_loggers([Alteration(name, SET, "TRACE")])
     try:

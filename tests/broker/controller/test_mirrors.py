@@ -19,7 +19,7 @@ from millstream.broker.controller.mirrors import (
     SourceTopic,
     decide_mirror_change,
 )
-from millstream.broker.extensions.mirrors.mirrored_partition import with_event
+from millstream.broker.extensions.mirrors.incoming.mirrored_partition import with_event
 from millstream.broker.metadata import (
     EMPTY_IMAGE,
     METADATA_VERSION,

@@ -14,7 +14,7 @@ from support.processes.metadata_node import MetadataNode
 from support.tiering.copied_log import copy_segments
 from support.tiering.memory_store import MemoryStore
 
-from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
+from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.tiering.failures import Failures
 from millstream.broker.extensions.tiering.lost_segments import LostSegments
 from millstream.broker.extensions.tiering.maintenance import RemoteLogMaintenance

@@ -16,7 +16,7 @@ from millstream.broker.client.mirrors import (
     is_partial,
     send_command,
 )
-from millstream.broker.extensions.mirrors.completeness import known_losses
+from millstream.broker.extensions.mirrors.commands.completeness import known_losses
 from millstream.broker.tools.cli.mirrors.promote import wait_until_writable, warn_of_retention
 from millstream.broker.tools.cli.output import counted, progress_bar, say
 

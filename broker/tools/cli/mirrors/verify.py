@@ -26,7 +26,7 @@ from millstream.broker.tools.cli.output import counted, progress_bar, show, show
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.mirrors.settings import MirrorSettings
-    from millstream.broker.extensions.mirrors.verify import Report
+    from millstream.broker.extensions.mirrors.verify.comparison import Report
 
 # Prefixes of the settings of a mirror that say how to log in. Its status hides their secrets.
 _LOGIN = ("security.protocol", "sasl.", "ssl.", "schema.registry.basic.")
@@ -96,8 +96,8 @@ def _compare(
     own: Client,
     other: Client,
 ) -> Report:
-    from millstream.broker.extensions.mirrors.schemas import OtherRegistry, OwnRegistry
-    from millstream.broker.extensions.mirrors.verify import Verifier
+    from millstream.broker.extensions.mirrors.sync.schema_copies import OtherRegistry, OwnRegistry
+    from millstream.broker.extensions.mirrors.verify.comparison import Verifier
 
     try:
         cluster_id = other.metadata([]).cluster_id

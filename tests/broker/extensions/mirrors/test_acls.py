@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.extensions.mirrors.acl_rules import acl_of, acls_of_topics
+from millstream.broker.extensions.mirrors.sync.acl_rules import acl_of, acls_of_topics
 from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource
 
 ROW = {

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from millstream.broker.extensions.mirrors.batches import PIECE_BATCHES_MAX, pieces_of
-from millstream.broker.extensions.mirrors.portions import BYTES_MIN, GOAL_S, MirrorMemory, Portion
+from millstream.broker.extensions.mirrors.incoming.batches import PIECE_BATCHES_MAX, pieces_of
+from millstream.broker.extensions.mirrors.transfer_sizes import BYTES_MIN, GOAL_S, MirrorMemory, Portion
 from millstream.broker.platform.memory import MemoryShares
 from millstream.protocol import KafkaError
 from millstream.protocol.records import Record, build_batch, iterate_batches, read_batch_header, read_records

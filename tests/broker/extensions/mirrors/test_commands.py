@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from millstream.broker.client.mirrors import PartitionStatus, TopicStatus
-from millstream.broker.extensions.mirrors.completeness import why_incomplete
-from millstream.broker.extensions.mirrors.moving import name_topics
-from millstream.broker.extensions.mirrors.rhythms import rhythm_of
+from millstream.broker.extensions.mirrors.commands.completeness import why_incomplete
+from millstream.broker.extensions.mirrors.commands.producer_pauses import rhythm_of
+from millstream.broker.extensions.mirrors.commands.promotion import name_topics
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from support.mirrors import connected
 from support.processes.confluent import create_topic, deliver, producer
 
 import millstream
-from millstream.broker.extensions.mirrors.compacted_history import Side, have_same_history
+from millstream.broker.extensions.mirrors.incoming.compacted_history import Side, have_same_history
 
 pytestmark = pytest.mark.slow
 

@@ -5,11 +5,11 @@ from support.thread_node import NOW_MS, ThreadNode
 
 from millstream.broker.client.mirrors import PartitionStatus, TopicStatus
 from millstream.broker.client.offsets import commit_offsets
-from millstream.broker.extensions.mirrors.absences import Absences
-from millstream.broker.extensions.mirrors.completeness import at_risk, not_sent, why_incomplete
-from millstream.broker.extensions.mirrors.resuming import _Comparison
+from millstream.broker.extensions.mirrors.commands.completeness import at_risk, not_sent, why_incomplete
+from millstream.broker.extensions.mirrors.incoming.resuming import _Comparison
 from millstream.broker.extensions.mirrors.settings import parse_settings
-from millstream.broker.extensions.mirrors.verify import Verifier
+from millstream.broker.extensions.mirrors.sync.absences import Absences
+from millstream.broker.extensions.mirrors.verify.comparison import Verifier
 from millstream.broker.metadata import EMPTY_IMAGE
 
 COMPACTED = {"cleanup.policy": "compact"}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from millstream.broker.extensions.mirrors.mirrored_partition import with_event
+from millstream.broker.extensions.mirrors.incoming.mirrored_partition import with_event
 from millstream.broker.metadata import MirrorEventKind, MirrorPartition
 
 

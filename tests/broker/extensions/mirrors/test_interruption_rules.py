@@ -18,9 +18,9 @@ from support.waiting import DEADLINE_S, wait_until
 
 from millstream.broker.client.mirrors import AlterMirror
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
-from millstream.broker.extensions.mirrors import rhythms
-from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
-from millstream.broker.extensions.mirrors.rewinder import Rewinder
+from millstream.broker.extensions.mirrors.commands import producer_pauses
+from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
+from millstream.broker.extensions.mirrors.incoming.rewinder import Rewinder
 from millstream.broker.health.node import NodeState
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.messages.groups import ListGroupsResponse
@@ -115,7 +115,7 @@ def test_promotion_is_refused_until_the_source_is_quiet_and_offsets_and_schemas_
 
 
 def test_promotion_waits_for_a_slow_producer_before_it_copies_offsets(proxied, other, topic, monkeypatch):
-    monkeypatch.setattr(rhythms, "ASKING_S_MAX", DEADLINE_S)
+    monkeypatch.setattr(producer_pauses, "ASKING_S_MAX", DEADLINE_S)
     source, proxy = proxied
     times = []
 

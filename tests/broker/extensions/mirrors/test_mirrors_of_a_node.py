@@ -29,14 +29,14 @@ from millstream.broker.controller.mirrors import (
     SourceTopic,
     decide_mirror_change,
 )
-from millstream.broker.extensions.mirrors.attention import PARTITIONS_PER_STEP
-from millstream.broker.extensions.mirrors.link import Link
-from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
+from millstream.broker.extensions.mirrors.commands.status import describe
+from millstream.broker.extensions.mirrors.incoming.due_partitions import PARTITIONS_PER_STEP
+from millstream.broker.extensions.mirrors.incoming.link import Link
+from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
+from millstream.broker.extensions.mirrors.incoming.partition_states import PartitionStates
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
-from millstream.broker.extensions.mirrors.partition_states import PartitionStates
 from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.source import Source
-from millstream.broker.extensions.mirrors.status import describe
 from millstream.broker.handlers import serve_here
 from millstream.broker.metadata import METADATA_VERSION, MirrorState
 from millstream.broker.metadata.features import NEWEST_LEVEL

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from millstream.broker.extensions.mirrors.origins import find_own
+from millstream.broker.extensions.mirrors.incoming.origins import find_own
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta, MetadataImage, MirrorRecord, TopicRecord
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 

@@ -7,14 +7,14 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from millstream.broker.extensions.mirrors.outgoing_offsets import (
+from millstream.broker.extensions.mirrors.outgoing.offsets import (
     RUNS_MAX,
     Entry,
     PartitionOffsets,
     joined,
     read_entries,
 )
-from millstream.broker.extensions.mirrors.outgoing_records import Run
+from millstream.broker.extensions.mirrors.outgoing.records import Run
 from millstream.protocol.records import Record
 
 KEY = ("orders", "Hl5n0UcfT3iC6kYbNMTd3Q", 0)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.extensions.mirrors.outgoing_records import OutgoingBatch, Run, committed_batches
+from millstream.broker.extensions.mirrors.outgoing.records import OutgoingBatch, Run, committed_batches
 from millstream.protocol.messages.fetch import AbortedTransaction, PartitionData
 from millstream.protocol.records import (
     Compression,

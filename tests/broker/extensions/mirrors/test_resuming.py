@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from support.processes.data_node import data_node
 
-from millstream.broker.extensions.mirrors.resuming import failed_partitions
-from millstream.broker.extensions.mirrors.run import MirrorRun
+from millstream.broker.extensions.mirrors.incoming.resuming import failed_partitions
 from millstream.broker.extensions.mirrors.settings import parse_settings
+from millstream.broker.extensions.mirrors.sync.context import MirrorRun
 from millstream.broker.metadata import (
     NO_LEADER,
     Mirror,

@@ -12,14 +12,14 @@ from support.schemas.memory_registry import read_table
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import read_answer
 from millstream.broker.coordination import NO_TRANSACTION
-from millstream.broker.extensions.mirrors.schemas import (
+from millstream.broker.extensions.mirrors.settings import parse_settings
+from millstream.broker.extensions.mirrors.sync.schema_copies import (
     copy_configs,
     copy_schemas,
     end_import,
     missing_schemas,
     topic_subjects,
 )
-from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.records import new_schema, schema_record, settings_record
 from millstream.broker.extensions.schemas.registry import error_response

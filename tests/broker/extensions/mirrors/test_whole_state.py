@@ -19,7 +19,7 @@ from millstream.broker.client.acls import EVERYTHING, delete_acls, describe_acls
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.registry import RegistryClient
 from millstream.broker.client.share_groups import set_start_offsets
-from millstream.broker.extensions.mirrors.schemas import OwnRegistry
+from millstream.broker.extensions.mirrors.sync.schema_copies import OwnRegistry
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ResourceType
 

@@ -1,0 +1,1 @@
+"""Carries out `millstream mirrors` on a node. Read `commands.py` first."""

@@ -1,0 +1,253 @@
+"""Carries out the commands of `millstream mirrors`, on the node that got them. The controller decides about changes.
+
+This module creates, alters and deletes mirrors. `promotion.py` has the commands for their topics.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.mirrors import (
+    AlterMirror,
+    ChangeTopics,
+    Command,
+    CopySchemas,
+    CreateMirror,
+    DeleteMirror,
+    DescribeMirrors,
+    MirrorStatus,
+    Outcome,
+    PlanMirror,
+    SyncMirror,
+)
+from millstream.broker.config import ConfigError
+from millstream.broker.controller.features import require_level
+from millstream.broker.controller.mirrors import (
+    RemoveMirror,
+    SetMirror,
+    require_mirrors_level,
+    require_no_mirrored_topics,
+    unknown_mirror,
+)
+from millstream.broker.extensions.mirrors.commands.promotion import (
+    change_topics,
+    name_topics,
+    release_registry,
+    sync_mirror,
+)
+from millstream.broker.extensions.mirrors.commands.status import describe, describe_one
+from millstream.broker.extensions.mirrors.incoming.origins import FROM_HERE, find_own
+from millstream.broker.extensions.mirrors.incoming.refresh import (
+    create_mirrored_topics,
+    wanted_topics,
+)
+from millstream.broker.extensions.mirrors.mirrors import Mirrors
+from millstream.broker.extensions.mirrors.settings import (
+    MirrorSettings,
+    parse_settings,
+    require_known,
+    require_named_token,
+)
+from millstream.broker.extensions.mirrors.source import SourceMetadata, ask_once, read_metadata
+from millstream.broker.extensions.mirrors.sync.context import MirrorRun
+from millstream.broker.extensions.mirrors.sync.registries import (
+    FAILURES,
+    copy_new_schemas,
+    require_registry,
+)
+from millstream.broker.extensions.mirrors.verify.checks import Checks
+from millstream.broker.metadata import TOPIC_PREFIXES_MIN_LEVEL, Mirror, is_internal
+from millstream.broker.metadata.topic_names import topic_name_problem
+from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
+
+# The longest name of a mirror. It is limited because an outgoing mirror puts its name into the name of a topic.
+NAME_LENGTH_MAX = 200
+
+
+async def carry_out(mirrors: Mirrors, command: bytes) -> bytes:
+    """Carry out a command, and return its result.
+
+    Both are JSON, as `client/mirrors.py` describes. Raises KafkaError with a sentence for the user."""
+    return msgspec.json.encode(await _carry_out(mirrors, command))
+
+
+async def _carry_out(mirrors: Mirrors, encoded: bytes) -> Outcome | list[MirrorStatus]:
+    try:
+        command: Command = msgspec.json.decode(encoded, type=Command)
+    except msgspec.DecodeError as error:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"this node does not know the command: {error}") from None
+    if isinstance(command, DescribeMirrors):
+        if command.name and command.name not in mirrors.services.metadata.image.mirrors:
+            if command.of_node:
+                return []
+            raise unknown_mirror(mirrors.services.metadata.image, command.name)
+        return await describe(mirrors, command)
+    try:
+        return await _COMMANDS[type(command)](mirrors, command)
+    except ConfigError as error:
+        raise KafkaError(ErrorCode.INVALID_CONFIG, str(error)) from None
+    except (ClientError, ProtocolError, OSError) as error:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"the other cluster cannot be reached: {error}") from None
+
+
+# --- create, alter, delete ------------------------------------------------------------------------------------------
+
+
+async def _create(mirrors: Mirrors, command: CreateMirror) -> Outcome:
+    image = mirrors.services.metadata.image
+    require_mirrors_level(image)
+    if topic_name_problem(command.name) is not None or len(command.name) > NAME_LENGTH_MAX:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"the name of a mirror has up to {NAME_LENGTH_MAX} ASCII letters, digits, '.', '_' and '-'",
+        )
+    if command.name in image.mirrors:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"there is a mirror {command.name} already")
+    settings = parse_settings(command.settings)
+    require_named_token(settings, mirrors.services.config)
+    if settings.mirror_topic_prefix:
+        require_level(image, TOPIC_PREFIXES_MIN_LEVEL, "prefixes for the names of copies need")
+    metadata = await _read_source(command.name, settings)
+    if metadata.cluster_id and metadata.cluster_id == mirrors.services.cluster_id:
+        servers = ",".join(settings.bootstrap_servers)
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"{servers} is this cluster itself. Give the address of the source")
+    await require_registry(mirrors.services, settings)
+    if settings.mirror_direction == "out":
+        names = [name for name in sorted(image.topics_by_name) if not is_internal(name)]
+        topics = list(filter(settings.includes_topic, names))
+        if not topics and settings.topics_include != ".*":
+            raise KafkaError(ErrorCode.INVALID_REQUEST, _no_match(settings, "this cluster", names))
+        if not isinstance(command, PlanMirror):
+            await mirrors.change(SetMirror(command.name, metadata.cluster_id, command.settings, is_new=True))
+        return Outcome(topics=topics)
+    return await _copy_from(mirrors, command, settings, metadata)
+
+
+async def _copy_from(
+    mirrors: Mirrors, command: CreateMirror, settings: MirrorSettings, metadata: SourceMetadata
+) -> Outcome:
+    image, wanted = mirrors.services.metadata.image, wanted_topics(settings, metadata)
+    own = await find_own(image, metadata.cluster_id, wanted, partial(ask_once, command.name, settings))
+    if own and (command.existing or (own == wanted.keys() and not settings.mirror_topic_prefix)):
+        raise _circle(settings, min(own))
+    if not wanted and settings.topics_include != ".*":
+        visible = sorted(topic.name or "" for topic in metadata.topics.values() if not topic.is_internal)
+        raise KafkaError(ErrorCode.INVALID_REQUEST, _no_match(settings, "the source", visible))
+    if isinstance(command, PlanMirror):
+        replaced = [
+            (name, each.partition)
+            for name, there in sorted(wanted.items())
+            if command.existing and (here := image.topics_by_name.get(name)) and here.topic_id == there.topic_id
+            for each in here.partitions
+        ]
+        checks = Checks(Mirror(command.name, metadata.cluster_id, command.settings), settings, mirrors.services)
+        return Outcome(messages=await checks.planned_deletions(replaced))
+    await mirrors.change(SetMirror(command.name, metadata.cluster_id, command.settings, is_new=True))
+    image = mirrors.services.metadata.image
+    new = {name: topic for name, topic in wanted.items() if name not in own}
+    refusals = await create_mirrored_topics(command.name, new, image, mirrors.change, existing=command.existing)
+    topics = sorted(new.keys() - refusals.keys())
+    is_partial = bool(refusals)  # this cluster already has the topics in `own`
+    refusals |= {settings.source_name(name): FROM_HERE for name in own}
+    return Outcome(
+        topics=topics,
+        refusals=[f"{name}: {why}" for name, why in sorted(refusals.items())],
+        is_partial=is_partial,
+    )
+
+
+async def _read_source(name: str, settings: MirrorSettings) -> SourceMetadata:
+    """Read the metadata of the source. Raises KafkaError if the source does not answer, or refuses the login."""
+    try:
+        return await ask_once(name, settings, lambda client: read_metadata(client, settings))
+    except KafkaError as error:
+        advice = "Check --from, and the file of --command-config if the source needs TLS or a login"
+        raise KafkaError(error.code, f"{error.message}. {advice}") from None
+
+
+def _circle(settings: MirrorSettings, target: str) -> KafkaError:
+    """The error for a topic that would be mirrored in a circle.
+
+    If both clusters copied the same topic from each other, nobody could write to it."""
+    return KafkaError(
+        ErrorCode.INVALID_REQUEST,
+        f"the source copies {settings.source_name(target)} from this cluster, or gets it from a mirror here. To move "
+        "back, end that first: `millstream mirrors promote` there, or `delete` here. To copy in both directions, "
+        "give the copies on each side a prefix (--prefix)",
+    )
+
+
+def _no_match(settings: MirrorSettings, cluster: str, visible: Sequence[str]) -> str:
+    pattern = f"no topic of {cluster} matches {settings.topics_include!r}"
+    if not visible:
+        return f"{pattern}. It has no topics, or the login may not see them: it needs the permissions READ and DESCRIBE"
+    return f"{pattern}. It has {name_topics(visible)}. The pattern is a regular expression, such as 'orders.*'"
+
+
+async def _alter(mirrors: Mirrors, command: AlterMirror) -> Outcome:
+    mirror = mirrors.known(command.name)
+    for name in command.settings:
+        require_known(name)
+    texts = {name: text for name, text in {**mirror.settings, **command.settings}.items() if text is not None}
+    settings = parse_settings(texts)
+    require_named_token(settings, mirrors.services.config)
+    known = parse_settings(mirror.settings)
+    if settings.mirror_direction != known.mirror_direction:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            "the direction of a mirror cannot change. For the other one, create another mirror",
+        )
+    if settings.mirror_topic_prefix != known.mirror_topic_prefix:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            "the prefix of a mirror cannot change, because its copies have it. For another one, create another mirror",
+        )
+    metadata = await _read_source(command.name, settings)
+    if mirror.source_cluster_id and metadata.cluster_id != mirror.source_cluster_id:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"the address leads to cluster {metadata.cluster_id}, and this mirror copies cluster "
+            f"{mirror.source_cluster_id}. For another source, create another mirror",
+        )
+    await require_registry(mirrors.services, settings)
+    await mirrors.change(SetMirror(command.name, mirror.source_cluster_id, texts, is_new=False))
+    return Outcome(messages=[] if settings.schema_registry_url else await release_registry(mirrors, mirror))
+
+
+async def _delete(mirrors: Mirrors, command: DeleteMirror) -> Outcome:
+    mirror = mirrors.known(command.name)
+    status = await describe_one(mirrors, command.name)
+    require_no_mirrored_topics(mirrors.services.metadata.image, command.name)  # also for a dry run
+    outcome = Outcome(topics=[topic.name for topic in status.topics])
+    if not command.dry_run:
+        problems = await release_registry(mirrors, mirror, deleted=command.name)
+        await mirrors.change(RemoveMirror(command.name))
+        # Release the registry again: until its removal, the mirror could switch it back to IMPORT mode.
+        outcome.messages += problems or await release_registry(mirrors, mirror)
+    return outcome
+
+
+async def _copy_schemas(mirrors: Mirrors, command: CopySchemas) -> Outcome:
+    services, refusals = mirrors.services, []
+    for name, link in list(mirrors.links.items()):
+        try:
+            await copy_new_schemas(MirrorRun(link.mirror, link.settings, services, link.source, {}))
+        except FAILURES as error:
+            refusals.append(f"{name}: {error}")
+    return Outcome(refusals=refusals)
+
+
+_COMMANDS: dict[type, Callable[[Mirrors, Any], Awaitable[Outcome]]] = {
+    CreateMirror: _create,
+    PlanMirror: _create,
+    AlterMirror: _alter,
+    DeleteMirror: _delete,
+    ChangeTopics: change_topics,
+    SyncMirror: sync_mirror,
+    CopySchemas: _copy_schemas,
+}

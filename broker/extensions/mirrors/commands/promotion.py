@@ -1,0 +1,397 @@
+"""The commands with which clients move to the copies: `sync`, `promote`, `failover`, and other changes of state."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.mirrors import (
+    ESSENTIALS,
+    NOT_CHECKED,
+    ChangeTopics,
+    Outcome,
+    Skipped,
+    SyncMirror,
+    TopicStatus,
+)
+from millstream.broker.controller.mirrors import (
+    SetTopicState,
+)
+from millstream.broker.extensions.mirrors.commands.completeness import (
+    Missing,
+    at_risk,
+    final_end,
+    find_missing,
+    known_losses,
+    not_sent,
+    still_growing,
+    without_source,
+)
+from millstream.broker.extensions.mirrors.commands.producer_pauses import read_rhythms
+from millstream.broker.extensions.mirrors.commands.status import describe_one
+from millstream.broker.extensions.mirrors.incoming.link import require_same_cluster
+from millstream.broker.extensions.mirrors.incoming.origins import find_own
+from millstream.broker.extensions.mirrors.incoming.refresh import (
+    ALL,
+    GROUP_OFFSETS,
+    copy_the_rest,
+    hidden_topics,
+    mirror_new_topics,
+    new_topics,
+    wanted_topics,
+)
+from millstream.broker.extensions.mirrors.mirrors import Mirrors
+from millstream.broker.extensions.mirrors.settings import (
+    MirrorSettings,
+    matcher,
+    parse_settings,
+)
+from millstream.broker.extensions.mirrors.source import SourceMetadata, ask_once, read_metadata
+from millstream.broker.extensions.mirrors.sync.context import MirrorRun
+from millstream.broker.extensions.mirrors.sync.left_out import NEVER_COPIED, kinds_left_out
+from millstream.broker.extensions.mirrors.sync.registries import (
+    ALL_SCHEMAS,
+    FAILURES,
+    accept_schemas,
+    sync_schema_settings,
+)
+from millstream.broker.extensions.mirrors.verify.checks import Checks
+from millstream.broker.metadata import Mirror, MirrorState, name_some
+from millstream.protocol.errors import ErrorCode, KafkaError
+
+# How many topics an error names.
+NAMED_MAX = 5
+# How long `failover` waits to learn where the copies end. A partition without a leader does not report it.
+ENDS_WAIT_S_MAX = 5.0
+# `promote` assumes that the producers have stopped when the source has got no record for this long. It waits longer if
+# the last records show a slow producer.
+QUIET_S = 1.0
+# The timeout of the quick check for records that the source got after a promotion (COMPARE_BRIEFLY).
+BRIEFLY_S = 3.0
+# The actions for promoted topics. They find or append late records, which the source got after the promotion.
+COMPARE, COMPARE_BRIEFLY, COPY_LATE = "compare", "compare-briefly", "copy-late"
+SENT_BACK = "A mirror sends the records of this cluster to the source, which will then have the late ones twice."
+_TARGETS = {
+    "pause": MirrorState.PAUSED,
+    "resume": MirrorState.MIRRORING,
+    "recover": MirrorState.LOG_TRUNCATION,
+    "promote": MirrorState.STOPPING,
+    "failover": MirrorState.STOPPING,
+}
+
+
+async def change_topics(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
+    if command.action not in (COMPARE, COMPARE_BRIEFLY, COPY_LATE, *_TARGETS):
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"unknown action {command.action}")
+    mirrors.known(command.name)
+    if command.name in mirrors.outgoing:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"{command.name} copies topics of this cluster to another one, where they always accept writes. "
+            f"`millstream mirrors delete {command.name}` ends it. A new mirror with this name goes on where it ended",
+        )
+    if command.action not in _TARGETS:
+        return await _after_promotion(mirrors, command)
+    return await _change_state(mirrors, command)
+
+
+async def _after_promotion(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
+    checks, matches = _checks(mirrors, command.name), matcher(command.topics, "")
+    if command.action == COPY_LATE:
+        outcome = await checks.append_late_records(matches)
+        outcome.messages += [SENT_BACK] if outcome.appended and checks.is_sent_back(matches) else []
+        return outcome
+    late, doubts = await checks.late_records(matches, BRIEFLY_S if command.action == COMPARE_BRIEFLY else None)
+    return Outcome(
+        messages=list(map(_doubt, doubts)), refusals=list(map(_sentence, late)), late=late, is_partial=bool(doubts)
+    )
+
+
+def _checks(mirrors: Mirrors, name: str) -> Checks:
+    settings = mirrors.outgoing[name] if name in mirrors.outgoing else mirrors.link(name).settings
+    return Checks(mirrors.known(name), settings, mirrors.services)
+
+
+async def _change_state(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
+    matches = matcher(command.topics, "")
+    not_copied: list[str] = []
+    failure = None
+    if command.action == "promote":
+        try:
+            not_copied = await _mirror_new_topics(mirrors, command.name, matches, dry_run=command.dry_run)
+        except KafkaError as error:
+            failure = error  # raised below, unless all copies are promoted already
+    status = await describe_one(mirrors, command.name)
+    stopped = [topic for topic in status.topics if matches(topic.name) and topic.state == MirrorState.STOPPED.name]
+    topics = [topic for topic in status.topics if matches(topic.name) and topic.state != MirrorState.STOPPED.name]
+    if not topics and stopped and _TARGETS[command.action] is MirrorState.STOPPING:
+        # Succeed although the topics are already promoted, because the client repeats the command if a node fails
+        # before it has answered.
+        return Outcome(topics=[topic.name for topic in stopped], messages=not_copied)
+    if failure is not None:
+        raise failure
+    if not topics:
+        names = name_topics([topic.name for topic in status.topics]) or "none"
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST, f"no copy of {command.name} matches {command.topics!r}. Its topics: {names}"
+        )
+    outcome = Outcome(topics=[topic.name for topic in topics], messages=not_copied)
+    if command.action == "promote":
+        await _prepare_promotion(mirrors, command, topics, outcome)
+    if command.action == "recover" and command.dry_run:
+        failed = [
+            (topic.name, each.partition) for topic in topics for each in topic.partitions if each.state == "FAILED"
+        ]
+        outcome.messages = await _checks(mirrors, command.name).planned_deletions(failed)
+    if not command.dry_run and not outcome.refusals:
+        await _set_state(mirrors, command, outcome)
+    if command.action == "failover":
+        if not command.dry_run:
+            await _wait_for_ends(mirrors, [topic for topic in topics if topic.name in outcome.topics])
+        outcome.messages[:0] = at_risk(topics, mirrors.services.metadata.image)
+        outcome.left_out = _left_out(mirrors, command.name, status.topics)
+    return outcome
+
+
+def _left_out(mirrors: Mirrors, name: str, topics: Sequence[TopicStatus]) -> list[str]:
+    if name not in mirrors.links:  # this node cannot use the mirror's settings
+        return sorted(NEVER_COPIED)
+    settings = mirrors.links[name].settings
+    return sorted(kinds_left_out(settings, [settings.source_name(topic.name) for topic in topics]))
+
+
+def name_topics(names: Sequence[str]) -> str:
+    """Some names for an error. Those of users come first: by convention, the topics of tools begin with `_`."""
+    return name_some(sorted(names, key=lambda name: name.startswith("_")), NAMED_MAX)
+
+
+async def _prepare_promotion(
+    mirrors: Mirrors, command: ChangeTopics, topics: Sequence[TopicStatus], outcome: Outcome
+) -> None:
+    """Check that the copies are complete, and copy groups, settings and schemas once more before a promotion.
+
+    Reasons against the promotion go to `outcome.refusals`."""
+    missing = await find_missing(mirrors.link(command.name), topics)
+    outcome.refusals, quiet_since_s = missing.failed + missing.behind, time.monotonic()
+    if outcome.refusals:
+        if missing.has_new_partitions and not command.dry_run:
+            await _copy_the_rest(mirrors, command.name)
+        return
+    outcome.messages += known_losses(topics)
+    differences = await _spot_check(mirrors, command.name, topics, outcome)
+    if differences:
+        advice = f"To compare everything: millstream mirrors verify {command.name}. To write here anyway: failover"
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"{differences[0]} Nothing has changed. {advice}")
+    slow_until_s = await _expect_slow_producers(mirrors, command.name, missing, outcome)
+    if command.dry_run:
+        return
+    # Wait for slow producers before copying the offsets of groups, so that the copied offsets are recent.
+    while not outcome.refusals and (left_s := slow_until_s - time.monotonic()) > QUIET_S:
+        await asyncio.sleep(min(QUIET_S, left_s - QUIET_S))
+        outcome.refusals = await still_growing(mirrors.link(command.name), topics, missing)
+    if outcome.refusals:
+        return
+    skipped = await _copy_the_rest(mirrors, command.name)
+    outcome.messages += map(_sentence, skipped)
+    # A promotion is refused if group offsets or schemas could not be copied: groups would skip or repeat records, or
+    # could not read them. For each of the two, this has the command that proceeds anyway.
+    without = {
+        GROUP_OFFSETS: f"failover {command.name}",
+        # Do not suggest `failover` here: unlike `promote`, it does not copy the latest group offsets.
+        ALL_SCHEMAS: f"alter {command.name} --reset schema.registry.url, and promote again",
+    }
+    outcome.refusals = [
+        f"{_sentence(each)} To go on without them: millstream mirrors {without[each.kind]}"
+        for each in skipped
+        if each.name == ALL and each.kind in without
+    ]
+    if not outcome.refusals:
+        await asyncio.sleep(max(quiet_since_s + QUIET_S, slow_until_s) - time.monotonic())
+        outcome.refusals = await still_growing(mirrors.link(command.name), topics, missing)
+
+
+async def _expect_slow_producers(mirrors: Mirrors, name: str, missing: Missing, outcome: Outcome) -> float:
+    """The monotonic time until which the source must get no records before its producers count as stopped.
+
+    Topics whose producers write too rarely to wait for get a warning in `outcome.messages`."""
+    settings, began_s = mirrors.link(name).settings, time.monotonic()
+    partitions = [(settings.source_name(topic), index) for topic, index in missing.ends]
+    try:
+        rhythms = await ask_once(name, settings, lambda client: read_rhythms(client, partitions))
+    except KafkaError as error:
+        outcome.messages.append(_doubt(Skipped("slow producers", ALL, error.message)))
+        return began_s
+    slow = [(topic, each) for topic, each in sorted(rhythms.items()) if not each.is_worth_waiting and each.pauses > 1]
+    for topic, each in slow[:NAMED_MAX]:
+        outcome.messages.append(
+            f"{topic} got records about every {each.pause_s:.0f} s at the source, the last ones {each.age_s:.0f} s "
+            f"ago. If their producer still runs, `millstream mirrors status {name}` will name its late records."
+        )
+    if len(slow) > NAMED_MAX:
+        outcome.messages.append(f"{len(slow) - NAMED_MAX} more topics may still have a slow producer.")
+    return began_s + max((each.undecided_s for each in rhythms.values() if each.is_worth_waiting), default=0.0)
+
+
+async def _spot_check(mirrors: Mirrors, name: str, topics: Sequence[TopicStatus], outcome: Outcome) -> list[str]:
+    """Compare a few records of source and copies, and return the differences as sentences.
+
+    Anything that could not be compared is added to `outcome.messages`."""
+    try:
+        report = await _checks(mirrors, name).spot_check([topic.name for topic in topics])
+    except KafkaError as error:
+        outcome.messages.append(_doubt(Skipped("records", ALL, error.message)))
+        return []
+    outcome.messages += map(_doubt, report.unchecked[:NAMED_MAX])
+    if len(report.unchecked) > NAMED_MAX:
+        outcome.messages.append(f"{NOT_CHECKED}: {len(report.unchecked) - NAMED_MAX} more partitions or topics.")
+    return [f"Differs: {each.kind} {each.name}: {each.why}." for each in report.differences]
+
+
+async def _set_state(mirrors: Mirrors, command: ChangeTopics, outcome: Outcome) -> None:
+    """Ask the controller to change the state of topics.
+
+    Topics that the controller refuses move from `outcome.topics` to its refusals."""
+    by_name = mirrors.services.metadata.image.topics_by_name
+    ids = [by_name[name].topic_id for name in outcome.topics if name in by_name]
+    refusals = await mirrors.change(SetTopicState(command.name, ids, _TARGETS[command.action]))
+    outcome.refusals = [f"{name}: {why}" for name, why in sorted(refusals.items())]
+    outcome.topics = [name for name in outcome.topics if name not in refusals]
+    outcome.has_changed = bool(outcome.topics and refusals)
+    if _TARGETS[command.action] is MirrorState.STOPPING:
+        outcome.messages += await release_registry(mirrors, mirrors.known(command.name))
+
+
+async def _wait_for_ends(mirrors: Mirrors, topics: Sequence[TopicStatus]) -> None:
+    """Wait until the leaders report the final end offsets of the copies that lag.
+
+    A copy still grows until its leader learns that it must stop."""
+    waiting = [(topic.name, each.partition) for topic in topics for each in topic.partitions if each.lag]
+
+    def have_all_ended() -> bool:
+        while waiting and final_end(mirrors.services.metadata.image, *waiting[-1]) >= 0:
+            waiting.pop()
+        return not waiting
+
+    await mirrors.wait_until(have_all_ended, ENDS_WAIT_S_MAX)
+
+
+async def _mirror_new_topics(
+    mirrors: Mirrors, name: str, matches: Callable[[str], bool], *, dry_run: bool = False
+) -> list[str]:
+    """Create the copies of topics that the source got since the last refresh. Returns which ones are not copied.
+
+    Raises KafkaError if the source does not answer."""
+    link = mirrors.link(name)
+
+    def read(client: Client) -> SourceMetadata:
+        metadata = read_metadata(client, link.settings)
+        require_same_cluster(link.mirror, metadata)
+        return metadata
+
+    try:
+        metadata = await ask_once(name, link.settings, read)
+    except KafkaError as error:
+        raise without_source(name, error) from None
+    image = mirrors.services.metadata.image
+    new = new_topics(name, wanted_topics(link.settings, metadata), image)
+    new = {target: topic for target, topic in new.items() if matches(target)}
+    if dry_run:
+        own = await find_own(image, metadata.cluster_id, new, link.source.ask)
+        return [f"The source also has {target}, which is not copied yet." for target in sorted(new.keys() - own)]
+    skipped = await mirror_new_topics(link, metadata, new, image, mirrors.change)
+    skipped += [each for each in hidden_topics(link.settings, metadata) if matches(each.name)]
+    return list(map(_sentence, skipped))
+
+
+async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
+    mirrors.known(command.name)
+    if command.name in mirrors.outgoing:
+        return await _sync_outgoing(mirrors, command.name, mirrors.outgoing[command.name])
+    outcome = Outcome()
+    if command.with_topics:
+        outcome.messages = await _mirror_new_topics(mirrors, command.name, lambda name: True)
+        status = await describe_one(mirrors, command.name)
+        following = [topic for topic in status.topics if topic.state != MirrorState.STOPPED.name]
+        if following:
+            _report_missing(await find_missing(mirrors.link(command.name), following), outcome)
+        if promoted := [topic.name for topic in status.topics if topic.state == MirrorState.STOPPED.name]:
+            why = "the source decides nothing after a promotion"
+            outcome.messages.append(_sentence(Skipped("settings and offsets", f"of {name_topics(promoted)}", why)))
+        outcome.messages += known_losses(status.topics)
+        outcome.differences += await _spot_check(mirrors, command.name, following, outcome)
+        outcome.late, doubts = await _checks(mirrors, command.name).late_records(lambda name: True)
+        outcome.messages += map(_doubt, doubts)
+    skipped = await _copy_the_rest(mirrors, command.name)
+    outcome.messages += map(_sentence, skipped)
+    outcome.is_partial = _lacks_essentials(skipped)
+    return outcome
+
+
+def _lacks_essentials(skipped: Sequence[Skipped]) -> bool:
+    return any(each.kind in ESSENTIALS and each.name == ALL for each in skipped)
+
+
+def _report_missing(missing: Missing, outcome: Outcome) -> None:
+    """A failed copy is a difference. A lag is only a message: while producers write to the source, there is one."""
+    outcome.differences += missing.failed
+    outcome.messages += missing.behind[:NAMED_MAX]
+    if len(missing.behind) > NAMED_MAX:
+        outcome.messages.append(f"{len(missing.behind) - NAMED_MAX} more partitions are not complete")
+
+
+async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) -> Outcome:
+    from millstream.broker.extensions.mirrors.outgoing.outgoing_mirror import sync_now
+
+    # Read the status first, so that the records which it counts as sent were sent before the group offsets are copied.
+    # Offsets can only be translated for records that the target already has.
+    status = await describe_one(mirrors, name)
+    skipped, ends = await sync_now(name, settings, mirrors.services)
+    skipped += [each for each in status.skipped if each.kind in ("topic", "partition")]
+    outcome = Outcome(
+        messages=[*map(_sentence, skipped), *known_losses(status.topics)],
+        refusals=not_sent(status.topics, ends) if status.topics else ["nothing is copied yet"],
+        is_partial=_lacks_essentials(skipped),
+    )
+    if status.problem:
+        outcome.messages.append(f"Problem: {status.problem}")
+    if not outcome.refusals:
+        outcome.differences = await _spot_check(mirrors, name, status.topics, outcome)
+    return outcome
+
+
+def _sentence(skipped: Skipped) -> str:
+    return f"Not copied: {skipped.kind} {skipped.name}: {skipped.why}."
+
+
+def _doubt(skipped: Skipped) -> str:
+    return f"{NOT_CHECKED}: {skipped.kind} {skipped.name}: {skipped.why}."
+
+
+async def _copy_the_rest(mirrors: Mirrors, name: str) -> list[Skipped]:
+    """Copy groups, settings and permissions without waiting for the next refresh. Returns what was skipped."""
+    link = mirrors.link(name)
+    metadata = await link.source.metadata()
+    require_same_cluster(link.mirror, metadata)
+    wanted = wanted_topics(link.settings, metadata)
+    if name not in mirrors.refreshers:
+        link.source.forget()
+    run = MirrorRun(link.mirror, link.settings, mirrors.services, link.source, wanted, on_command=True)
+    await copy_the_rest(run)
+    try:
+        await sync_schema_settings(run)
+    except FAILURES as error:
+        run.skip("schema settings", ALL, str(error))
+    return run.skipped
+
+
+async def release_registry(mirrors: Mirrors, mirror: Mirror, *, deleted: str = "") -> list[str]:
+    """Take the registry that received the mirror's schemas out of IMPORT mode, so that it accepts new schemas.
+
+    If that fails, returns a message that says how to do it manually."""
+    try:
+        await accept_schemas(mirrors.services, parse_settings(mirror.settings), deleted=deleted)
+    except FAILURES as error:
+        return [f"The registry with the copied schemas may still refuse new ones: set its mode to READWRITE. {error}."]
+    return []

@@ -1,0 +1,129 @@
+"""Resumes failed copies when their source has the same history again.
+
+A copy fails when it differs from its source, or when the source does not have the topic. The cause can be temporary:
+the source ran without its disk, or its address led to another cluster. So each refresh compares the last batch of a
+failed copy with the source. The copy resumes in these cases:
+
+- The source has the same batch. Then all earlier records are the same, too.
+- Compaction has changed the batch, but the records match (`compacted_history.py`).
+- The copy failed only because the topic was missing, and the source has since deleted the batch. Copying then resumes
+  at the source's log start offset.
+"""
+
+from __future__ import annotations
+
+import logging
+import random
+import time
+from collections.abc import Collection, Sequence
+from functools import partial
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.comparing import Log, end_alike
+from millstream.broker.client.offsets import list_offsets
+from millstream.broker.controller.mirrors import ResumeFailed
+from millstream.broker.extensions.mirrors.incoming.compacted_history import Side, have_same_history
+from millstream.broker.extensions.mirrors.incoming.partition_states import DELETED, Report
+from millstream.broker.extensions.mirrors.settings import MirrorSettings
+from millstream.broker.extensions.mirrors.sync.context import MirrorRun, is_another
+from millstream.broker.extensions.mirrors.sync.remarks import name_first
+from millstream.broker.extensions.mirrors.sync.steps import on_both
+from millstream.broker.metadata import NO_LEADER, MirrorState
+from millstream.protocol import TopicPartition
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
+
+logger = logging.getLogger(__name__)
+
+# How many partitions one refresh compares. Each takes two requests.
+COMPARED_MAX = 500
+# The time that one refresh may spend on comparing records of compacted partitions. The rest wait for the next refresh.
+RECORDS_S_MAX = 5.0
+UNPROVEN = (
+    "after a compaction, nothing shows that the source still has the history of this copy. To copy it again, delete "
+    "the topic here. To go on with this copy: `millstream mirrors recover {}`. Keys that were deleted at the source "
+    "may then live on here"
+)
+
+
+async def resume_failed(run: MirrorRun, report: Report) -> None:
+    """Resume failed copies whose source has the same history again. Raises ClientError or KafkaError."""
+    failed = failed_partitions(run)
+    failed = random.sample(failed, min(len(failed), COMPARED_MAX))
+    if not failed:
+        return
+    compacted = {name for name, _ in failed if "compact" in run.image.topic_configs(name).get("cleanup.policy", "")}
+    comparison = _Comparison(run.settings, _absent_before(run), compacted)
+    equal: dict[str, list[int]] = {}
+    for topic, partition in await on_both(run, partial(comparison.equal_ones, failed)):
+        equal.setdefault(topic, []).append(partition)
+    if unproven := ["{}-{}".format(*one) for one in comparison.unproven]:
+        run.skip("partition", name_first(unproven, "partitions"), UNPROVEN.format(run.mirror.name))
+    for topic, partitions in equal.items():
+        if topic in run.image.topics_by_name:
+            logger.info("mirror %s goes on with %s: the source has its records again", run.mirror.name, topic)
+            await report(ResumeFailed(run.mirror.name, run.image.topics_by_name[topic].topic_id, partitions))
+
+
+def failed_partitions(run: MirrorRun) -> list[TopicPartition]:
+    """The failed partitions that can be compared now: the source has their topic, and both sides a leader.
+
+    Other partitions are left out, because ListOffsets would wait for them until a timeout and then fail for all."""
+    image, found = run.image, []
+    for mirrored in image.mirror_topics.values():
+        topic = image.topics_by_id.get(mirrored.topic_id)
+        if topic is None or mirrored.mirror != run.mirror.name:
+            continue
+        source = run.source_topics.get(topic.name)
+        if source is not None and not is_another(mirrored, source):
+            led_there = {each.partition_index for each in source.partitions if each.leader_id >= 0}
+            led_here = [each.partition for each in topic.partitions if each.leader != NO_LEADER]
+            found += [
+                (topic.name, index)
+                for index in led_here
+                if index in led_there and mirrored.state_of(index) is MirrorState.FAILED
+            ]
+    return found
+
+
+def _absent_before(run: MirrorRun) -> frozenset[str]:
+    """The topics whose copies failed because the source did not list them, and that are back with the same topic id."""
+    return frozenset(
+        name
+        for name, found in run.source_topics.items()
+        if name in run.image.topics_by_name and any(found.topic_id)
+        for mirrored in [run.image.mirror_topics.get(run.image.topics_by_name[name].topic_id)]
+        if mirrored is not None and mirrored.reason == DELETED and mirrored.source_topic_id == found.topic_id
+    )
+
+
+class _Comparison:
+    """Compares failed copies with their source.
+
+    `absent_before`: topics that have only failed because the source did not show them.
+
+    `unproven` collects compacted partitions whose source is at least as long as the copy, but whose common history
+    could not be proven."""
+
+    def __init__(self, settings: MirrorSettings, absent_before: Collection[str], compacted: Collection[str]) -> None:
+        self._settings = settings
+        self._absent_before = absent_before
+        self._compacted = compacted
+        self.unproven: list[TopicPartition] = []
+
+    def equal_ones(self, partitions: Sequence[TopicPartition], source: Client, own: Client) -> list[TopicPartition]:
+        """The partitions that have the same history on both sides, or no records."""
+        records_until_s = time.monotonic() + RECORDS_S_MAX
+        equal = []
+        for one, found in list_offsets(own, partitions, LATEST).items():
+            end, there = found.offset, (self._settings.source_name(one[0]), one[1])
+            if not end or end_alike(Log(own, one), Log(source, there), end):
+                equal.append(one)
+            elif one[0] in self._absent_before and list_offsets(source, [there], EARLIEST)[there].offset >= end:
+                equal.append(one)  # the source has deleted everything that was copied
+            elif one[0] in self._compacted and time.monotonic() < records_until_s:
+                original = Side(source, there)
+                if have_same_history(original, Side(own, one), end):
+                    equal.append(one)
+                elif original.end() >= end:
+                    self.unproven.append(one)
+        return equal

@@ -1,0 +1,303 @@
+"""Copies schemas between the registry of this cluster and that of the other one, if a mirror knows its address."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.mirrors import STOPPED, DescribeMirrors, incoming_mirrors
+from millstream.broker.config import ConfigError
+from millstream.broker.controller.features import require_level
+from millstream.broker.extensions.mirrors.daemon_thread import in_daemon_thread
+from millstream.broker.extensions.mirrors.own_client import own_client
+from millstream.broker.extensions.mirrors.settings import CLIENT_ID, NO_REGISTRY, MirrorSettings
+from millstream.broker.extensions.mirrors.sync.context import MirrorRun
+from millstream.broker.handler_support import Services
+from millstream.broker.metadata import (
+    MIRRORED_SCHEMAS_MIN_LEVEL,
+    SCHEMAS,
+    MetadataImage,
+    Mirror,
+    MirrorState,
+    StateKind,
+)
+from millstream.protocol import ErrorCode, KafkaError, ProtocolError
+
+if TYPE_CHECKING:
+    from millstream.broker.extensions.mirrors.sync.schema_copies import Registry
+
+# The kind under which the status reports that no schema could be copied.
+ALL_SCHEMAS = "schemas"
+# The shortest pause between two copies of schemas on a client's demand, because clients may keep asking for ids that do
+# not exist. The pause is longer if reading all schemas takes long.
+NEW_SCHEMAS_PAUSE_S = 1.0
+# How many randomly chosen subjects have their compatibility level compared at each refresh.
+SETTINGS_PER_REFRESH = 20
+URL = "schema.registry.url"
+FAILURES = (ClientError, KafkaError, ProtocolError, ConfigError, OSError)
+Skip = Callable[[str, str, str], None]
+
+
+async def require_registry(services: Services, settings: MirrorSettings) -> None:
+    """Raises KafkaError or ClientError if schemas are to be copied, and one of the registries cannot be used."""
+    if not any(name.startswith("schema.registry.") for name in settings.texts):
+        return
+    require_level(services.metadata.image, MIRRORED_SCHEMAS_MIN_LEVEL, "copying schemas needs")
+    if not settings.schema_registry_url:
+        return
+    if not services.config.schema_registry_enable:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, NO_REGISTRY)
+    from millstream.broker.extensions.mirrors.sync.schema_copies import OtherRegistry, cluster_of
+
+    try:
+        cluster_id = await in_daemon_thread(cluster_of, OtherRegistry(settings))
+    except ClientError as error:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
+    if cluster_id == services.cluster_id:  # a URL with 127.0.0.1, for example, leads to this node
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"{settings.schema_registry_url} is the registry of this cluster itself. Give an address of the other one "
+            "that the nodes can reach",
+        )
+
+
+async def sync_schemas(run: MirrorRun) -> None:
+    """Copy new schemas from the source's registry, and the compatibility levels of a sample of its subjects.
+
+    Raises ClientError, ConfigError or KafkaError."""
+    if _has_ended(run.image, run.mirror.name):
+        await accept_schemas(run.services, run.settings)
+    elif await _has_registry(run):
+        await _copy_schemas(run)
+        try:
+            await sync_schema_settings(run, SETTINGS_PER_REFRESH)
+        except FAILURES as error:
+            run.skip("schema settings", "all", str(error))
+
+
+async def _copy_schemas(run: MirrorRun) -> None:
+    from millstream.broker.extensions.mirrors.sync.schema_copies import (
+        OtherRegistry,
+        OwnRegistry,
+        copy_schemas,
+        is_importing,
+        topic_subjects,
+    )
+
+    source, name = OtherRegistry(run.settings), run.mirror.name
+    also_as = topic_subjects(run.settings, _mirrored_topics(run))
+    is_source_of_other = await _is_copied_back(run)
+
+    def may_begin(own: OwnRegistry) -> bool:
+        # Do not switch to IMPORT mode once a topic is promoted, because clients may then register schemas here. Do not
+        # switch either if the mirror was deleted or changed while this thread was reading.
+        mirror = run.image.mirrors.get(name)
+        is_current = mirror is not None and mirror.settings == run.mirror.settings
+        if not is_current or run.promoted_names():
+            return False
+        # If the source also copies schemas from here, only one of the two registries may import. Go on if ours already
+        # does, or if `_begins_first` chooses this cluster.
+        return not is_source_of_other or is_importing(own) or _begins_first(run, source)
+
+    def copy(client: Client) -> None:
+        own = OwnRegistry(client)
+        copy_schemas(
+            source, own, run.skip, may_begin=lambda: may_begin(own), also_as=also_as, kept=_promoted_subjects(run)
+        )
+
+    await _with_own_client(run.services, copy)
+
+
+def _mirrored_topics(run: MirrorRun) -> Callable[[str], bool]:
+    """Returns a function that tests whether this mirror has a copy of a topic, given its name at the source."""
+    image, target_name = run.image, run.settings.target_name
+    mirrored_ids = {topic.topic_id for topic in image.mirror_topics.values() if topic.mirror == run.mirror.name}
+    names = {image.topics_by_id[topic_id].name for topic_id in mirrored_ids if topic_id in image.topics_by_id}
+    return lambda topic: target_name(topic) in names
+
+
+def _promoted_subjects(run: MirrorRun) -> set[str]:
+    """The subjects that serializers name after the promoted topics.
+
+    They still get new schemas, because this registry accepts none from clients until all topics are promoted."""
+    return {f"{topic}-{part}" for topic in run.promoted_names() for part in ("key", "value")}
+
+
+async def _is_copied_back(run: MirrorRun) -> bool:
+    """Whether the source copies schemas from here. If both did, neither registry would accept new ones."""
+    mirrors = await run.source.ask(lambda source: incoming_mirrors(source, DescribeMirrors(rows_max=0)))
+    return any(
+        mirror.source_cluster_id == run.image.cluster_id
+        and mirror.settings.get(URL)
+        and (mirror.totals is None or set(mirror.totals.states) != {STOPPED})
+        for mirror in mirrors or ()
+    )
+
+
+def _begins_first(run: MirrorRun, source: Registry) -> bool:
+    """Whether this cluster should start importing schemas although the source is set up to import ours.
+
+    Two such mirrors that start together would wait for each other for ever. If the source's registry has not begun to
+    import for some time, the cluster with the lower id goes first."""
+    from millstream.broker.extensions.mirrors.sync.schema_copies import is_importing
+
+    idle = () if is_importing(source) else (run.settings.schema_registry_url,)
+    is_waiting = run.source.idle_registry.gone(idle, run.settings.mirror_metadata_refresh_interval_ms)
+    return bool(is_waiting) and run.image.cluster_id < run.mirror.source_cluster_id
+
+
+async def copy_new_schemas(run: MirrorRun) -> None:
+    """Copy new schemas without waiting for the next refresh, because a client has asked for one that is missing here.
+
+    Raises ClientError, ConfigError or KafkaError."""
+    asked_s, source = time.monotonic(), run.source
+    async with source.copying_schemas:
+        if source.schemas_read_s >= asked_s:
+            # The schemas were read for another client while this one waited for the lock.
+            return
+        pause_s = max(NEW_SCHEMAS_PAUSE_S, 2 * source.reading_schemas_s)
+        await asyncio.sleep(source.schemas_read_s + pause_s - time.monotonic())
+        if _has_ended(run.image, run.mirror.name) or not await _has_registry(run):
+            return
+        source.schemas_read_s = time.monotonic()
+        try:
+            await _copy_schemas(run)
+        finally:
+            source.reading_schemas_s = time.monotonic() - source.schemas_read_s
+
+
+async def sync_schema_settings(run: MirrorRun, subjects_max: int | None = None) -> None:
+    """Copy the compatibility levels of subjects. Each takes a request, so `subjects_max` can limit their number."""
+    if run.settings.schema_registry_url and run.services.config.schema_registry_enable:
+        from millstream.broker.extensions.mirrors.sync.schema_copies import (
+            OtherRegistry,
+            OwnRegistry,
+            copy_configs,
+            topic_subjects,
+        )
+
+        source, also_as = OtherRegistry(run.settings), topic_subjects(run.settings, _mirrored_topics(run))
+        await _with_own_client(
+            run.services,
+            lambda own: copy_configs(
+                source,
+                OwnRegistry(own),
+                run.skip,
+                subjects_max=subjects_max,
+                also_as=also_as,
+                kept=_promoted_subjects(run),
+            ),
+        )
+
+
+def send_schemas(
+    name: str,
+    settings: MirrorSettings,
+    image: MetadataImage,
+    own: Client,
+    skip: Skip,
+    is_stopped: Callable[[], bool] = lambda: False,
+) -> None:
+    """Copy the schemas of this cluster to the registry of the other one. Blocks.
+
+    If that fails, records are still copied."""
+    if not settings.schema_registry_url or SCHEMAS not in image.topics_by_name or _is_origin(image, name):
+        return
+    from millstream.broker.extensions.mirrors.sync.schema_copies import (
+        OtherRegistry,
+        OwnRegistry,
+        copy_schemas,
+        topic_subjects,
+    )
+
+    def is_sent(name_of_topic: str) -> bool:
+        topic = image.topics_by_name.get(name_of_topic)
+        mirrored = None if topic is None else image.mirror_topics.get(topic.topic_id)
+        is_own = topic is not None and (mirrored is None or mirrored.is_writable)
+        return is_own and settings.includes_topic(name_of_topic)
+
+    also_as = topic_subjects(settings, is_sent)
+    try:
+        target = OtherRegistry(settings)
+        copy_schemas(OwnRegistry(own), target, skip, may_begin=lambda: not is_stopped(), also_as=also_as)
+    except FAILURES as error:
+        skip(ALL_SCHEMAS, "all", str(error))
+
+
+def _is_origin(image: MetadataImage, name: str) -> bool:
+    """Whether an incoming mirror still copies schemas from the target of the outgoing mirror `name`.
+
+    If so, no schemas are sent back: this cluster has no new ones, and the other registry must stay writable."""
+    cluster_id = image.mirrors[name].source_cluster_id if name in image.mirrors else ""
+    return any(
+        mirror.source_cluster_id == cluster_id and _copies_schemas(image, mirror) for mirror in image.mirrors.values()
+    )
+
+
+async def accept_schemas(services: Services, settings: MirrorSettings, *, deleted: str = "") -> None:
+    """Take the registry that received a mirror's schemas out of IMPORT mode, unless a mirror still copies to it.
+
+    `deleted` names a mirror that is being deleted, and so does not count. Raises ClientError, ConfigError or
+    KafkaError."""
+    if not settings.schema_registry_url:
+        return
+    from millstream.broker.extensions.mirrors.sync.schema_copies import OtherRegistry, OwnRegistry, end_import
+
+    image = services.metadata.image
+    others = [mirror for name, mirror in image.mirrors.items() if name != deleted]
+    if settings.mirror_direction == "out":
+        if not any(_is_out(each) and each.settings.get(URL) == settings.texts[URL] for each in others):
+            await in_daemon_thread(end_import, OtherRegistry(settings))
+    elif SCHEMAS in image.topics_by_name and not any(_copies_schemas(image, each) for each in others):
+        await _with_own_client(services, lambda own: end_import(OwnRegistry(own)))
+
+
+def _is_out(mirror: Mirror) -> bool:
+    return mirror.settings.get("mirror.direction") == "out"
+
+
+def _copies_schemas(image: MetadataImage, mirror: Mirror) -> bool:
+    """Whether the mirror still copies schemas to this cluster."""
+    return bool(mirror.settings.get(URL)) and not _is_out(mirror) and not _has_ended(image, mirror.name)
+
+
+def _has_ended(image: MetadataImage, mirror: str) -> bool:
+    """Whether all copies of a mirror became ordinary topics. False if it has none yet."""
+    states = _states(image, mirror)
+    return bool(states) and not any(state.copies(StateKind.SCHEMAS) for state in states)
+
+
+def _states(image: MetadataImage, mirror: str) -> set[MirrorState]:
+    states = {MirrorState(topic.state) for topic in image.mirror_topics.values() if topic.mirror == mirror}
+    if mirror in image.mirrors and image.mirrors[mirror].deleted_topics:
+        # Deleted topics count as stopped, because they were promoted before their deletion.
+        states.add(MirrorState.STOPPED)
+    return states
+
+
+async def _has_registry(run: MirrorRun) -> bool:
+    """Whether there are schemas to copy, and this cluster has a registry for them."""
+    if not run.settings.schema_registry_url:
+        return False
+    if not run.services.config.schema_registry_enable:
+        run.skip(ALL_SCHEMAS, "all", NO_REGISTRY)
+        return False
+    await run.services.controller.ensure_internal_topic(SCHEMAS)
+    return True
+
+
+async def _with_own_client(services: Services, work: Callable[[Client], None]) -> None:
+    """Run blocking code on a thread, with a client of this cluster."""
+
+    def call() -> None:
+        own = own_client(services, CLIENT_ID)
+        try:
+            work(own)
+        finally:
+            own.close()
+
+    await in_daemon_thread(call)
