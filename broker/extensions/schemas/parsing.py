@@ -192,15 +192,15 @@ def _parse_text(kind: str, text: str, references: References, is_new: bool, norm
     content: SchemaModel
     try:
         if kind == JSON:
-            from millstream.broker.extensions.schemas.json_schema import parse_json_schema
+            from millstream.broker.extensions.schemas.json_schema.schema import parse_json_schema
 
             content = parse_json_schema(text, dict(references), normalize=normalize)
         elif kind == PROTOBUF:
-            from millstream.broker.extensions.schemas.protobuf_schema import parse_protobuf
+            from millstream.broker.extensions.schemas.protobuf.schema import parse_protobuf
 
             content = parse_protobuf(text, dict(references), normalize=normalize)
         else:
-            from millstream.broker.extensions.schemas.avro_schema import parse_avro
+            from millstream.broker.extensions.schemas.avro.schema import parse_avro
 
             texts = [reference for _, reference in references]
             content = parse_avro(text, texts, is_new=is_new, normalize=normalize)
@@ -244,15 +244,15 @@ def problems(reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str], *
         if reader.type == AVRO:
             return _avro_problems(reader, writer, names)
         if reader.type == JSON:
-            from millstream.broker.extensions.schemas.json_compatibility import json_problems
-            from millstream.broker.extensions.schemas.json_schema import JsonSchema
+            from millstream.broker.extensions.schemas.json_schema.compatibility import json_problems
+            from millstream.broker.extensions.schemas.json_schema.schema import JsonSchema
 
             assert isinstance(reader.content, JsonSchema)
             assert isinstance(writer.content, JsonSchema)
             found = json_problems(reader.content, writer.content, is_lenient=is_lenient)
         else:
-            from millstream.broker.extensions.schemas.protobuf_compatibility import protobuf_problems
-            from millstream.broker.extensions.schemas.protobuf_schema import ProtobufSchema
+            from millstream.broker.extensions.schemas.protobuf.compatibility import protobuf_problems
+            from millstream.broker.extensions.schemas.protobuf.schema import ProtobufSchema
 
             assert isinstance(reader.content, ProtobufSchema)
             assert isinstance(writer.content, ProtobufSchema)
@@ -267,8 +267,8 @@ def problems(reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str], *
 
 
 def _avro_problems(reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str]) -> list[str]:
-    from millstream.broker.extensions.schemas.avro_compatibility import avro_problems
-    from millstream.broker.extensions.schemas.avro_schema import AvroSchema
+    from millstream.broker.extensions.schemas.avro.compatibility import avro_problems
+    from millstream.broker.extensions.schemas.avro.schema import AvroSchema
 
     assert isinstance(reader.content, AvroSchema)
     assert isinstance(writer.content, AvroSchema)

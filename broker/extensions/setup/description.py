@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from millstream.broker.client.quotas import Entity
 from millstream.broker.config import ConfigError
 from millstream.broker.config.definition import nearest_name
-from millstream.broker.extensions.schemas.record_lines import InputFormat
+from millstream.broker.extensions.schemas.values.record_lines import InputFormat
 from millstream.broker.security import Acl
 from millstream.protocol import ErrorCode
 

@@ -24,7 +24,7 @@ from functools import partial
 from millstream.broker.client.client import Client
 from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.resumable_producer import counts_in_log, counts_of_leaders, write_once
-from millstream.broker.extensions.schemas.record_lines import Encoders
+from millstream.broker.extensions.schemas.values.record_lines import Encoders
 from millstream.broker.extensions.setup.description import RecordsFile, Topic
 from millstream.broker.extensions.setup.plan import Change, Plan
 from millstream.broker.extensions.setup.record_files import (

@@ -17,7 +17,7 @@ from millstream.broker.config import BrokerConfig, ConfigError, effective_topic_
 from millstream.broker.config.group_configs import check_group_changes, group_definition
 from millstream.broker.controller.client_quotas import check_quota, read_entity
 from millstream.broker.extensions.schemas.parsing import supported_types
-from millstream.broker.extensions.schemas.record_lines import Encoders
+from millstream.broker.extensions.schemas.values.record_lines import Encoders
 from millstream.broker.extensions.setup import Setup, SetupError, read_setup, topics_from_variable
 from millstream.broker.extensions.setup.description import Group, Place, Quota, Setting, Subject, Topic
 from millstream.broker.extensions.setup.plan import Plan

@@ -14,7 +14,7 @@ from millstream.broker.client.acls import CONSUMER_OPERATIONS, PRODUCER_OPERATIO
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.config.text_files import TextFileError, read_text_file
 from millstream.broker.extensions.acl_mistakes import WorkingAcls
-from millstream.broker.extensions.schemas.record_lines import InputFormat
+from millstream.broker.extensions.schemas.values.record_lines import InputFormat
 from millstream.broker.extensions.setup.description import (
     AS_WRITTEN,
     Count,

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.line_files import InvalidLine, LineChecks, read_numbered_lines
 from millstream.broker.client.producer import BATCH_BYTES, InvalidRecord, size_of
-from millstream.broker.extensions.schemas.record_lines import Encoders, InputFormat, InputRecord, line_parser
-from millstream.broker.extensions.schemas.value_framing import SIDES
+from millstream.broker.extensions.schemas.values.framing import SIDES
+from millstream.broker.extensions.schemas.values.record_lines import Encoders, InputFormat, InputRecord, line_parser
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
 from millstream.protocol.partitioner import partition_of

@@ -11,10 +11,10 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient, RegistryRefused
 from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.parsing import check_text, supported_types
-from millstream.broker.extensions.schemas.registry_lookups import asking, result_of
 from millstream.broker.extensions.schemas.subjects import context_of
-from millstream.broker.extensions.schemas.value_encoding import Encoder
-from millstream.broker.extensions.schemas.value_schemas import ValueSchema, find_references
+from millstream.broker.extensions.schemas.values.encoding import Encoder
+from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
+from millstream.broker.extensions.schemas.values.schemas import ValueSchema, find_references
 from millstream.broker.extensions.setup.description import SetupError, Subject, suggestion
 from millstream.broker.extensions.setup.plan import Change, Plan
 

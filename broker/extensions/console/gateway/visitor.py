@@ -18,9 +18,9 @@ from millstream.broker.extensions.console.gateway.blocking_client import Blockin
 from millstream.broker.extensions.console.gateway.permissions import Permissions, permissions_for
 from millstream.broker.extensions.console.gateway.quotas import OVERDRAFT_BYTES_MAX, Allowance, Throttles, Usage
 from millstream.broker.extensions.console.gateway.view import ClusterView
-from millstream.broker.extensions.schemas.value_decoding import RefusedSchemas, SchemaCache, Schemas
-from millstream.broker.extensions.schemas.value_framing import SchemaName
-from millstream.broker.extensions.schemas.value_schemas import AskRegistry
+from millstream.broker.extensions.schemas.values.decoding import RefusedSchemas, SchemaCache, Schemas
+from millstream.broker.extensions.schemas.values.framing import SchemaName
+from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.calls import call
 from millstream.broker.handler_support.cluster_health import everything_wrong, findings_of_cluster

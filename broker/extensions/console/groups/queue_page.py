@@ -38,7 +38,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     page,
 )
 from millstream.broker.extensions.console.topics.settings import change_setting
-from millstream.broker.extensions.schemas.value_framing import schema_names
+from millstream.broker.extensions.schemas.values.framing import schema_names
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError

@@ -30,8 +30,8 @@ import msgspec
 from millstream.broker.client.exact_json import read_exactly
 from millstream.broker.extensions.console.messages.expressions import Expression
 from millstream.broker.extensions.console.messages.json_escapes import readings
-from millstream.broker.extensions.schemas.value_decoding import Schemas
-from millstream.broker.extensions.schemas.value_framing import framed
+from millstream.broker.extensions.schemas.values.decoding import Schemas
+from millstream.broker.extensions.schemas.values.framing import framed
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import Record
 

@@ -8,8 +8,8 @@ from enum import StrEnum
 
 import msgspec
 
-from millstream.broker.extensions.schemas.value_decoding import Schemas, decode
-from millstream.broker.extensions.schemas.value_framing import Side, data_of, framed
+from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
+from millstream.broker.extensions.schemas.values.framing import Side, data_of, framed
 from millstream.protocol.records import Record
 
 # JSON that is nested deeper than this is not indented further. Otherwise the spaces would grow quadratically, and fill

@@ -16,7 +16,7 @@ from millstream.broker.client.spreadsheets import harmless
 from millstream.broker.extensions.console.messages.contents import Content, Format
 from millstream.broker.extensions.console.messages.message_section import time_text
 from millstream.broker.extensions.console.messages.messages import CompleteMessage, Message
-from millstream.broker.extensions.schemas.record_lines import CSV_COLUMNS
+from millstream.broker.extensions.schemas.values.record_lines import CSV_COLUMNS
 from millstream.broker.text import plain_text
 
 # Excel reads a CSV file as UTF-8 only if it begins with this mark.

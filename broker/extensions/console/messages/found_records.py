@@ -8,8 +8,8 @@ from enum import StrEnum
 
 from millstream.broker.client.consumer import AbortedRecords
 from millstream.broker.extensions.console.messages.condition import Condition, Selector
-from millstream.broker.extensions.schemas.value_decoding import Schemas
-from millstream.broker.extensions.schemas.value_framing import SchemaName, schema_names
+from millstream.broker.extensions.schemas.values.decoding import Schemas
+from millstream.broker.extensions.schemas.values.framing import SchemaName, schema_names
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction
 from millstream.protocol.records import (

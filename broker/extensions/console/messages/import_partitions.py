@@ -9,7 +9,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Callable, Sequence
 
-from millstream.broker.extensions.schemas.record_lines import InputRecord
+from millstream.broker.extensions.schemas.values.record_lines import InputRecord
 from millstream.protocol.partitioner import partition_of
 
 # How many partitions the source can have had above the highest one in the download.

@@ -20,7 +20,8 @@ from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.parameters import is_true
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import action, labelled, select, text_field
-from millstream.broker.extensions.schemas.record_lines import (
+from millstream.broker.extensions.schemas.values.framing import SIDES
+from millstream.broker.extensions.schemas.values.record_lines import (
     Encoders,
     InputFormat,
     InputRecord,
@@ -28,7 +29,6 @@ from millstream.broker.extensions.schemas.record_lines import (
     is_exported,
     line_parser,
 )
-from millstream.broker.extensions.schemas.value_framing import SIDES
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_TOPIC, WRITE_TOPIC

@@ -31,8 +31,8 @@ from millstream.broker.extensions.console.messages.found_records import (
 )
 from millstream.broker.extensions.console.messages.positions import Positions, positions_text
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
-from millstream.broker.extensions.schemas.value_decoding import Reasons, SchemaCache, Schemas
-from millstream.broker.extensions.schemas.value_framing import SchemaName, schema_names
+from millstream.broker.extensions.schemas.values.decoding import Reasons, SchemaCache, Schemas
+from millstream.broker.extensions.schemas.values.framing import SchemaName, schema_names
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError

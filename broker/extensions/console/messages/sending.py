@@ -32,11 +32,10 @@ from millstream.broker.extensions.console.messages.topic_client import TopicClie
 from millstream.broker.extensions.console.parameters import headers_of, is_checked, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import form, labelled, page, partition_field, select
-from millstream.broker.extensions.schemas.record_lines import Encoders
-from millstream.broker.extensions.schemas.value_decoding import Decoder, Schemas
-from millstream.broker.extensions.schemas.value_doubts import DoubtReport
-from millstream.broker.extensions.schemas.value_encoding import Encoder
-from millstream.broker.extensions.schemas.value_framing import (
+from millstream.broker.extensions.schemas.values.decoding import Decoder, Schemas
+from millstream.broker.extensions.schemas.values.doubts import DoubtReport
+from millstream.broker.extensions.schemas.values.encoding import Encoder
+from millstream.broker.extensions.schemas.values.framing import (
     HEADERS,
     SIDES,
     Framed,
@@ -48,7 +47,8 @@ from millstream.broker.extensions.schemas.value_framing import (
     schema_names,
     with_schema_header,
 )
-from millstream.broker.extensions.schemas.value_schemas import AskRegistry, ValueSchema, find_schema, find_version
+from millstream.broker.extensions.schemas.values.record_lines import Encoders
+from millstream.broker.extensions.schemas.values.schemas import AskRegistry, ValueSchema, find_schema, find_version
 from millstream.broker.metadata import SCHEMAS, TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC

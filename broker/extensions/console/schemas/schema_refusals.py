@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
-from millstream.broker.extensions.schemas.avro_compatibility import AvroProblem, avro_problems
-from millstream.broker.extensions.schemas.avro_schema import AvroType, parse_avro
-from millstream.broker.extensions.schemas.value_schemas import AskRegistry, find_references
+from millstream.broker.extensions.schemas.avro.compatibility import AvroProblem, avro_problems
+from millstream.broker.extensions.schemas.avro.schema import AvroType, parse_avro
+from millstream.broker.extensions.schemas.values.schemas import AskRegistry, find_references
 
 TYPES = {"AVRO": "Avro", "JSON": "JSON Schema", "PROTOBUF": "Protobuf"}
 REASONS_MAX = 10
@@ -103,11 +103,11 @@ def _reasons(kind: str, old_text: str, references: Mapping[str, str], new_text: 
 def _parse(kind: str, text: str, references: Mapping[str, str]) -> Any:
     # Imported late: JSON and Protobuf need the packages of the extra `schemas`.
     if kind == "JSON":
-        from millstream.broker.extensions.schemas.json_schema import parse_json_schema
+        from millstream.broker.extensions.schemas.json_schema.schema import parse_json_schema
 
         return parse_json_schema(text, references, normalize=False)
     if kind == "PROTOBUF":
-        from millstream.broker.extensions.schemas.protobuf_schema import parse_protobuf
+        from millstream.broker.extensions.schemas.protobuf.schema import parse_protobuf
 
         return parse_protobuf(text, references)
     return parse_avro(text, references.values(), is_new=False, normalize=False).root
@@ -208,7 +208,7 @@ def _avro_type(each: AvroType) -> str:
 
 
 def _json_reasons(reading: _Reading) -> Iterator[str]:
-    from millstream.broker.extensions.schemas.json_compatibility import json_problems
+    from millstream.broker.extensions.schemas.json_schema.compatibility import json_problems
 
     for problem, path in json_problems(reading.reader, reading.writer):
         reason = _reason(_JSON_REASONS, problem, reading)
@@ -217,7 +217,7 @@ def _json_reasons(reading: _Reading) -> Iterator[str]:
 
 
 def _protobuf_reasons(reading: _Reading) -> Iterator[str]:
-    from millstream.broker.extensions.schemas.protobuf_compatibility import protobuf_problems
+    from millstream.broker.extensions.schemas.protobuf.compatibility import protobuf_problems
 
     for problem, path in protobuf_problems(reading.reader, reading.writer):
         if problem == "PACKAGE_CHANGED":

@@ -11,7 +11,7 @@ from millstream.broker.extensions.console.messages.contents import indent
 from millstream.broker.extensions.console.rendering.html import Html, element
 from millstream.broker.extensions.console.rendering.layout import filter_field, found_line, page, table
 from millstream.broker.extensions.console.schemas.subject_page import registration, subject_link
-from millstream.broker.extensions.schemas.value_schemas import AskRegistry
+from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 from millstream.broker.network.http import HttpError
 
 SUBJECTS_MAX = 200

@@ -15,7 +15,7 @@ from millstream.broker.extensions.console.parameters import whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import action, deletion, labelled, page, select, text_field
 from millstream.broker.extensions.console.schemas.schema_refusals import TYPES, explain_refusal
-from millstream.broker.extensions.schemas.value_schemas import AskRegistry
+from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 from millstream.broker.network.http import HttpError
 
 LEVELS = ("BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE")

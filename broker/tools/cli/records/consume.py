@@ -18,7 +18,7 @@ from millstream.broker.client.consumer import Batches, Progress
 from millstream.broker.client.errors import Unreachable
 from millstream.broker.client.group_consumer import GroupConsumer
 from millstream.broker.client.record_objects import Decode, no_schema
-from millstream.broker.extensions.schemas.value_framing import Side, framed
+from millstream.broker.extensions.schemas.values.framing import Side, framed
 from millstream.broker.text import unescaped
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import (

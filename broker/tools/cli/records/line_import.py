@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.line_files import Chunk
 from millstream.broker.client.producer import InvalidRecord, Producer, RecordsRefused
-from millstream.broker.extensions.schemas.record_lines import LineParser
+from millstream.broker.extensions.schemas.values.record_lines import LineParser
 from millstream.broker.tools.cli.output import counted, say
 from millstream.broker.tools.cli.records.interrupts import ended_like_ctrl_c
 from millstream.protocol.records import Header

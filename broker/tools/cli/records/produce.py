@@ -17,7 +17,7 @@ from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.line_files import LineChecks, LineLimit, read_lines
 from millstream.broker.client.producer import Producer
-from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat
+from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS, Encoders, InputFormat
 from millstream.broker.tools.cli.options import (
     ConsoleProperties,
     Json,

@@ -10,7 +10,7 @@ import typer
 
 from millstream.broker.client.line_files import LINE_BYTES_MAX, Chunk, LineLimit
 from millstream.broker.client.producer import InvalidRecord
-from millstream.broker.extensions.schemas.record_lines import (
+from millstream.broker.extensions.schemas.values.record_lines import (
     Encoders,
     InputFormat,
     InputRecord,

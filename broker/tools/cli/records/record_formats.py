@@ -12,7 +12,7 @@ from enum import StrEnum
 import typer
 
 from millstream.broker.client.record_objects import Decode, Decoded, no_schema, record_line
-from millstream.broker.extensions.schemas.value_framing import Side
+from millstream.broker.extensions.schemas.values.framing import Side
 from millstream.broker.text import java_double_text, plain_text
 from millstream.broker.tools.cli.output import say_no_effect, visible_json
 from millstream.broker.tools.cli.records.console_properties import Properties

@@ -8,17 +8,17 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.exact_json import read_exactly, write_exactly
 from millstream.broker.client.record_objects import Decoded
 from millstream.broker.client.registry import RegistryClient
-from millstream.broker.extensions.schemas.registry_lookups import asking, result_of
-from millstream.broker.extensions.schemas.value_decoding import (
+from millstream.broker.extensions.schemas.values.decoding import (
     DECODED_WITH,
     Decoder,
     Reasons,
     Schemas,
     decode,
 )
-from millstream.broker.extensions.schemas.value_encoding import Encoder
-from millstream.broker.extensions.schemas.value_framing import SchemaName, Side, data_of, framed
-from millstream.broker.extensions.schemas.value_schemas import find_schema, find_version, require_packages
+from millstream.broker.extensions.schemas.values.encoding import Encoder
+from millstream.broker.extensions.schemas.values.framing import SchemaName, Side, data_of, framed
+from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
+from millstream.broker.extensions.schemas.values.schemas import find_schema, find_version, require_packages
 from millstream.broker.tools.cli.output import say, visible_json
 from millstream.protocol.records import Record
 

@@ -16,7 +16,7 @@ from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.extensions.console.messages.import_partitions import placed
-from millstream.broker.extensions.schemas.record_lines import InputRecord
+from millstream.broker.extensions.schemas.values.record_lines import InputRecord
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import KafkaError
 

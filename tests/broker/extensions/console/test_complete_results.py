@@ -12,7 +12,7 @@ from millstream.broker.extensions.console.cluster.cluster_views import TOPICS_MA
 from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.extensions.console.messages.messages import BYTES_MAX, SEARCH_PARTITIONS_MAX
 from millstream.broker.extensions.console.messages.positions import parse_positions, positions_text
-from millstream.broker.extensions.schemas.record_lines import InputRecord
+from millstream.broker.extensions.schemas.values.record_lines import InputRecord
 from millstream.broker.network.http_connection import HEADER_BYTES_MAX
 from millstream.protocol.partitioner import partition_of
 

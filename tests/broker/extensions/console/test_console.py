@@ -26,7 +26,7 @@ from millstream.broker.extensions.console.messages.messages import (
     MessageQuery,
     read_messages,
 )
-from millstream.broker.extensions.schemas.value_decoding import SchemaCache
+from millstream.broker.extensions.schemas.values.decoding import SchemaCache
 from millstream.broker.metadata import PartitionImage, TopicImage
 from millstream.broker.network import PeerConnection, PeerConnector
 from millstream.protocol.errors import ErrorCode

@@ -9,8 +9,8 @@ import time
 import pytest
 
 from millstream.broker.extensions.console.messages.condition import Condition, Place
-from millstream.broker.extensions.schemas.value_decoding import Decoder
-from millstream.broker.extensions.schemas.value_schemas import ValueSchema
+from millstream.broker.extensions.schemas.values.decoding import Decoder
+from millstream.broker.extensions.schemas.values.schemas import ValueSchema
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import Record
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from millstream.broker.extensions.schemas.avro_compatibility import avro_problems
-from millstream.broker.extensions.schemas.avro_schema import AvroSchema, parse_avro
+from millstream.broker.extensions.schemas.avro.compatibility import avro_problems
+from millstream.broker.extensions.schemas.avro.schema import AvroSchema, parse_avro
 
 
 def parse(schema: Any, *references: Any, normalize: bool = False) -> AvroSchema:

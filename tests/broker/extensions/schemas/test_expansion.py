@@ -12,7 +12,7 @@ from support.schemas.memory_registry import Registry
 from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.expansion import limits
 from millstream.broker.extensions.schemas.model_cache import ModelCache
-from millstream.broker.extensions.schemas.protobuf_schema import parse_protobuf
+from millstream.broker.extensions.schemas.protobuf.schema import parse_protobuf
 from millstream.broker.platform.memory import MemoryShares
 
 pytestmark = pytest.mark.usefixtures("little_memory")

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from millstream.broker.extensions.schemas.json_compatibility import json_problems
-from millstream.broker.extensions.schemas.json_schema import JsonSchema, parse_json_schema
+from millstream.broker.extensions.schemas.json_schema.compatibility import json_problems
+from millstream.broker.extensions.schemas.json_schema.schema import JsonSchema, parse_json_schema
 
 
 def parse(schema: Any, **references: Any) -> JsonSchema:

@@ -12,10 +12,10 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSe
 from grpc_tools import protoc
 from support.schemas.memory_registry import read_table
 
-from millstream.broker.extensions.schemas.protobuf_compatibility import protobuf_problems
-from millstream.broker.extensions.schemas.protobuf_schema import ProtobufSchema, parse_protobuf
-from millstream.broker.extensions.schemas.protobuf_tree import json_name
-from millstream.broker.extensions.schemas.protobuf_values import ProtobufValues
+from millstream.broker.extensions.schemas.protobuf.compatibility import protobuf_problems
+from millstream.broker.extensions.schemas.protobuf.schema import ProtobufSchema, parse_protobuf
+from millstream.broker.extensions.schemas.protobuf.tree import json_name
+from millstream.broker.extensions.schemas.protobuf.values import ProtobufValues
 
 GOOGLE_FILES = Path(grpc_tools.__file__).parent / "_proto"
 

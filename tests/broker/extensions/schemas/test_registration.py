@@ -13,8 +13,8 @@ from support.schemas.memory_registry import Registry
 from millstream.broker.extensions.schemas import records
 from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.routes import RegistryRequest, answer
-from millstream.broker.extensions.schemas.value_encoding import Encoder
-from millstream.broker.extensions.schemas.value_schemas import ValueSchema
+from millstream.broker.extensions.schemas.values.encoding import Encoder
+from millstream.broker.extensions.schemas.values.schemas import ValueSchema
 
 
 def record(*names: str) -> dict[str, Any]:

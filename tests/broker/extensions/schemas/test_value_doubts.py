@@ -9,11 +9,11 @@ from random import Random
 
 import pytest
 
-from millstream.broker.extensions.schemas.record_lines import Encoders, InputFormat, line_parser
-from millstream.broker.extensions.schemas.value_decoding import Decoder
-from millstream.broker.extensions.schemas.value_doubts import WARNINGS_MAX, DoubtReport
-from millstream.broker.extensions.schemas.value_encoding import Encoder
-from millstream.broker.extensions.schemas.value_schemas import ValueSchema
+from millstream.broker.extensions.schemas.values.decoding import Decoder
+from millstream.broker.extensions.schemas.values.doubts import WARNINGS_MAX, DoubtReport
+from millstream.broker.extensions.schemas.values.encoding import Encoder
+from millstream.broker.extensions.schemas.values.record_lines import Encoders, InputFormat, line_parser
+from millstream.broker.extensions.schemas.values.schemas import ValueSchema
 from millstream.broker.tools.testing.schema_records import as_json
 
 

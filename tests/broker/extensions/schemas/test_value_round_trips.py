@@ -32,7 +32,7 @@ from support.processes.console_client import ConsoleClient
 from support.processes.ports import free_ports
 from support.schemas.random_values import RandomAvro, fill_message, json_schema, json_value, protobuf_schema
 
-from millstream.broker.extensions.schemas.protobuf_schema import parse_protobuf
+from millstream.broker.extensions.schemas.protobuf.schema import parse_protobuf
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.records.varint import encode_varint
 

@@ -14,7 +14,7 @@ from dataclasses import replace
 import pytest
 
 from millstream.broker.client.line_files import CHUNK_BYTES, INDENTED_BYTES_MAX, ROW_BYTES_MAX, LineChecks, read_lines
-from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, InputFormat
+from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS, InputFormat
 from millstream.broker.extensions.setup.description import Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.record_files import PackedRecords, read_records
 from millstream.broker.tools.bench import payload

@@ -17,7 +17,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.reassignments import reassign
-from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, InputFormat, line_parser
+from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS, InputFormat, line_parser
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.broker.tools.cli.records.line_import import LineImport

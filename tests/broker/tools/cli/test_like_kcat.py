@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, InputFormat, InputRecord, line_parser
+from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS, InputFormat, InputRecord, line_parser
 from millstream.broker.security.client_config import with_librdkafka_settings
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.other_tools.kcat_options import spelled_out

@@ -15,7 +15,7 @@ from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.producer import Producer
-from millstream.broker.extensions.schemas.record_lines import InputFormat, InputRecord, line_parser
+from millstream.broker.extensions.schemas.values.record_lines import InputFormat, InputRecord, line_parser
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.broker.tools.cli.records.record_formats import Format, formatter

@@ -22,13 +22,13 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError
 
-from millstream.broker.extensions.schemas.protobuf_descriptors import Descriptors
-from millstream.broker.extensions.schemas.protobuf_layout import canonical_text
-from millstream.broker.extensions.schemas.protobuf_names import Names
-from millstream.broker.extensions.schemas.protobuf_normalizing import normalized, reduced
-from millstream.broker.extensions.schemas.protobuf_parser import TEXT_IN_ERRORS_MAX, parse_proto
-from millstream.broker.extensions.schemas.protobuf_text import text_of_descriptor
-from millstream.broker.extensions.schemas.protobuf_tree import Block, EnumValue, Field, Member, Option
+from millstream.broker.extensions.schemas.protobuf.descriptors import Descriptors
+from millstream.broker.extensions.schemas.protobuf.layout import canonical_text
+from millstream.broker.extensions.schemas.protobuf.names import Names
+from millstream.broker.extensions.schemas.protobuf.normalizing import normalized, reduced
+from millstream.broker.extensions.schemas.protobuf.parser import TEXT_IN_ERRORS_MAX, parse_proto
+from millstream.broker.extensions.schemas.protobuf.text import text_of_descriptor
+from millstream.broker.extensions.schemas.protobuf.tree import Block, EnumValue, Field, Member, Option
 
 # How many names `may_be_in` searches for.
 NAMES_SEARCHED_MAX = 20

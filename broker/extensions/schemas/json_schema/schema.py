@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Any
 
-from millstream.broker.extensions.schemas.json_checks import check_json_schema
-from millstream.broker.extensions.schemas.json_references import entered, followed, scope_of
+from millstream.broker.extensions.schemas.json_schema.checks import check_json_schema
+from millstream.broker.extensions.schemas.json_schema.references import entered, followed, scope_of
 from millstream.broker.extensions.schemas.json_text import (
     read_first_json,
     sorted_keys,

@@ -19,11 +19,11 @@ from google.protobuf.descriptor_pb2 import Edition, FieldDescriptorProto, FileDe
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message_factory import GetMessageClass
 
-from millstream.broker.extensions.schemas.protobuf_layout import quoted
-from millstream.broker.extensions.schemas.protobuf_names import Definition, Names
-from millstream.broker.extensions.schemas.protobuf_normalizing import nested_value
-from millstream.broker.extensions.schemas.protobuf_parser import integer
-from millstream.broker.extensions.schemas.protobuf_tree import (
+from millstream.broker.extensions.schemas.protobuf.layout import quoted
+from millstream.broker.extensions.schemas.protobuf.names import Definition, Names
+from millstream.broker.extensions.schemas.protobuf.normalizing import nested_value
+from millstream.broker.extensions.schemas.protobuf.parser import integer
+from millstream.broker.extensions.schemas.protobuf.tree import (
     FIELD_PARTS,
     NUMBER_MAX,
     SCALARS,

@@ -15,14 +15,14 @@ from millstream.broker.client.line_files import ONE_LINE_EACH
 from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.client.record_objects import plain_field
 from millstream.broker.config.text_files import parse_json
-from millstream.broker.extensions.schemas.value_doubts import Doubt, DoubtReport, raise_refusal
-from millstream.broker.extensions.schemas.value_framing import Side, framed, schema_header, with_schema_header
+from millstream.broker.extensions.schemas.values.doubts import Doubt, DoubtReport, raise_refusal
+from millstream.broker.extensions.schemas.values.framing import Side, framed, schema_header, with_schema_header
 from millstream.broker.text import unescaped
 from millstream.broker.times import looks_like_seconds
 from millstream.protocol.records import Header
 
 if TYPE_CHECKING:
-    from millstream.broker.extensions.schemas.value_encoding import Encoder
+    from millstream.broker.extensions.schemas.values.encoding import Encoder
 
 INTEGER_MAX = 2**63 - 1
 FIELDS = {"key", "key_base64", "value", "value_base64", "headers", "partition", "timestamp", "offset"}
@@ -224,7 +224,7 @@ def _parse_record(
         value, headers = _side(fields, values, headers)
         return InputRecord(key, value, headers, _integer(fields, "partition"), _time(fields))
     except json.JSONDecodeError as error:
-        from millstream.broker.extensions.schemas.value_encoding import json_problem
+        from millstream.broker.extensions.schemas.values.encoding import json_problem
 
         is_first_of_several = line.strip() in (b"[", b"{")
         raise InvalidRecord(ONE_LINE_EACH if is_first_of_several else json_problem(error)) from None

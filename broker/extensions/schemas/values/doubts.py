@@ -15,7 +15,7 @@ from difflib import get_close_matches
 from functools import lru_cache
 from typing import NamedTuple
 
-from millstream.broker.extensions.schemas.value_framing import Side
+from millstream.broker.extensions.schemas.values.framing import Side
 
 # The limit of different warnings about the keys, or the values, of one import.
 WARNINGS_MAX = 50

@@ -1,4 +1,4 @@
-"""Lets blocking programs use the coroutines of value_schemas.py."""
+"""Lets blocking programs use the coroutines of schemas.py."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from millstream.broker.client.registry import RegistryClient, RegistryRefused
 from millstream.broker.extensions.schemas.errors import INVALID_SCHEMA
-from millstream.broker.extensions.schemas.value_schemas import AskRegistry
+from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 
 T = TypeVar("T")
 

@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
-from millstream.broker.extensions.schemas.protobuf_tree import (
+from millstream.broker.extensions.schemas.protobuf.tree import (
     FIELD_PARTS,
     NUMBER_MAX,
     SCALARS,

@@ -12,8 +12,8 @@ from datetime import date, datetime, time
 from decimal import Decimal, InvalidOperation
 from typing import Any
 
-from millstream.broker.extensions.schemas.avro_schema import AvroType
-from millstream.broker.extensions.schemas.value_doubts import Doubt, count_near_fields
+from millstream.broker.extensions.schemas.avro.schema import AvroType
+from millstream.broker.extensions.schemas.values.doubts import Doubt, count_near_fields
 
 # Shorter texts that look like an amount, such as "1,5", are too often the raw bytes of a real number.
 REFUSED_AMOUNT_LENGTH_MIN = 5

@@ -1,6 +1,6 @@
 """Reads values that were written with a schema of the registry as JSON: Avro, Protobuf and JSON Schema.
 
-value_encoding.py is the inverse: it writes this JSON as the same value of the same type.
+encoding.py is the inverse: it writes this JSON as the same value of the same type.
 
 Avro and Protobuf need the packages of the extra `schemas`.
 """
@@ -16,8 +16,8 @@ from typing import NamedTuple
 import msgspec
 
 from millstream.broker.extensions.schemas.model_cache import CACHE_BYTES_MAX, ModelCache
-from millstream.broker.extensions.schemas.value_framing import Framed, SchemaName, Side
-from millstream.broker.extensions.schemas.value_schemas import AskRegistry, ValueSchema, find_schema, require_packages
+from millstream.broker.extensions.schemas.values.framing import Framed, SchemaName, Side
+from millstream.broker.extensions.schemas.values.schemas import AskRegistry, ValueSchema, find_schema, require_packages
 
 # How many schemas are requested from the registry at once. Data without schemas can seem to name thousands of them.
 REQUESTED_MAX = 50
@@ -178,7 +178,7 @@ def _decoder_of(schema: ValueSchema) -> Decode:
     if schema.type == "JSON":
         return _read_json
     if schema.type == "PROTOBUF":
-        from millstream.broker.extensions.schemas.protobuf_values import ProtobufValues
+        from millstream.broker.extensions.schemas.protobuf.values import ProtobufValues
 
         messages = ProtobufValues(schema.text, schema.references)
 
@@ -188,8 +188,8 @@ def _decoder_of(schema: ValueSchema) -> Decode:
             return Reading(json.dumps(value, indent=2), loss=loss)
 
         return read_message
-    from millstream.broker.extensions.schemas.avro_decoding import AvroReader
-    from millstream.broker.extensions.schemas.avro_schema import parse_avro
+    from millstream.broker.extensions.schemas.avro.decoding import AvroReader
+    from millstream.broker.extensions.schemas.avro.schema import parse_avro
 
     reader = AvroReader(parse_avro(schema.text, schema.references.values(), is_new=False, normalize=False).root)
     return lambda payload: Reading(*reader.read(payload))

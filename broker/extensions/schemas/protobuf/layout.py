@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from millstream.broker.extensions.schemas.expansion import Expansion, limits
-from millstream.broker.extensions.schemas.protobuf_tree import (
+from millstream.broker.extensions.schemas.protobuf.tree import (
     FIELD_PARTS,
     NUMBER_MAX,
     Block,

@@ -18,7 +18,7 @@ from jsonschema import FormatChecker
 from jsonschema.exceptions import SchemaError
 from jsonschema.validators import Draft7Validator, validator_for
 
-from millstream.broker.extensions.schemas.json_references import entered, look_up
+from millstream.broker.extensions.schemas.json_schema.references import entered, look_up
 from millstream.broker.extensions.schemas.json_text import write_json
 
 TEXT_IN_ERRORS_MAX = 100

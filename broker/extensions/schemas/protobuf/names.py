@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from millstream.broker.extensions.schemas.expansion import Expansion, limits
-from millstream.broker.extensions.schemas.protobuf_options import META, META_NAMES
-from millstream.broker.extensions.schemas.protobuf_parser import parse_proto
-from millstream.broker.extensions.schemas.protobuf_tree import Block, Field, Import, within
+from millstream.broker.extensions.schemas.protobuf.options import META, META_NAMES
+from millstream.broker.extensions.schemas.protobuf.parser import parse_proto
+from millstream.broker.extensions.schemas.protobuf.tree import Block, Field, Import, within
 
 # The full names that are tried for one schema may always have this many characters. A long name counts at each use.
 NAME_CHARACTERS_MIN = 100_000_000

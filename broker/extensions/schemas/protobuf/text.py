@@ -17,7 +17,7 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.descriptor_pb2 import Edition, FieldDescriptorProto
 
-from millstream.broker.extensions.schemas.protobuf_options import meta_option
+from millstream.broker.extensions.schemas.protobuf.options import meta_option
 
 _TYPE_NAMES = {
     getattr(FieldDescriptorProto, name): name.removeprefix("TYPE_").lower()

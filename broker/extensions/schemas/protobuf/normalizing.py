@@ -22,10 +22,10 @@ from decimal import Decimal
 from itertools import groupby
 from typing import Any
 
-from millstream.broker.extensions.schemas.protobuf_layout import kind_of
-from millstream.broker.extensions.schemas.protobuf_names import Names
-from millstream.broker.extensions.schemas.protobuf_parser import integer
-from millstream.broker.extensions.schemas.protobuf_tree import (
+from millstream.broker.extensions.schemas.protobuf.layout import kind_of
+from millstream.broker.extensions.schemas.protobuf.names import Names
+from millstream.broker.extensions.schemas.protobuf.parser import integer
+from millstream.broker.extensions.schemas.protobuf.tree import (
     SCALARS,
     Block,
     EnumValue,

@@ -12,7 +12,7 @@ from typing import Any
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
 
 from millstream.broker.extensions.schemas.expansion import Expansion
-from millstream.broker.extensions.schemas.protobuf_schema import ProtobufSchema
+from millstream.broker.extensions.schemas.protobuf.schema import ProtobufSchema
 
 # The limit of comparisons in one check. An incompatible imported message is compared again for each field that uses it.
 COMPARISONS_MAX = 100_000

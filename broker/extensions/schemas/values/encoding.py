@@ -1,4 +1,4 @@
-"""Writes JSON with a schema of the registry. It is the inverse of value_decoding.py.
+"""Writes JSON with a schema of the registry. It is the inverse of decoding.py.
 
 Avro needs no package, JSON Schema and Protobuf need those of the extra `schemas`.
 """
@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 
 from millstream.broker.client.exact_json import read_number, write_exactly
 from millstream.broker.config.text_files import parse_json
-from millstream.broker.extensions.schemas.value_doubts import Doubt, DoubtReport
-from millstream.broker.extensions.schemas.value_framing import name_bytes
-from millstream.broker.extensions.schemas.value_schemas import ValueSchema, require_packages
+from millstream.broker.extensions.schemas.values.doubts import Doubt, DoubtReport
+from millstream.broker.extensions.schemas.values.framing import name_bytes
+from millstream.broker.extensions.schemas.values.schemas import ValueSchema, require_packages
 
 # How many other versions of its subject an encoder looks for.
 VERSIONS_MAX = 1000
@@ -157,8 +157,8 @@ def json_problem(error: ValueError) -> str:
 
 
 def _avro(text: str, references: Mapping[str, str]) -> _Format:
-    from millstream.broker.extensions.schemas.avro_encoding import encode_avro, keeps_type
-    from millstream.broker.extensions.schemas.avro_schema import parse_avro
+    from millstream.broker.extensions.schemas.avro.encoding import encode_avro, keeps_type
+    from millstream.broker.extensions.schemas.avro.schema import parse_avro
 
     schema = parse_avro(text, references.values(), is_new=False, normalize=False).root
     is_for_text = any(each.kind in ("string", "bytes") for each in schema.branches or [schema])
@@ -234,7 +234,7 @@ def _root_keywords(schema: Any, resolver: Any) -> Iterator[str]:
 
 
 def _protobuf(text: str, references: Mapping[str, str]) -> _Format:
-    from millstream.broker.extensions.schemas.protobuf_values import ProtobufValues
+    from millstream.broker.extensions.schemas.protobuf.values import ProtobufValues
 
     messages = ProtobufValues(text, references)
     return _Format(messages.write, parsed=messages, keeps_type=messages.keeps_type)

@@ -14,7 +14,7 @@ from typing import Any
 import regex
 
 from millstream.broker.extensions.schemas.expansion import Expansion
-from millstream.broker.extensions.schemas.json_schema import JsonSchema, JsonType, model_of
+from millstream.broker.extensions.schemas.json_schema.schema import JsonSchema, JsonType, model_of
 from millstream.broker.extensions.schemas.json_text import sorted_keys, write_json
 from millstream.broker.patterns import check_pattern_size
 

@@ -10,7 +10,7 @@ from urllib.parse import quote
 from uuid import UUID
 
 from millstream.broker.extensions.schemas.subjects import qualified
-from millstream.broker.extensions.schemas.value_framing import SchemaName
+from millstream.broker.extensions.schemas.values.framing import SchemaName
 from millstream.broker.installation import how_to_install_extra
 
 # Limit of the direct and indirect references of a schema.

@@ -26,10 +26,10 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, EncodeError
 from google.protobuf.message_factory import GetMessageClass
 
-from millstream.broker.extensions.schemas.protobuf_doubts import MessageChecks
-from millstream.broker.extensions.schemas.protobuf_layout import quoted
-from millstream.broker.extensions.schemas.protobuf_schema import decode_descriptor, parse_protobuf
-from millstream.broker.extensions.schemas.value_doubts import Doubt, count_near_fields
+from millstream.broker.extensions.schemas.protobuf.doubts import MessageChecks
+from millstream.broker.extensions.schemas.protobuf.layout import quoted
+from millstream.broker.extensions.schemas.protobuf.schema import decode_descriptor, parse_protobuf
+from millstream.broker.extensions.schemas.values.doubts import Doubt, count_near_fields
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records.varint import encode_varint, read_varint
 

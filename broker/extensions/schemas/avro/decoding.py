@@ -1,4 +1,4 @@
-"""Reads Avro as the JSON that avro_encoding.py writes back.
+"""Reads Avro as the JSON that encoding.py writes back.
 
 fastavro reads the bytes, with a schema that has the same binary form. That schema has no logical types, so that a time
 which Python cannot represent does not fail the whole value. Each branch of its unions is a record with one field, whose
@@ -17,14 +17,14 @@ from typing import Any
 from fastavro import parse_schema, schemaless_reader
 from fastavro.read import LOGICAL_READERS
 
-from millstream.broker.extensions.schemas.avro_encoding import (
+from millstream.broker.extensions.schemas.avro.encoding import (
     DURATION,
     DURATION_PARTS,
     decimal_text,
     in_union,
     is_duration,
 )
-from millstream.broker.extensions.schemas.avro_schema import AvroType
+from millstream.broker.extensions.schemas.avro.schema import AvroType
 
 
 class AvroReader:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from millstream.broker.extensions.schemas.avro_schema import PRIMITIVES, AvroField, AvroType
+from millstream.broker.extensions.schemas.avro.schema import PRIMITIVES, AvroField, AvroType
 from millstream.broker.extensions.schemas.expansion import Expansion
 
 # Which writer types a reader of another primitive type accepts.

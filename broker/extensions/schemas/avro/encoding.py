@@ -5,7 +5,7 @@ The value of a union can be written in three ways:
 - With the name of its type, as in Avro's own JSON: `{"string": "a@b.c"}`.
 - As `{"@type": "string", "value": "a@b.c"}`, where the second way could also mean a map or record of the union.
 
-Dates, times and decimal numbers are text, or the numbers that Avro stores. avro_doubts.py finds the values that
+Dates, times and decimal numbers are text, or the numbers that Avro stores. doubts.py finds the values that
 fit only by accident.
 
 fastavro decodes values, but does not encode them. It chooses other branches of unions, such as a float that rounds the
@@ -23,9 +23,9 @@ from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal, InvalidOpera
 from typing import Any
 from uuid import UUID
 
-from millstream.broker.extensions.schemas.avro_doubts import is_last_resort, logical_doubt, map_doubt
-from millstream.broker.extensions.schemas.avro_schema import NOT_FINITE, AvroType
-from millstream.broker.extensions.schemas.value_doubts import Doubt, rounding_doubt
+from millstream.broker.extensions.schemas.avro.doubts import is_last_resort, logical_doubt, map_doubt
+from millstream.broker.extensions.schemas.avro.schema import NOT_FINITE, AvroType
+from millstream.broker.extensions.schemas.values.doubts import Doubt, rounding_doubt
 from millstream.protocol.records.varint import encode_varint
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from google.protobuf.descriptor import FieldDescriptor
 
-from millstream.broker.extensions.schemas.value_doubts import Doubt, rounding_doubt
+from millstream.broker.extensions.schemas.values.doubts import Doubt, rounding_doubt
 
 _BASE64 = re.compile(r"[A-Za-z0-9+/_\s-]*+[=\s]*+")
 _STANDARD_ALPHABET = bytes.maketrans(b"-_", b"+/")
@@ -98,7 +98,7 @@ class MessageChecks:
             return partial(self._any_doubts, message.file.pool)
         if message.full_name in _WRITTEN_AS_TEXT:
             return None
-        # A Timestamp or Duration that is written as an object has a longer name, see protobuf_values.py.
+        # A Timestamp or Duration that is written as an object has a longer name, see values.py.
         is_time = message.full_name.startswith((_TIMESTAMP, _DURATION))
         return partial(self._time_doubts if is_time else self._object_doubts, message)
 

@@ -1,0 +1,1 @@
+"""Avro: schemas, their compatibility, and values. Read `schema.py` first."""

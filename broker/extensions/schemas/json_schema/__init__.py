@@ -1,0 +1,1 @@
+"""JSON Schema: schemas, their references and their compatibility. Read `schema.py` first."""

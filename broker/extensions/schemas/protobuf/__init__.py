@@ -1,0 +1,1 @@
+"""Protobuf: schemas, their compatibility, and values. Read `schema.py` first."""
