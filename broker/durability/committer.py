@@ -19,7 +19,7 @@ from functools import partial
 from typing import NamedTuple, Protocol
 
 from millstream.broker.durability.commit_threads import CommitThreads
-from millstream.broker.durability.commit_way import is_full, logs_to_sync, may_sync
+from millstream.broker.durability.copy_or_sync import is_full, logs_to_sync, may_sync
 from millstream.broker.durability.segment_syncs import SegmentSyncs
 from millstream.broker.durability.write_back import WriteBack, WriteStep
 from millstream.broker.event_loop.loop_iteration import EndOfIteration

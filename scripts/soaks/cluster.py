@@ -54,7 +54,7 @@ from simulation.users import SECURE_SETTINGS, start_users
 from simulation.varied_scenario import FailoverScenario, VariedScenario
 from simulation.wrong_clocks import run_clock_seed
 
-from millstream.broker.durability import commit_way
+from millstream.broker.durability import copy_or_sync
 
 IN_TURN = (VariedScenario, FailoverScenario, RepairScenario)
 
@@ -85,7 +85,7 @@ def run_seed(
     verbose: bool,
 ) -> int:
     if large:
-        commit_way.SEGMENT_ONLY_BYTES_MIN = 300  # the clients of the simulation write small records
+        copy_or_sync.SEGMENT_ONLY_BYTES_MIN = 300  # the clients of the simulation write small records
     if operator:
         return run_operator_seed(seed, verbose=verbose).faults
     if availability:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.durability import commit_way
+from millstream.broker.durability import copy_or_sync
 from millstream.broker.log.segments.synced_entries import SegmentSync
 from simulation.scenario import run_cluster_seed
 from simulation.transactional_workload import start_transactional_clients
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.exhaustive
 
 @pytest.fixture(autouse=True)
 def _low_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commit_way, "SEGMENT_ONLY_BYTES_MIN", 300)
+    monkeypatch.setattr(copy_or_sync, "SEGMENT_ONLY_BYTES_MIN", 300)
 
 
 @pytest.mark.parametrize("first_seed", range(2000, 2006, 2))

@@ -11,7 +11,7 @@ import random
 from collections import Counter, deque
 from dataclasses import dataclass, field
 
-from millstream.broker.durability.commit_way import logs_to_sync, may_sync
+from millstream.broker.durability.copy_or_sync import logs_to_sync, may_sync
 from millstream.broker.node.housekeeping import JOURNAL_BYTES_PER_CHECKPOINT
 from millstream.broker.platform.disk_estimate import CONCURRENT_SYNCS, DiskEstimate
 from millstream.broker.platform.volume_budget import VolumeBudget, Work
