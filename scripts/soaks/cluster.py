@@ -24,10 +24,10 @@
 
 Without a switch, the seeds take turns between general faults, --failovers and --repairs.
 
-Each seed simulates a cluster of three brokers in one process (tests/simulation/scenario.py). The production code runs
-with a simulated clock, network and disks. Faults are injected, and a checker compares the clients' histories with
-Kafka's guarantees. A failing seed is printed and ends the run with exit code 1. Add a test that reproduces it to
-tests/simulation/test_cluster_scenarios.py.
+Each seed simulates a cluster of three brokers in one process (tests/simulation/scenarios/scenario.py). The production
+code runs with a simulated clock, network and disks. Faults are injected, and a checker compares the clients' histories
+with Kafka's guarantees. A failing seed is printed and ends the run with exit code 1. Add a test that reproduces it to
+tests/simulation/replication/test_cluster_scenarios.py.
 """
 
 from __future__ import annotations
@@ -35,24 +35,24 @@ from __future__ import annotations
 import logging
 from functools import partial
 
-from simulation.availability_scenario import run_availability_seed
-from simulation.blackout_scenario import BlackoutScenario
-from simulation.consumer_groups import GROUP_SETTINGS, start_group_members
-from simulation.expiring_topics import EXPIRING_SETTINGS, start_expiring_clients
-from simulation.layout_scenario import run_layout_seed
-from simulation.maintenance_scenario import run_maintenance_seed
-from simulation.mirrored_topics import start_mirror_clients
-from simulation.operator_scenario import run_operator_seed
-from simulation.repair_scenario import RepairScenario
-from simulation.scarcity_scenario import run_scarcity_seed
-from simulation.scenario import Scenario
-from simulation.share_groups import SHARE_SETTINGS, start_share_members, start_workers
-from simulation.soak import soak
-from simulation.tiered_topics import TIERED_SETTINGS, start_tiered_clients
-from simulation.transactional_workload import start_transactional_clients
-from simulation.users import SECURE_SETTINGS, start_users
-from simulation.varied_scenario import FailoverScenario, VariedScenario
-from simulation.wrong_clocks import run_clock_seed
+from simulation.scenarios.availability import run_availability_seed
+from simulation.scenarios.blackout import BlackoutScenario
+from simulation.scenarios.layout import run_layout_seed
+from simulation.scenarios.maintenance import run_maintenance_seed
+from simulation.scenarios.operator import run_operator_seed
+from simulation.scenarios.repair import RepairScenario
+from simulation.scenarios.scarcity import run_scarcity_seed
+from simulation.scenarios.scenario import Scenario
+from simulation.scenarios.soak import soak
+from simulation.scenarios.varied import FailoverScenario, VariedScenario
+from simulation.scenarios.wrong_clocks import run_clock_seed
+from simulation.workloads.consumer_groups import GROUP_SETTINGS, start_group_members
+from simulation.workloads.expiring_topics import EXPIRING_SETTINGS, start_expiring_clients
+from simulation.workloads.mirrored_topics import start_mirror_clients
+from simulation.workloads.share_groups import SHARE_SETTINGS, start_share_members, start_workers
+from simulation.workloads.tiered_topics import TIERED_SETTINGS, start_tiered_clients
+from simulation.workloads.transactions import start_transactional_clients
+from simulation.workloads.users import SECURE_SETTINGS, start_users
 
 from millstream.broker.durability import copy_or_sync
 

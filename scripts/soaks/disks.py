@@ -5,7 +5,7 @@
     scripts/soak disks --seed 7                with other timings, and perhaps another controller
 
 Each operation fails with EIO and ENOSPC, once and for good: on a leader, a follower, all nodes, and while one node is
-down (tests/simulation/disk_failure_scenario.py). Failing cases are printed, and the exit code is then 1.
+down (tests/simulation/scenarios/disk_failure.py). Failing cases are printed, and the exit code is then 1.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import logging
 import sys
 from collections import Counter
 
-from simulation.disk_failure_scenario import ACTIVITIES, CLEAN_UP, Case, DiskFailureScenario, cases
+from simulation.scenarios.disk_failure import ACTIVITIES, CLEAN_UP, Case, DiskFailureScenario, cases
 
 
 def main() -> int:

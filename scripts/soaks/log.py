@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import logging
 
-from simulation.soak import soak
+from simulation.scenarios.soak import soak
 from support.log.derived_scenario import run_derived_seed
 from support.log.lost_writes import run_lost_writes_seed
 from support.log.scenario import run_checkpoint_steps_seed, run_log_seed, run_synced_seed

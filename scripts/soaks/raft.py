@@ -44,7 +44,7 @@ def _run(make: Callable[[int], Any], first: int, count: int) -> tuple[Counter[st
 
 
 if __name__ == "__main__":
-    from simulation.parallel_soak import soak_in_parallel
+    from simulation.scenarios.parallel_soak import soak_in_parallel
 
     is_hard = HARD in sys.argv
     if is_hard:

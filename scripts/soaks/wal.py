@@ -3,7 +3,7 @@
     scripts/soak wal --minutes 10                 random seeds until the time is over
     scripts/soak wal --first-seed 41207 --seeds 1 one seed, with its complete traceback
 
-Each seed runs one journal with several crashes on the simulated disk (tests/simulation/journal_scenario.py). A failing
+Each seed runs one journal with several crashes on the simulated disk (tests/simulation/scenarios/journal.py). A failing
 seed is printed and ends the run with exit code 1. Keep its case as a scripted test.
 """
 
@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from simulation.journal_scenario import run_journal_seed
-from simulation.soak import soak
+from simulation.scenarios.journal import run_journal_seed
+from simulation.scenarios.soak import soak
 
 if __name__ == "__main__":
     soak(partial(run_journal_seed, salts=True), about=__doc__, amounts={"runs": 8, "operations_max": 120})

@@ -6,10 +6,10 @@ import shutil
 from collections.abc import Callable
 
 import pytest
-from simulation.stored_files import put, take
-from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, leader_of
-from simulation.test_old_copies import produce as produce_for_a_second
-from simulation.test_old_copies import send_records
+from simulation.faults.stored_files import put, take
+from simulation.replication.test_cluster_scenarios import TOPIC, cluster_with_topic, leader_of
+from simulation.storage.test_old_copies import produce as produce_for_a_second
+from simulation.storage.test_old_copies import send_records
 from support.log import batch, records_of
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.raw_client import RawClient

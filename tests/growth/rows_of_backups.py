@@ -6,7 +6,7 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from simulation.stored_files import contents
+from simulation.faults.stored_files import contents
 
 from growth.rows import PROPORTIONAL, Row
 from growth.storing_cluster import storing_cluster

@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
-from simulation.cluster import LOGIN_PORT
+from simulation.machines.cluster import LOGIN_PORT
 from support.garbage import only_new_objects
 
 from growth import actions

@@ -9,9 +9,9 @@ from typing import Any
 
 from simulation import SimulatedFilesystem
 from simulation.clients import Connection
-from simulation.cluster import CLIENT_PORT, SimulatedCluster
-from simulation.simulated_broker import SimulatedBroker
-from simulation.world import World
+from simulation.machines.broker import SimulatedBroker
+from simulation.machines.cluster import CLIENT_PORT, SimulatedCluster
+from simulation.machines.world import World
 from support.log.batches import keyed_batch
 
 from growth.costs import Meter

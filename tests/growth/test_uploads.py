@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from simulation.simulated_object_store import store_has_only_copies
-from simulation.test_cluster_scenarios import TOPIC, leader_of
-from simulation.test_stalled_followers import findings_of
-from simulation.test_tiered_storage import copies, start, write
+from simulation.machines.object_store import store_has_only_copies
+from simulation.replication.test_cluster_scenarios import TOPIC, leader_of
+from simulation.replication.test_stalled_followers import findings_of
+from simulation.storage.test_tiered_storage import copies, start, write
 
 from millstream.broker.health.findings import Kind
 

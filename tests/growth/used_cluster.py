@@ -10,9 +10,9 @@ from random import Random
 
 from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext, CoordinatorType
 from simulation.clients.connection import Connection
-from simulation.cluster import CLIENT_PORT, SimulatedCluster
-from simulation.history import History
-from simulation.world import World
+from simulation.invariants.history import History
+from simulation.machines.cluster import CLIENT_PORT, SimulatedCluster
+from simulation.machines.world import World
 
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.schema import Struct

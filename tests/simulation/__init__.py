@@ -1,8 +1,9 @@
 """Simulated filesystem, clock, network and processes for tests. Each seed gives the same run.
 
-from simulation import SimulatedCrash, SimulatedFilesystem
+from simulation import SimulatedCrash
+from simulation import SimulatedFilesystem
 """
 
-from simulation.simulated_filesystem import Fault, SimulatedCrash, SimulatedFilesystem
+from simulation.machines.filesystem import Fault, SimulatedCrash, SimulatedFilesystem
 
 __all__ = ["Fault", "SimulatedCrash", "SimulatedFilesystem"]

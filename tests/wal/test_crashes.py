@@ -1,4 +1,4 @@
-"""Simulated crashes: the guarantees of `simulation.journal_scenario` hold after a crash at any disk operation.
+"""Simulated crashes: the guarantees of `simulation.scenarios.journal` hold after a crash at any disk operation.
 
 `scripts/soak wal` runs the same scenario with many more seeds.
 """
@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 from simulation import SimulatedCrash, SimulatedFilesystem
-from simulation.journal_scenario import TINY_LIMITS, JournalScenario, run_journal_seed
-from simulation.simulated_content import SimulatedContent
+from simulation.machines.file_content import SimulatedContent
+from simulation.scenarios.journal import TINY_LIMITS, JournalScenario, run_journal_seed
 from support.exhaustive import mostly_exhaustive
 
 from millstream.wal import Journal
@@ -109,7 +109,7 @@ class _ContentWithoutSync(SimulatedContent):
 
 def test_scenario_detects_lost_entries_when_syncs_have_no_effect(monkeypatch: pytest.MonkeyPatch) -> None:
     """Checks the scenario itself: it must detect lost entries when syncs have no effect."""
-    monkeypatch.setattr("simulation.simulated_filesystem.SimulatedContent", _ContentWithoutSync)
+    monkeypatch.setattr("simulation.machines.filesystem.SimulatedContent", _ContentWithoutSync)
     with pytest.raises(Exception, match=r"are missing|damaged|header"):
         for seed in range(50):
             run_journal_seed(seed)

@@ -5,7 +5,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 import pytest
-from simulation.simulated_filesystem import SimulatedCrash, SimulatedFilesystem
+from simulation.machines.filesystem import SimulatedCrash, SimulatedFilesystem
 
 from millstream.wal import (
     CorruptionError,

@@ -7,7 +7,7 @@ import random
 import pytest
 from crc32c import crc32c
 from simulation import SimulatedFilesystem
-from simulation.journal_scenario import TINY_LIMITS, forged_frames, frame_of, run_journal_seed
+from simulation.scenarios.journal import TINY_LIMITS, forged_frames, frame_of, run_journal_seed
 
 from millstream.wal import CorruptionError, DumpedEntry, Journal, committed_kinds, dump, segment_file
 from millstream.wal.segment_file import SegmentHeader, read_segment_header

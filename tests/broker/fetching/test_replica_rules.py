@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from simulation.tiered_topics import CONFIGS, TIERED_SETTINGS
+from simulation.workloads.tiered_topics import CONFIGS, TIERED_SETTINGS
 from support.log.batches import batch
 
 from millstream.protocol.errors import ErrorCode

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
-from simulation.simulated_filesystem import SimulatedFilesystem
+from simulation.machines.filesystem import SimulatedFilesystem
 
 from millstream.broker.cluster import Cause, Observation
 from millstream.broker.durability.commit_threads import CommitThreads

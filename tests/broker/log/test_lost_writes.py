@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from simulation import SimulatedFilesystem
-from simulation.simulated_filesystem import SimulatedFile
+from simulation.machines.filesystem import SimulatedFile
 from support.exhaustive import mostly_exhaustive
 from support.log.batches import NOW_MS, batch, keyed_batch
 from support.log.logs import DIRECTORY, LogOnDisk

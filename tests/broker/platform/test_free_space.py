@@ -3,7 +3,7 @@
 import errno
 
 import pytest
-from simulation.simulated_filesystem import SimulatedFilesystem
+from simulation.machines.filesystem import SimulatedFilesystem
 from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.log import Disk

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 
 import pytest
-from simulation.tiered_topics import TIERED_SETTINGS
+from simulation.workloads.tiered_topics import TIERED_SETTINGS
 from support.log.batches import batch
 from support.scripted.peers import copied
 

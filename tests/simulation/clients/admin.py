@@ -25,7 +25,7 @@ from millstream.protocol.messages.topics import (
 )
 from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext
 from simulation.clients.connection import Address, Connection, Disconnected, NeverSent
-from simulation.history import Outcome
+from simulation.invariants.history import Outcome
 
 # Types of elections.
 PREFERRED, UNCLEAN = 0, 1

@@ -15,7 +15,7 @@ from simulation.clients.connection import Disconnected
 from simulation.clients.consumer import MAX_WAIT_MS, Consumer
 from simulation.clients.copier import Copier
 from simulation.clients.producer import BROKER_TIMEOUT_S
-from simulation.history import Moment, Reset, Transaction
+from simulation.invariants.history import Moment, Reset, Transaction
 
 # Only leaders answer version 10. From version 11 on, followers do so too (KIP-392).
 FETCH_VERSIONS = (10, 11, 11, 11)

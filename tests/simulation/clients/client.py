@@ -16,7 +16,7 @@ from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from simulation.clients.connection import Address, Connection, Disconnected, NeverSent
-from simulation.history import History, LeaderView
+from simulation.invariants.history import History, LeaderView
 
 METADATA_VERSION = 12
 FIND_COORDINATOR_VERSION = 4

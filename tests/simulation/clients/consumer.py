@@ -10,7 +10,7 @@ from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, Fet
 from millstream.protocol.records import ControlType, iterate_batches, read_control_type, read_records, verify_crc
 from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext
 from simulation.clients.connection import Disconnected
-from simulation.history import Fetch, Loss, Moment, SeenRecord
+from simulation.invariants.history import Fetch, Loss, Moment, SeenRecord
 
 FETCH_VERSIONS = (12, 13, 16)  # with diverging epochs; with topic ids; with the current leader
 MAX_WAIT_MS = 400

@@ -29,7 +29,15 @@ from millstream.protocol.records import Record, build_batch
 from simulation.clients.client import REQUEST_TIMEOUT_S, ClientContext, CoordinatorType
 from simulation.clients.connection import Disconnected, NeverSent
 from simulation.clients.producer import TIMESTAMP_MS, Producer
-from simulation.history import Moment, Outcome, ProducerFailure, ProducerPair, ProducerStart, Send, Transaction
+from simulation.invariants.history import (
+    Moment,
+    Outcome,
+    ProducerFailure,
+    ProducerPair,
+    ProducerStart,
+    Send,
+    Transaction,
+)
 
 INIT_PRODUCER_ID_VERSION = 4
 ADD_PARTITIONS_VERSION = 3

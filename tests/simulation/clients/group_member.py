@@ -12,7 +12,7 @@ from millstream.protocol.messages.consumer_groups import (
 from simulation.clients.client import REQUEST_TIMEOUT_S, ClientContext
 from simulation.clients.connection import Disconnected
 from simulation.clients.offsets import GroupClient
-from simulation.history import Moment, Ownership
+from simulation.invariants.history import Moment, Ownership
 
 HEARTBEAT_VERSION = 1
 JOIN_EPOCH, LEAVE_EPOCH = 0, -1

@@ -9,8 +9,8 @@ from simulation.clients.admin import admin_create_topic
 from simulation.clients.consumer import Consumer, visible_records
 from simulation.clients.producer import IdempotentProducer
 from simulation.clients.share_member import ACCEPT, REJECT, ShareMember
-from simulation.history import Moment
-from simulation.simulated_clock import BEGINNING_MS
+from simulation.invariants.history import Moment
+from simulation.machines.clock import BEGINNING_MS
 
 QUEUE = "dlq.jobs"
 DELAYS_S = (0.0, 0.0, 0.5, 3.0, 20.0)

@@ -18,7 +18,7 @@ from millstream.protocol.records import Record, build_batch
 from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext
 from simulation.clients.connection import Disconnected, NeverSent
 from simulation.clients.producer import TIMESTAMP_MS
-from simulation.history import LimitedWrite, Outcome
+from simulation.invariants.history import LimitedWrite, Outcome
 
 PADDING = b"." * 500
 PAUSE_S = 0.05

@@ -14,7 +14,7 @@ from millstream.protocol.messages.committed_offsets import (
 )
 from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext, CoordinatorType
 from simulation.clients.connection import Connection, Disconnected, NeverSent
-from simulation.history import CommittedRead, Outcome
+from simulation.invariants.history import CommittedRead, Outcome
 
 OFFSET_COMMIT_VERSION = 8
 OFFSET_FETCH_VERSION = 8

@@ -14,7 +14,7 @@ from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext
 from simulation.clients.connection import Disconnected
 
 if TYPE_CHECKING:
-    from simulation.cluster import SimulatedCluster
+    from simulation.machines.cluster import SimulatedCluster
 
 UPGRADE, SAFE_DOWNGRADE = 1, 2
 

@@ -18,7 +18,7 @@ from millstream.protocol.messages.transactions import InitProducerIdRequest
 from millstream.protocol.records import Compression, Header, Record, build_batch
 from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext
 from simulation.clients.connection import Disconnected, NeverSent, Pending
-from simulation.history import Outcome, Send
+from simulation.invariants.history import Outcome, Send
 
 # Kafka's limit for idempotent producers, because the broker remembers five batches.
 IN_FLIGHT_MAX = 5

@@ -12,7 +12,7 @@ from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext
 from simulation.clients.connection import Connection, Disconnected
 from simulation.clients.consumer import Consumer
 from simulation.clients.producer import NonIdempotentProducer
-from simulation.history import partition_with_topic_id
+from simulation.invariants.history import partition_with_topic_id
 
 # CreateTopics requests that are sent directly after the deletion. Some arrive before it and are rejected.
 CREATIONS_MAX = 4

@@ -25,7 +25,7 @@ from simulation.clients.client import REQUEST_TIMEOUT_S, Client
 from simulation.clients.connection import Address, Disconnected
 from simulation.clients.job_queue import QUEUE
 from simulation.clients.producer import TIMESTAMP_MS
-from simulation.history import Outcome, returned
+from simulation.invariants.history import Outcome, returned
 
 ATTEMPTS_MAX = 20
 # How often a run ends at a request that writes, before or after it is served.

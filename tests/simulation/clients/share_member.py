@@ -20,7 +20,7 @@ from simulation.clients.client import REQUEST_TIMEOUT_S
 from simulation.clients.connection import Connection, Disconnected
 from simulation.clients.consumer import visible_records
 from simulation.clients.offsets import GroupClient
-from simulation.history import Outcome, SeenRecord, SharedRecord
+from simulation.invariants.history import Outcome, SeenRecord, SharedRecord
 
 HEARTBEAT_VERSION = SHARE_VERSION = CONFIGS_VERSION = 1
 ACCEPT, RELEASE, REJECT = 1, 2, 3

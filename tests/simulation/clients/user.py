@@ -29,7 +29,7 @@ from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext
 from simulation.clients.connection import Connection, Disconnected, NeverSent
 from simulation.clients.operators import Operate
 from simulation.clients.producer import TIMESTAMP_MS
-from simulation.history import Outcome, UserWrite
+from simulation.invariants.history import Outcome, UserWrite
 
 MECHANISM = "SCRAM-SHA-256"
 PASSWORD = "secret"

@@ -2,9 +2,9 @@ import logging
 
 import pytest
 
-from simulation.internal_errors import InternalErrors
+from simulation.invariants.internal_errors import InternalErrors
+from simulation.machines.world import World
 from simulation.procedures.site import Site
-from simulation.world import World
 
 
 @pytest.fixture

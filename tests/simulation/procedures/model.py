@@ -23,12 +23,12 @@ from millstream.broker.metadata import EMPTY_REMOTE_LOG
 from millstream.protocol.messages.share_groups import ShareGroupHeartbeatRequest
 from simulation.clients import ClientContext, ShareMember, admin_move_replicas
 from simulation.clients.share_member import ACCEPT
-from simulation.history import History
+from simulation.invariants.history import History
+from simulation.invariants.watchers import InvariantViolation
+from simulation.machines.broker import DATA_DIRECTORY, stored_records
+from simulation.machines.world import SimulationStuck
 from simulation.procedures.site import IDENTITY, METADATA, SIZES, TIERED
-from simulation.simulated_broker import DATA_DIRECTORY, stored_records
-from simulation.test_transaction_scenarios import run
-from simulation.watchers import InvariantViolation
-from simulation.world import SimulationStuck
+from simulation.replication.test_transaction_scenarios import run
 
 JOBS = ("jobs", 0)
 # Node 1 lacks some partitions, so its recovery begins them empty, or with their uploads.

@@ -24,15 +24,15 @@ from millstream.protocol.messages.topics import (
 )
 from millstream.protocol.records import Record, build_batch
 from simulation.clients import Connection
-from simulation.cluster import CLIENT_PORT, CONTROLLER_PORT, SimulatedCluster
-from simulation.command_line import run_command
-from simulation.simulated_broker import DATA_DIRECTORY, SimulatedBroker, records_in
-from simulation.simulated_clock import SimulatedClock
-from simulation.simulated_content import SimulatedContent
-from simulation.simulated_names import SimulatedDirectory
-from simulation.stored_files import contents, copy_of, put, take
-from simulation.test_transaction_scenarios import run
-from simulation.tiered_topics import TIERED_SETTINGS
+from simulation.faults.stored_files import contents, copy_of, put, take
+from simulation.machines.broker import DATA_DIRECTORY, SimulatedBroker, records_in
+from simulation.machines.clock import SimulatedClock
+from simulation.machines.cluster import CLIENT_PORT, CONTROLLER_PORT, SimulatedCluster
+from simulation.machines.command_line import run_command
+from simulation.machines.file_content import SimulatedContent
+from simulation.machines.file_names import SimulatedDirectory
+from simulation.replication.test_transaction_scenarios import run
+from simulation.workloads.tiered_topics import TIERED_SETTINGS
 
 METADATA, IDENTITY = f"{DATA_DIRECTORY}/metadata", f"{DATA_DIRECTORY}/meta.properties"
 WITHIN_S = 90

@@ -3,8 +3,8 @@
 import pytest
 
 from millstream.broker.extensions.object_lineage import LINEAGE_FILE
+from simulation.machines.broker import DATA_DIRECTORY
 from simulation.procedures.site import METADATA, TIERED
-from simulation.simulated_broker import DATA_DIRECTORY
 
 pytestmark = pytest.mark.exhaustive
 

@@ -6,9 +6,9 @@ import pytest
 from support.exhaustive import mostly_soak
 
 from millstream.broker.health.findings import Kind
-from simulation.cluster import CLIENT_PORT
+from simulation.machines.broker import DATA_DIRECTORY
+from simulation.machines.cluster import CLIENT_PORT
 from simulation.procedures.site import IDENTITY, METADATA, TIERED
-from simulation.simulated_broker import DATA_DIRECTORY
 
 ORDERS, ADDED = ("orders", 0), ("orders", 1)
 # A crash then always comes before the high watermark is stored.

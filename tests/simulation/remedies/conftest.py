@@ -1,8 +1,8 @@
 import pytest
 
-from simulation.internal_errors import InternalErrors
+from simulation.invariants.internal_errors import InternalErrors
+from simulation.machines.world import World
 from simulation.remedies.site import Site
-from simulation.world import World
 
 
 @pytest.fixture

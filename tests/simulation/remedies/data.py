@@ -7,10 +7,16 @@ import json
 from millstream.broker.health.findings import Kind
 from simulation.remedies.nodes import VOTER_DOWN
 from simulation.remedies.site import TOPIC
-from simulation.test_repair import fetch
-from simulation.test_start_inside_batch import log_of
-from simulation.test_transaction_scenarios import SETTINGS, Transaction, find_coordinator, move_replicas, run
-from simulation.tiered_topics import CONFIGS, TIERED_SETTINGS
+from simulation.replication.test_start_inside_batch import log_of
+from simulation.replication.test_transaction_scenarios import (
+    SETTINGS,
+    Transaction,
+    find_coordinator,
+    move_replicas,
+    run,
+)
+from simulation.storage.test_repair import fetch
+from simulation.workloads.tiered_topics import CONFIGS, TIERED_SETTINGS
 
 # The timeout of a `Transaction`.
 TIMEOUT_S = 60

@@ -6,10 +6,10 @@ import errno
 import re
 
 from millstream.broker.health.findings import Kind
-from simulation.blocking import SYNCS
+from simulation.faults.stored_files import copy_of_directory, cut_end, put, take
+from simulation.machines.blocking import SYNCS
 from simulation.remedies.site import DIRECTORY, TOPIC
-from simulation.stored_files import copy_of_directory, cut_end, put, take
-from simulation.test_repair import fetch, flip
+from simulation.storage.test_repair import fetch, flip
 
 MIB = 1024 * 1024
 FIRST_SEGMENT = f"{DIRECTORY}/{0:020}.log"

@@ -7,9 +7,9 @@ import re
 from millstream.broker.config import MIN_ISR
 from millstream.broker.health.findings import Kind
 from millstream.protocol.config_numbers import ConfigSource
-from simulation.cluster import CLIENT_PORT, CONTROLLER_PORT
-from simulation.simulated_broker import SimulatedBroker
-from simulation.stored_files import put
+from simulation.faults.stored_files import put
+from simulation.machines.broker import SimulatedBroker
+from simulation.machines.cluster import CLIENT_PORT, CONTROLLER_PORT
 
 BROKER_DOWN = {Kind.NODE_UNAVAILABLE, Kind.PARTITIONS_UNDER_REPLICATED}
 VOTER_DOWN = {Kind.CONTROLLER_BEHIND, Kind.NO_SPARE_CONTROLLER}

@@ -11,9 +11,9 @@ from millstream.protocol.messages.cluster import DescribeClusterRequest
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from millstream.protocol.records import Record, build_batch
 from simulation.clients import Connection
-from simulation.cluster import CLIENT_PORT, SimulatedCluster
-from simulation.command_line import run_command
-from simulation.test_transaction_scenarios import run
+from simulation.machines.cluster import CLIENT_PORT, SimulatedCluster
+from simulation.machines.command_line import run_command
+from simulation.replication.test_transaction_scenarios import run
 
 TOPIC = "orders"
 DIRECTORY = f"data/{TOPIC}-0"

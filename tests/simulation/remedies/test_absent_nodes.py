@@ -7,7 +7,7 @@ from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.config import MIN_ISR
 from millstream.broker.health.findings import CLUSTER, Kind
-from simulation.invariants_of_settings import minimums_in_use
+from simulation.invariants.settings import minimums_in_use
 
 # Longer than a session.
 ABSENT_S = 6

@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 
 from millstream.broker.health.findings import Kind
+from simulation.machines.world import SimulationStuck
 from simulation.remedies import data, disks, nodes
-from simulation.world import SimulationStuck
 
 TESTS = Path(__file__).parents[2]
 # A warning must stay for this long without its remedy.
 LASTS_S = 2
-DISKS = "simulation/test_disk_remedies.py"
+DISKS = "simulation/storage/test_disk_remedies.py"
 COPIES = "broker/node/test_new_copies.py"
-STORES = "simulation/test_tiered_recovery.py"
+STORES = "simulation/storage/test_tiered_recovery.py"
 CERTIFICATES = "broker/health/test_surfaces.py::test_warnings_about_a_certificate_end_when_it_is_replaced"
 
 REMEDIES = {
@@ -83,7 +83,7 @@ REMEDIES = {
     Kind.REPLICAS_UNKNOWN: [f"{STORES}::test_health_names_topics_that_are_newer_than_the_metadata"],
     Kind.REMOTE_OBJECTS_MISSING: [f"{STORES}::test_health_reports_a_lost_object_until_its_records_are_deleted"],
     Kind.REMOTE_OBJECTS_UNKNOWN: [
-        "simulation/test_tiered_storage.py::test_unknown_objects_are_reported_and_stay_and_hold_up_no_deletion"
+        "simulation/storage/test_tiered_storage.py::test_unknown_objects_are_reported_and_stay_and_hold_up_no_deletion"
     ],
     Kind.REMOTE_OBJECTS_INHERITED: [f"{STORES}::test_copy_deletes_inherited_objects_only_after_the_hand_over"],
     Kind.REMOTE_RECORDS_UNCLAIMED: [

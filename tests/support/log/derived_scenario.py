@@ -13,8 +13,8 @@ from __future__ import annotations
 import random
 
 from simulation import SimulatedCrash, SimulatedFilesystem
-from simulation.invariants_of_derived_state import StoredBatch, batches_in, check_derived_state, outcomes_of
-from simulation.stored_files import contents
+from simulation.faults.stored_files import contents
+from simulation.invariants.derived_state import StoredBatch, batches_in, check_derived_state, outcomes_of
 
 from millstream.broker.log import LogCleaner, LogConfig, LogManager, apply_retention, journal_entries, remove_paths
 from millstream.protocol.records import ControlType, Record, build_batch, end_transaction_marker

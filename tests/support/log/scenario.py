@@ -14,7 +14,7 @@ import errno
 import random
 
 from simulation import SimulatedCrash, SimulatedFilesystem
-from simulation.invariants_of_derived_state import check_derived_state
+from simulation.invariants.derived_state import check_derived_state
 
 from millstream.broker.log import Checkpoint, LogConfig, LogManager, PartitionLog, journal_entries, remove_paths
 from millstream.broker.log.cleaning.retention import apply_retention

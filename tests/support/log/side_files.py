@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from copy import copy
 
-from simulation.simulated_content import SimulatedContent
-from simulation.stored_files import contents, put, take
+from simulation.faults.stored_files import contents, put, take
+from simulation.machines.file_content import SimulatedContent
 
 from millstream.broker.log import ALL_TABLES, METADATA_FILE
 from millstream.wal import StorageError

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from contextlib import ExitStack, closing, suppress
 
-from simulation.blocking import SYNCS
 from simulation.clients import Connection
 from simulation.clients.connection import Disconnected
-from simulation.cluster import CLIENT_PORT, CONTROLLER_PORT, SETTINGS, SimulatedCluster
-from simulation.internal_errors import InternalErrors
-from simulation.world import World
+from simulation.invariants.internal_errors import InternalErrors
+from simulation.machines.blocking import SYNCS
+from simulation.machines.cluster import CLIENT_PORT, CONTROLLER_PORT, SETTINGS, SimulatedCluster
+from simulation.machines.world import World
 
 from millstream.broker.metadata import RESOURCE_TOPIC, records
 from millstream.broker.metadata.features import SUPPORTED

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulation.simulated_broker import DATA_DIRECTORY, records_in
+from simulation.machines.broker import DATA_DIRECTORY, records_in
 
 from millstream.broker.metadata import RESOURCE_TOPIC, records
 from millstream.broker.metadata.mirrors import MirrorState

@@ -6,8 +6,8 @@ from collections import deque
 from dataclasses import dataclass, field
 from functools import partial
 
-from simulation.cluster import CLIENT_PORT
-from simulation.simulated_broker import records_in
+from simulation.machines.broker import records_in
+from simulation.machines.cluster import CLIENT_PORT
 
 from millstream.protocol import replica_window
 from millstream.protocol.errors import ErrorCode

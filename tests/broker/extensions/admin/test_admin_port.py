@@ -10,7 +10,7 @@ from http import HTTPStatus
 from types import SimpleNamespace
 from typing import Any
 
-from simulation.simulated_filesystem import SimulatedFilesystem
+from simulation.machines.filesystem import SimulatedFilesystem
 from support.network.http_exchange import exchange, get
 
 from millstream.broker.cluster import Cause

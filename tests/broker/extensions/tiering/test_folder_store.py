@@ -4,7 +4,7 @@ import asyncio
 import threading
 
 import pytest
-from simulation.simulated_filesystem import SimulatedCrash, SimulatedFilesystem
+from simulation.machines.filesystem import SimulatedCrash, SimulatedFilesystem
 
 from millstream.broker.config import ConfigError
 from millstream.broker.extensions.tiering.cloud_store import open_object_store

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterator
 import msgspec
 import pytest
 from simulation.clients.consumer import visible_records
-from simulation.history import SeenRecord
+from simulation.invariants.history import SeenRecord
 from support.groups.loop import VirtualTimeLoop
 from support.log import batch, keyed_batch, records_of
 from support.log.batches import NOW_MS

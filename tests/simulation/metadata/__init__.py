@@ -1,0 +1,1 @@
+"""Scripted tests of controllers, topics, settings, logins and health in a cluster."""

@@ -1,0 +1,1 @@
+"""Single bugs in the production code, which the invariants must detect."""

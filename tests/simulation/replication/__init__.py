@@ -1,0 +1,1 @@
+"""Scripted tests of leaders, followers and the connections between them."""

@@ -1,0 +1,1 @@
+"""Seeded runs, which combine a workload, faults and invariants. Read `scenario.py` first."""

@@ -1,0 +1,1 @@
+"""Tests that run the seeded scenarios, also with mutants. `scripts/soak` runs many more seeds."""

@@ -1,0 +1,1 @@
+"""Scripted tests of disks, files, compaction and tiered storage in a cluster."""

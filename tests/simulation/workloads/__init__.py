@@ -1,0 +1,1 @@
+"""The sets of clients that a scenario starts. Read `workload.py` first."""
