@@ -6,6 +6,7 @@ All of them come from one commit and one day.
 from __future__ import annotations
 
 import re
+import statistics
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -28,16 +29,13 @@ from millstream.broker.tools.cli.output import counted
 
 Stored = Mapping[str, Any]
 
-# The loads of the README's table, with their titles there. They include the worst rate and the worst p99.
+# The first rows of the README's table, with their titles there. The loads with the worst rate and p99 follow them.
 _README_LOADS = {
     "shared": "three nodes, 128 senders that share one librdkafka producer, 256 B, acks=1, linger.ms=0, for 60 s",
     "shared-linger": "the same with librdkafka's default, linger.ms=5, in short turns",
-    "headline": "three nodes, 128 connections, 256 B, acks=1",
-    "headline-all": "128 connections with acks=all",
-    "commits": "16 applications: offset commits",
-    "batches": "batches of 40 events for 8 partitions",
-    "volume-90": "a fixed 90 MB/s on a simulated cloud volume of 125 MB/s",
 }
+# A median ratio beyond this factor is reported as a difference, even if a round contradicts it.
+_LARGE_FACTOR = 2
 # The project's targets for three nodes.
 TARGET_RECORDS_PER_S, TARGET_P99_US, TARGET_TOPICS_S = 15_000, 10_000, 0.5
 _THREE_NODES = ("shared", "shared-linger", "headline", "headline-all", "spread")
@@ -86,18 +84,60 @@ def render(page: str, measured: Stored) -> str:
 
 def _speed(stored: Stored) -> str:
     rows, noise = [], ""
-    for name, title in _README_LOADS.items():
-        rounds, rate = stored["scenarios"][name], BY_NAME[name].metric
-        if rate in LATENCIES:  # a load with a fixed rate
-            rate = "stored_bytes_per_s"
-        sides, metrics = ("durable", "kafka"), (rate, "p99_us")
-        figures = [_median_text(rounds, side, each) for side in sides for each in metrics]
-        found = ratios(rounds, *sides, rate)
-        rows.append([title, *figures, ratio_text(found) + (": no clear difference" if includes_1(found) else "")])
+    for name, title in _readme_loads(stored).items():
+        rounds, rate = stored["scenarios"][name], _rate_of(name)
+        figures = [
+            f"{_median_text(rounds, side, rate)}, p99 {_median_text(rounds, side, 'p99_us')}"
+            for side in ("durable", "kafka")
+        ]
+        rates, p99s = (ratios(rounds, "durable", "kafka", metric) for metric in (rate, "p99_us"))
+        rows.append([title, *figures, ratio_text(rates), _verdict(rates, p99s)])
         noise += _noise(rounds, f'"{title}"')
-    titles = ["load", "Millstream", "Millstream's p99", "Kafka as shipped", "Kafka's p99", "ratio of rates"]
-    dropped = _dropped(sum(stored["dropped"][name] for name in _README_LOADS))
-    return f"{_table(titles, rows)}\n{_targets(stored)}\n\n{_measured(stored, _RUN)} {dropped}.{noise}\n"
+    titles = ["load", "Millstream", "Kafka as shipped", "ratio of rates", "Millstream has"]
+    return f"{_table(titles, rows)}\n{_targets(stored)}\n\n{_measured(stored, _RUN)}{noise}\n"
+
+
+def _readme_loads(stored: Stored) -> dict[str, str]:
+    """The titles by load. The worst loads are chosen among all that have a rate and a p99 for both brokers."""
+    compared = {
+        name: rounds
+        for name, rounds in _in_order(stored)
+        if "kafka" in rounds and {_rate_of(name), "p99_us"} <= set(rounds["kafka"][0])
+    }
+
+    def median_ratio(name: str, metric: str) -> float:
+        return statistics.median(ratios(compared[name], "durable", "kafka", metric))
+
+    worst = {
+        "rate": min(compared, key=lambda name: median_ratio(name, _rate_of(name))),
+        "p99": min(compared, key=lambda name: median_ratio(name, "p99_us")),
+    }
+    titles = dict(_README_LOADS)
+    for name in worst.values():
+        figures = " and ".join(figure for figure in worst if worst[figure] == name)
+        titles.setdefault(name, f"the worst {figures}: {BY_NAME[name].title}")
+    return titles
+
+
+def _rate_of(name: str) -> str:
+    """A load that is judged by another metric runs at a fixed rate."""
+    metric = BY_NAME[name].metric
+    return metric if metric in _RATES else "stored_bytes_per_s"
+
+
+def _verdict(rates: list[float], p99s: list[float]) -> str:
+    """Judges both figures, because brokers with equal rates can have very different latencies."""
+    found = [_difference(rates, "a better rate", "a worse rate"), _difference(p99s, "a better p99", "a worse p99")]
+    return " and ".join(filter(None, found)) or "no clear difference"
+
+
+def _difference(found: list[float], better: str, worse: str) -> str:
+    """Empty if the ratios show no difference."""
+    middle = statistics.median(found)
+    text = better if middle > 1 else worse
+    if not includes_1(found):
+        return text
+    return "" if 1 / _LARGE_FACTOR < middle < _LARGE_FACTOR else f"{text} in most rounds"
 
 
 def _targets(stored: Stored) -> str:
@@ -112,9 +152,7 @@ def _targets(stored: Stored) -> str:
     return (
         f"Our targets are {value_text(TARGET_RECORDS_PER_S, 'records_per_s')} with a p99 below "
         f"{value_text(TARGET_P99_US, 'p99_us')} for the first row, and ten new topics in under "
-        f"{value_text(TARGET_TOPICS_S, 'took_s')}; this run {verdict}. In the rounds of the first row, "
-        f"a bare server that only reads, syncs and answers had {_median_text(shared, 'bare', 'records_per_s')} "
-        f"with a p99 of {_median_text(shared, 'bare', 'p99_us')}."
+        f"{value_text(TARGET_TOPICS_S, 'took_s')}; this run {verdict}."
     )
 
 
@@ -154,7 +192,7 @@ def _measured(stored: Stored, template: str) -> str:
 def _loads(stored: Stored) -> str:
     def cells(scenario: Scenario, rounds: Rounds) -> list[str]:
         others = [ratios(rounds, *sides, scenario.metric) for sides in (("os", "kafka"), ("durable", "kafka-durable"))]
-        return [*_beside_kafka(scenario, rounds), *map(ratio_text, others)]
+        return [*_beside_kafka(scenario, rounds), *map(_marked_ratio, others)]
 
     titles = ["load", "Millstream", "Kafka as shipped", "ratio", "ratio, both without fsync", "ratio, both with fsync"]
     rows = []
@@ -170,7 +208,7 @@ def _costs(stored: Stored) -> str:
         return [
             f"`{name}`",
             *(f"{1e6 / median(rounds, side, 'records_per_cpu_s'):.2f} µs" if side else "" for side in sides),
-            ratio_text(ratios(rounds, "os", "kafka", "records_per_cpu_s")),
+            _marked_ratio(ratios(rounds, "os", "kafka", "records_per_cpu_s")),
             *(_median_text(rounds, side, "p99_us") for side in ("durable", "kafka")),
         ]
 
@@ -239,9 +277,13 @@ def _beside_kafka(scenario: Scenario, rounds: Rounds) -> list[str]:
 
 
 def _side_by_side(rounds: Rounds, ours: str, theirs: str, metric: str) -> list[str]:
-    found = ratios(rounds, ours, theirs, metric)
-    ratio = ratio_text(found) if includes_1(found) else f"**{ratio_text(found)}**"
+    ratio = _marked_ratio(ratios(rounds, ours, theirs, metric))
     return [_median_text(rounds, ours, metric), _median_text(rounds, theirs, metric), ratio]
+
+
+def _marked_ratio(found: list[float]) -> str:
+    """Bold if all rounds agree on which side was better."""
+    return f"**{ratio_text(found)}**" if found and not includes_1(found) else ratio_text(found)
 
 
 def _median_text(rounds: Rounds, side: str, metric: str) -> str:

@@ -102,7 +102,7 @@ _small_requests = partial(loads.produce_steadily, mb_per_s=20, records_per_batch
 def _on_volume(mb_per_s: int, *, records_per_batch: int) -> Scenario:
     """Its turns are long enough for several checkpoints."""
     return Scenario(
-        f"volume-{mb_per_s}", f"{mb_per_s} MB/s on a small cloud volume",
+        f"volume-{mb_per_s}", f"{mb_per_s} MB/s on a simulated cloud volume",
         partial(loads.produce_steadily, mb_per_s=mb_per_s, records_per_batch=records_per_batch), "p99_us",
         volume=SMALL_VOLUME, warm_up_load=_small_requests, warm_up_limit_s=25.0, writes_much=True, duration_s_min=15.0,
     )  # fmt: skip

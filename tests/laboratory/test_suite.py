@@ -89,16 +89,48 @@ def test_scenario_is_missing_when_a_side_of_the_page_was_not_measured():
     assert missing({"scenarios": found}) == ["batches", "read", "headline"]
 
 
-def test_table_of_the_readme_has_the_rates_the_p99_and_the_ratio_of_rates():
-    commits = {
-        "durable": [{"operations_per_s": 1, "p99_us": 4e3, "others_cores": 0.0}],
-        "kafka": [{"operations_per_s": 2, "p99_us": 5e3, "others_cores": 0.5}],
+def beside_kafka(rate, ours, others_cores=0.0):
+    """Rounds in which Millstream has the pairs of rate and p99 in `ours`, and Kafka a rate of 1,000 and 1 ms."""
+    return {
+        side: [{rate: value, "p99_us": p99_us, "others_cores": others_cores} for value, p99_us in turns]
+        for side, turns in {"durable": ours, "kafka": [(1000, 1000)] * len(ours)}.items()
     }
 
-    page = table("speed", commits=commits)
 
-    assert "| 16 applications: offset commits | 1 per second | 4 ms | 2 per second | 5 ms | 0.50 |" in page
-    assert 'did not become calm during "16 applications: offset commits"' in page
+def test_table_of_the_readme_ends_with_the_loads_that_have_the_worst_rate_and_the_worst_p99():
+    commits = beside_kafka("operations_per_s", [(10, 500)], others_cores=0.5)
+
+    page = table("speed", commits=commits, event=beside_kafka("records_per_s", [(1000, 9e6)]))
+
+    targets, linger, worst_rate, worst_p99 = re.findall(r"^\| (.*) \|$", page, re.MULTILINE)[2:]
+    assert "linger.ms=0" in targets and "linger.ms=5" in linger
+    assert worst_rate.startswith(
+        "the worst rate: offset commits | 10 per second, p99 0.5 ms | 1,000 per second, p99 1 ms | 0.01 |"
+    )
+    assert worst_p99.startswith("the worst p99: one event per request")
+    assert 'did not become calm during "the worst rate: offset commits"' in page
+
+
+def test_table_of_the_readme_has_one_row_for_a_load_that_is_the_worst_in_both():
+    page = table("speed", commits=beside_kafka("operations_per_s", [(10, 9e6)]))
+
+    assert re.findall(r"\| (the worst .*?) \|", page) == ["the worst rate and p99: offset commits"]
+
+
+@pytest.mark.parametrize(
+    ("ours", "verdict"),
+    [
+        ([(900, 900), (1000, 1900), (1100, 1900)], "no clear difference"),
+        ([(1000, 37_000)] * 3, "a worse p99"),
+        ([(1000, 37_000), (1000, 37_000), (1000, 900)], "a worse p99 in most rounds"),
+        ([(3000, 1000), (3000, 1000), (900, 1000)], "a better rate in most rounds"),
+        ([(900, 900)] * 3, "a worse rate and a better p99"),
+    ],
+)
+def test_readme_judges_the_p99_as_well_as_the_rate(ours, verdict):
+    page = table("speed", **{"shared-linger": beside_kafka("records_per_s", ours)})
+
+    assert re.search(r"linger.ms=5.* \| (.*) \|", page)[1] == verdict
 
 
 @pytest.mark.parametrize(
@@ -112,11 +144,11 @@ def test_table_of_the_readme_has_the_rates_the_p99_and_the_ratio_of_rates():
 )
 def test_readme_says_which_targets_the_run_has_met(records_per_s, p99_us, took_s, verdict):
     turns = [{"records_per_s": records_per_s, "p99_us": p99_us, "others_cores": 0.0}]
-    shared = dict.fromkeys(("durable", "kafka", "bare"), turns)
+    shared = dict.fromkeys(("durable", "kafka"), turns)
 
     page = table("speed", shared=shared, topics=rounds_of("took_s", durable=[took_s], kafka=[1.0]))
 
-    assert f"; this run {verdict}. " in page
+    assert f"; this run {verdict}.\n" in page
 
 
 def test_table_of_applications_counts_less_cpu_time_as_better():
