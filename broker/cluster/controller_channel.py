@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Hashable
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.network import Address, ConnectionPool, PeerConnection, PeerConnector, PeerUnreachable
 from millstream.broker.request import RequestContext
 from millstream.protocol import Message, Request, Response, decode, encode
@@ -136,10 +137,12 @@ class ControllerChannel:
             send = partial(peer.send, timeout_ms=timeout_ms)
         else:  # the short timeout of one client must not close a connection that others may share
             send = partial(pool.send, timeout_ms=max(timeout_ms, TIMEOUT_MS_DEFAULT), waits_for=client)
-        sending: asyncio.Task[R] = self._loop.create_task(
-            send(request, response_type, version=version), name="ask-controller"
+        sending: asyncio.Task[R] = start_task(
+            send(request, response_type, version=version), TaskKind.AWAITED, name="ask-controller", loop=self._loop
         )
-        changed = self._loop.create_task(self._leadership.leader_changed(), name="watch-controller")
+        changed = start_task(
+            self._leadership.leader_changed(), TaskKind.AWAITED, name="watch-controller", loop=self._loop
+        )
         try:
             await asyncio.wait((sending, changed), return_when=asyncio.FIRST_COMPLETED)
             return sending.result() if sending.done() else None

@@ -17,6 +17,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.request import Session
@@ -100,7 +101,9 @@ class Departures:
         """The current probe of this broker, or a new one."""
         probe = self._probes.get(node_id)
         if probe is None:
-            task = self._loop.create_task(self._run_probe(node_id), name=f"confirm-leader-{node_id}")
+            task = start_task(
+                self._run_probe(node_id), TaskKind.ROUTINE, name=f"confirm-leader-{node_id}", loop=self._loop
+            )
             probe = self._probes[node_id] = _Probe(task, self._loop.time() + CONFIRMATION_S)
             task.add_done_callback(lambda _: self._probes.pop(node_id))
         return probe

@@ -22,7 +22,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from millstream.broker.cluster.wait_log import WaitLog
-from millstream.broker.event_loop.task_failures import report_crash
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata_log import OwnNode, needs_legacy_port
 from millstream.broker.network import Address, PeerConnector, PeerUnreachable
@@ -123,8 +123,7 @@ class QuorumJoiner:
     def start(self) -> None:
         if self._is_configured_voter and self._quorum.began_empty:
             self._missing_vote.expect()
-        self._task = self._loop.create_task(self._run(), name="quorum-joiner")
-        self._task.add_done_callback(report_crash)
+        self._task = start_task(self._run(), TaskKind.VITAL, name="quorum-joiner", loop=self._loop)
 
     async def stop(self) -> None:
         if self._task is not None:
@@ -313,7 +312,7 @@ async def find_cluster(
                 return await _ask_until_led(connector, address, node_id)
         return ""
 
-    asking = [asyncio.ensure_future(ask(address)) for address in controllers]
+    asking = [start_task(ask(address), TaskKind.AWAITED) for address in controllers]
     try:
         for answer in asyncio.as_completed(asking):
             if cluster_id := await answer:

@@ -17,8 +17,8 @@ import asyncio
 import contextlib
 import logging
 import math
-from collections.abc import Awaitable, Callable, Collection, Mapping
-from typing import Protocol
+from collections.abc import Callable, Collection, Coroutine, Mapping
+from typing import Any, Protocol
 
 from millstream.broker.cluster.controller_channel import ControllerChannel
 from millstream.broker.cluster.disk_watch import DiskReport
@@ -41,6 +41,7 @@ from millstream.broker.cluster.wait_log import WaitLog
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.event_loop.task_failures import report_crash
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import (
     NO_LEADER,
     SUPPORTED,
@@ -127,7 +128,7 @@ class BrokerLifecycle:
         directory_id: bytes,
         on_joined: Callable[[MetadataImage], Steps[None]],
         status: NodeStatus,
-        barrier: Callable[[], Awaitable[None]],
+        barrier: Callable[[], Coroutine[Any, Any, None]],
         confirmed_s: Callable[[], float] = lambda: math.inf,
         lost: Callable[[], Collection[int]] = frozenset,
     ) -> None:
@@ -175,13 +176,13 @@ class BrokerLifecycle:
     async def start(self, endpoints: Mapping[str, tuple[str, int]]) -> None:
         """Return when this broker is registered and unfenced. Waits as long as there is no controller."""
         self._endpoints = endpoints
-        self._task = asyncio.get_running_loop().create_task(self._run(), name="broker-lifecycle")
-        joined = asyncio.ensure_future(self._joined.wait())
+        self._task = start_task(self._run(), TaskKind.AWAITED, name="broker-lifecycle")
+        joined = start_task(self._joined.wait(), TaskKind.AWAITED)
         await asyncio.wait([joined, self._task], return_when=asyncio.FIRST_COMPLETED)
         if not joined.done():
             joined.cancel()
             self._task.result()
-        self._task.add_done_callback(report_crash)
+        self._task.add_done_callback(report_crash)  # from now on, nothing awaits it
         self._status.joined(self._sent_s)
 
     @property
@@ -212,20 +213,20 @@ class BrokerLifecycle:
         if self._may_shut_down:
             await self._wait_while(lambda: self._has_successors, asyncio.Event().wait, duration_s)
 
-    async def while_others_run(self, work: Callable[[], Awaitable[object]], timeout_s: float) -> None:
+    async def while_others_run(self, work: Callable[[], Coroutine[Any, Any, object]], timeout_s: float) -> None:
         """Wait for `work`, but not longer than `timeout_s`, and only while another broker runs, even a stopping one."""
         await self._wait_while(lambda: self._others_run, work, timeout_s)
 
     async def _wait_while(
-        self, is_useful: Callable[[], bool], work: Callable[[], Awaitable[object]], timeout_s: float
+        self, is_useful: Callable[[], bool], work: Callable[[], Coroutine[Any, Any, object]], timeout_s: float
     ) -> None:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
-        working = asyncio.ensure_future(work())
+        working = start_task(work(), TaskKind.AWAITED)
         try:
             while not working.done() and is_useful() and loop.time() < deadline_s:
                 self._shut_down_progress.clear()
-                progress = asyncio.ensure_future(self._shut_down_progress.wait())
+                progress = start_task(self._shut_down_progress.wait(), TaskKind.AWAITED)
                 try:
                     await asyncio.wait(
                         (working, progress), timeout=deadline_s - loop.time(), return_when=asyncio.FIRST_COMPLETED

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import BrokerRegistration
 from millstream.broker.network import PeerUnreachable
 
@@ -29,7 +30,7 @@ Probe = Callable[[int], Awaitable[bytes]]
 
 async def brokers_without_answer(probe: Probe, brokers: Iterable[BrokerRegistration], wait_s: float) -> set[int]:
     """Ask all of these brokers at once. Returns those whose process does not answer within `wait_s`."""
-    asked = {asyncio.ensure_future(_is_alive(probe, broker)): broker.node_id for broker in brokers}
+    asked = {start_task(_is_alive(probe, broker), TaskKind.AWAITED): broker.node_id for broker in brokers}
     if not asked:
         return set()
     try:

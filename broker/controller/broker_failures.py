@@ -23,7 +23,7 @@ from millstream.broker.controller.leadership import (
     still_in_sync,
 )
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.event_loop.task_failures import report_crash
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import BrokerChangeRecord, BrokerRegistration, MetadataRecord
 from millstream.broker.metadata_log import LeadershipWatch
 
@@ -203,8 +203,9 @@ class BrokerFailures:
         if not self._health.to_fence() or not self._changes.has_majority or self._asking is not None:
             return
         if self._to_ask():
-            self._asking = self._loop.create_task(self._ask_and_fence(), name="fence-failed-brokers")
-            self._asking.add_done_callback(report_crash)
+            self._asking = start_task(
+                self._ask_and_fence(), TaskKind.VITAL, name="fence-failed-brokers", loop=self._loop
+            )
         else:
             self._fence_all()
 

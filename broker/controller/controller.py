@@ -45,6 +45,7 @@ from millstream.broker.controller.scram_credentials import UserResult, changes_b
 from millstream.broker.controller.topic_results import TopicResult, check_topic_count, unique_topics
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Slices
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import (
     ClusterIdRecord,
     MetadataImage,
@@ -233,7 +234,7 @@ class Controller:
         """Create topics through the active controller. A task does it, because other callers may wait for it, too."""
         if self._remote is None:
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "this node is not the controller")
-        task = asyncio.create_task(self._remote.create_topics(topics, client), name="create-topics")
+        task = start_task(self._remote.create_topics(topics, client), TaskKind.AWAITED, name="create-topics")
         self._remember([topic.name for topic in topics], task)
         return await shared(task)
 

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from millstream.broker.event_loop.background import shared
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import MetadataImage, ProducerIdsRecord
 
 PRODUCER_ID_BLOCK_SIZE = 1000
@@ -50,7 +51,7 @@ class ProducerIdDispenser:
         """Returns an unused producer id. Raises KafkaError if a new block was needed and could not be allocated."""
         while self._next == self._end:
             if self._allocating is None:
-                self._allocating = asyncio.get_running_loop().create_task(self._refill(), name="producer-ids")
+                self._allocating = start_task(self._refill(), TaskKind.AWAITED, name="producer-ids")
                 self._allocating.add_done_callback(self._refilled)
             # Concurrent callers wait for the same block.
             await shared(self._allocating)

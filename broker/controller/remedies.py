@@ -43,6 +43,7 @@ from millstream.broker.controller.leadership import (
     unclean_elections_allowed,
 )
 from millstream.broker.controller.lost_replicas import decide_ahead_of_leader
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import BrokerChangeRecord, MetadataRecord, ReplicaReports
 from millstream.protocol.errors import KafkaError
 
@@ -123,7 +124,7 @@ class Remedies:
             return
         if (remedy := decide()).records:
             leaders = replaced_leaders(image, remedy.records)
-            task = asyncio.create_task(self._apply(subject, decide, leaders, remedy.wait_ms_max), name=subject)
+            task = start_task(self._apply(subject, decide, leaders, remedy.wait_ms_max), TaskKind.ROUTINE, name=subject)
             self._running[subject] = task
             task.add_done_callback(lambda _: self._running.pop(subject))
         else:

@@ -23,6 +23,7 @@ from millstream.broker.durability.copy_or_sync import is_full, logs_to_sync, may
 from millstream.broker.durability.segment_syncs import SegmentSyncs
 from millstream.broker.durability.write_back import WriteBack, WriteStep
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
+from millstream.broker.event_loop.task_failures import note_failure
 from millstream.broker.platform.disk_estimate import CONCURRENT_SYNCS
 from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.volume import Volume
@@ -269,8 +270,8 @@ class Committer:
         while waiting and waiting[0][0] <= durable_sequence:
             try:
                 waiting.popleft()[1]()
-            except Exception:  # as in `resume`, without its call for each partition
-                logger.exception("a callback of the journal failed")
+            except Exception as error:  # noqa: BLE001 - as in `resume`, without its call for each partition
+                _report_callback(error)
 
     def _fail(self, error: StorageError) -> None:
         if self.has_failed:
@@ -293,8 +294,8 @@ class Committer:
 def resume(waiter: Callable[[], None]) -> None:
     try:
         waiter()
-    except Exception:  # an error in one callback must not affect the others
-        logger.exception("a callback of the journal failed")
+    except Exception as error:  # noqa: BLE001 - an error in one callback must not affect the others
+        _report_callback(error)
 
 
 def resume_all(waiters: Iterable[Callable[[], None]]) -> None:
@@ -302,8 +303,15 @@ def resume_all(waiters: Iterable[Callable[[], None]]) -> None:
     for waiter in waiters:
         try:
             waiter()
-        except Exception:
-            logger.exception("a callback of the journal failed")
+        except Exception as error:  # noqa: BLE001 - as in `resume`
+            _report_callback(error)
+
+
+def _report_callback(error: Exception) -> None:
+    """The request of a failed callback may stay unanswered, so health learns of it, too."""
+    logger.error("a callback of the journal failed", exc_info=error)
+    with suppress(RuntimeError):  # without a running loop, nothing asks for the node's health
+        note_failure(asyncio.get_running_loop(), "callbacks of the journal", error)
 
 
 def _complete(waiting: asyncio.Future[None]) -> None:

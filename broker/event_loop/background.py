@@ -12,7 +12,8 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextvars import ContextVar, copy_context
 from typing import Any, ParamSpec, TypeAlias, TypeVar
 
-from millstream.broker.event_loop.task_failures import failures_of, note_failure, raise_if_stopping, report_crash
+from millstream.broker.event_loop.task_failures import failures_of, note_failure, raise_if_stopping
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -52,9 +53,7 @@ class BackgroundTasks:
         self._tasks: list[asyncio.Task[None]] = []
 
     def every(self, period_s: float | Callable[[], float], name: str, run: Callable[[], Awaitable[None]]) -> None:
-        task = asyncio.get_running_loop().create_task(_repeat(period_s, name, run), name=name)
-        task.add_done_callback(report_crash)
-        self._tasks.append(task)
+        self._tasks.append(start_task(_repeat(period_s, name, run), TaskKind.VITAL, name=name))
 
     async def stop(self) -> None:
         """Cancel all tasks. Waits for work that was started with `in_worker`."""
@@ -77,7 +76,7 @@ class Drainer:
     def begin(self) -> None:
         """Start the task, unless it runs already. Call it after adding to the queue."""
         if self._task is None:
-            self._task = self._loop.create_task(self._run(), name=self._name)
+            self._task = start_task(self._run(), TaskKind.ROUTINE, name=self._name, loop=self._loop)
 
     async def settled(self) -> None:
         """Wait until the queue is empty and the task has ended."""
@@ -167,7 +166,7 @@ async def in_worker(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> 
 
     The whole node shares these threads. Work that can hang outside the node belongs on `OutsideThreads`.
     """
-    return await result_of_thread(asyncio.ensure_future(asyncio.to_thread(work, *args, **kwargs)))
+    return await result_of_thread(start_task(asyncio.to_thread(work, *args, **kwargs), TaskKind.AWAITED))
 
 
 async def in_interruptible_worker(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
@@ -197,7 +196,7 @@ def end_if_interrupted() -> None:
 async def _interruptible(work: Coroutine[Any, Any, T]) -> T:
     interruption, context = threading.Event(), copy_context()
     context.run(_interruption.set, interruption)
-    running = context.run(asyncio.create_task, work)
+    running = context.run(start_task, work, TaskKind.AWAITED)
     try:
         return await shared(running)
     except asyncio.CancelledError:

@@ -30,6 +30,7 @@ from types import coroutine
 from typing import Any, TypeAlias, TypeVar
 
 from millstream.broker.event_loop.background import short_pauses
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 
 T = TypeVar("T")
 
@@ -124,9 +125,8 @@ class Slices:
     def begin_task(self, work: Coroutine[Any, Any, None], measure: Measure | None = None) -> None:
         """Run a part of a request as a task. Its time counts for `measure`, or for the request being measured."""
         measure = measure or self.measure
-        task = self._loop.create_task(work if measure is None else _measured(work, measure))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        measured = work if measure is None else _measured(work, measure)
+        start_task(measured, TaskKind.ROUTINE, loop=self._loop, kept_in=self._tasks)
 
     async def run_paced(self, steps: Steps[T], is_urgent: Callable[[], bool]) -> T:
         """Like `run`, for background work that yields no futures. It leaves most time to clients, until it `is_urgent`.

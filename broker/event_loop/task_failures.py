@@ -1,7 +1,7 @@
 """Remembers the unexpected exceptions of background work, so that health can report those that recur.
 
 Periodic tasks report their failures and successes. The event loop's exception handler reports every other task and
-callback whose exception nobody has handled. A task that nothing restarts fails only once, so it needs `report_crash`.
+callback whose exception nobody has handled. `start_task` gives each task the report that suits its kind.
 """
 
 from __future__ import annotations
@@ -78,7 +78,15 @@ def note_unhandled(loop: asyncio.AbstractEventLoop, context: Mapping[str, Any]) 
         note_failure(loop, _origin_of(error), error)
 
 
-def report_crash(task: asyncio.Task[None]) -> None:
+def report_failure(task: asyncio.Task[Any]) -> None:
+    """The done callback of a task that nothing awaits, but that is started again."""
+    if not task.cancelled() and (error := task.exception()) is not None:
+        loop = task.get_loop()
+        note_failure(loop, _origin_of(error), error)
+        loop.call_exception_handler({"message": f"background task {task.get_name()!r} failed", "exception": error})
+
+
+def report_crash(task: asyncio.Task[Any]) -> None:
     """The done callback of a task that nothing awaits or restarts. Health reports its exception until the node stops.
 
     asyncio would not even log the exception while the task's owner keeps a reference to it."""

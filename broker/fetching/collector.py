@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -12,6 +11,7 @@ from typing import Protocol, TypeVar, cast
 
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.fetching.first_record import Batches, RecordSearch, shows_record
 from millstream.broker.fetching.remote_fetch import RemoteRead, read_remote
 from millstream.broker.fetching.session import Counted, FetchSession, FetchTarget, Found, PartitionKey, is_urgent
@@ -355,7 +355,7 @@ class Collector:
         """Add the records that are only in object storage. They take the space of partitions later in the order."""
         assert self._remote_records is not None, "it has these records"
         limits, self._must_answer = self.limits, True
-        yield asyncio.ensure_future(
+        yield start_task(
             read_remote(
                 list(self._remote_reads.values()),
                 self._remote_records,
@@ -363,7 +363,8 @@ class Collector:
                 keeps_blanks=limits.has_batches,
                 max_wait_ms=limits.remote_wait_ms,
                 bytes_max=limits.copied_bytes_max,
-            )
+            ),
+            TaskKind.ROUTINE,
         )
         size_bytes = 0
         for target, data in found.items():
@@ -405,7 +406,7 @@ class Collector:
                     converted += convert()
                     yield
                 else:
-                    converting = asyncio.ensure_future(in_worker(convert))
+                    converting = start_task(in_worker(convert), TaskKind.AWAITED)
                     yield converting
                     converted += converting.result()
         except KafkaError as error:

@@ -14,13 +14,13 @@ the first batch, which may exceed the limits of a fetch (KIP-74).
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.log import StoredSlice, stored_outlines
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction
@@ -163,7 +163,7 @@ def _has_record(batch: memoryview, header: BatchHeader, offset: int) -> Steps[bo
     if _proves_record(header, offset):
         return True
     # A thread parses the batch, because even a short one may unpack to many megabytes.
-    parsing = asyncio.ensure_future(in_worker(stored_outlines, batch, header))
+    parsing = start_task(in_worker(stored_outlines, batch, header), TaskKind.AWAITED)
     yield parsing
     try:
         return parsing.result()[-1][0] >= offset

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.fetching.first_record import Batches, RecordSearch, shows_record
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -54,7 +55,7 @@ async def read_remote(
     for read in reads[:REMOTE_READS_MAX]:
         size = max(0, min(min(read.free_bytes, bytes_max) - planned_bytes, read.request.partition_max_bytes))
         if size or read.is_first:
-            reading[asyncio.ensure_future(_read(read, records, isolation, size, keeps_blanks))] = read
+            reading[start_task(_read(read, records, isolation, size, keeps_blanks), TaskKind.AWAITED)] = read
         planned_bytes += size
     if not reading:
         return
@@ -81,7 +82,7 @@ async def _read(
         return Batches(found.records, aborted, found.end_offset)
 
     def read_further(offset: int, size_bytes: int, at_least_one_batch: bool) -> Steps[Batches]:
-        reading = asyncio.ensure_future(batches_at(offset, size_bytes, at_least_one_batch))
+        reading = start_task(batches_at(offset, size_bytes, at_least_one_batch), TaskKind.AWAITED)
         yield reading
         return reading.result()
 

@@ -19,6 +19,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import GroupConfigs
 from millstream.broker.coordination import CoordinatorPartition
 from millstream.broker.event_loop.slices import Slices
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.groups.administration import GroupAdministration
 from millstream.broker.groups.classic.requests import ClassicGroups
 from millstream.broker.groups.common.group import Topics
@@ -106,9 +107,13 @@ class GroupCoordinator:
 
     def _add_share_partitions(self, groups: Mapping[str, Group], topic_ids: Set[bytes]) -> None:
         if shared := list(groups.values()):
-            task = self._loop.create_task(self.share.add_partitions(shared, topic_ids), name="add-share-partitions")
-            self._adding.add(task)
-            task.add_done_callback(self._adding.discard)
+            start_task(
+                self.share.add_partitions(shared, topic_ids),
+                TaskKind.ROUTINE,
+                name="add-share-partitions",
+                loop=self._loop,
+                kept_in=self._adding,
+            )
 
     def close(self) -> None:
         for task in self._adding:

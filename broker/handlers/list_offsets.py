@@ -26,6 +26,7 @@ from dataclasses import astuple
 from functools import partial
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.api_permissions import permission_of
@@ -114,7 +115,7 @@ def _timeout_s(services: Services, version: int, request: ListOffsetsRequest) ->
 
 
 def _finish(searches: Searches, timeout_s: float) -> Steps[None]:
-    finished = asyncio.ensure_future(asyncio.wait(searches, timeout=timeout_s))
+    finished = start_task(asyncio.wait(searches, timeout=timeout_s), TaskKind.AWAITED)
     try:
         yield finished
     finally:
@@ -170,7 +171,7 @@ def _answer(
     if is_search and partition.log_start_offset < partition.log.log_start_offset:
         assert services.tiering is not None, "without tiered storage, all records are on this disk"
         search = _search_remote_log(services.tiering.reader, partition, requested.timestamp, isolation)
-        searches[asyncio.ensure_future(search)] = answer
+        searches[start_task(search, TaskKind.AWAITED)] = answer
         return
     if is_search:
         found = _search(partition, requested.timestamp, isolation, cold)

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from millstream.broker.cluster import DiskActivity
 from millstream.broker.durability import CommitActivity
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.platform.data_directory import PROBE_FILE
 from millstream.broker.platform.free_space import FreeSpace
 from millstream.wal import Filesystem
@@ -125,7 +126,7 @@ class Disk:
 
     def _begin_check(self) -> asyncio.Future[DiskState]:
         if self._check is None or self._check.done():
-            self._check = asyncio.ensure_future(asyncio.to_thread(self._timed_check))
+            self._check = start_task(asyncio.to_thread(self._timed_check), TaskKind.AWAITED)
         return self._check
 
     def _age_ms(self, began_ms: int | None) -> int:

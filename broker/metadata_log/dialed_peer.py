@@ -13,7 +13,7 @@ import logging
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 
-from millstream.broker.event_loop.task_failures import report_crash
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import KRAFT_VERSION, SUPPORTED, FeatureRange
 from millstream.broker.metadata_log.member_addresses import NO_ADDRESS, MemberAddresses
 from millstream.broker.metadata_log.own_node import MESSAGES_KEPT_MAX, PROBE_TIMEOUT_MS, ConnectionObserver, OwnNode
@@ -85,8 +85,7 @@ class DialedPeer:
         self._kept: list[bytes] = []
         self._kept_before: list[bytes] = []
         self._logged: set[str] = set()
-        self.task = self._loop.create_task(self._keep_connected(), name=f"raft-peer-{node_id}")
-        self.task.add_done_callback(report_crash)
+        self.task = start_task(self._keep_connected(), TaskKind.VITAL, name=f"raft-peer-{node_id}", loop=self._loop)
 
     @property
     def is_connected(self) -> bool:
@@ -114,7 +113,9 @@ class DialedPeer:
 
     def read_clock(self) -> None:
         if self.is_connected and (self._reading_clock is None or self._reading_clock.done()):
-            self._reading_clock = self._loop.create_task(self._read_clock(), name=f"clock-of-{self._node_id}")
+            self._reading_clock = start_task(
+                self._read_clock(), TaskKind.ROUTINE, name=f"clock-of-{self._node_id}", loop=self._loop
+            )
 
     def close(self) -> None:
         self._witnesses.forget_refusal(self._node_id)
@@ -179,8 +180,9 @@ class DialedPeer:
             self._stop_fetching()
             self._legacy_port = await self._own.open_legacy_port()
         elif self._own.fetches and self._fetching is None and self._is_controller():
-            self._fetching = self._loop.create_task(self._keep_fetching(), name=f"fetch-raft-{self._node_id}")
-            self._fetching.add_done_callback(report_crash)
+            self._fetching = start_task(
+                self._keep_fetching(), TaskKind.VITAL, name=f"fetch-raft-{self._node_id}", loop=self._loop
+            )
         answer = await self._ask()
         self.incarnation_id = answer.incarnation_id
         self._learn_cluster(answer.cluster_id)

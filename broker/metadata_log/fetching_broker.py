@@ -21,7 +21,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 
-from millstream.broker.event_loop.task_failures import report_crash
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import FeatureRange
 from millstream.broker.metadata_log.own_node import MESSAGES_KEPT_MAX, PROBE_TIMEOUT_MS, ConnectionObserver, OwnNode
 from millstream.broker.metadata_log.witnesses import ABANDONED_S
@@ -75,8 +75,9 @@ class FetchingBroker:
         self._sent_probes: list[asyncio.Future[bytes]] = []
         self._wants_clock = False
         self._is_lost = False
-        self.task = self._loop.create_task(self._watch(FIRST_FETCH_S), name=f"fetching-broker-{node_id}")
-        self.task.add_done_callback(report_crash)
+        self.task = start_task(
+            self._watch(FIRST_FETCH_S), TaskKind.VITAL, name=f"fetching-broker-{node_id}", loop=self._loop
+        )
 
     @property
     def is_connected(self) -> bool:
@@ -190,8 +191,7 @@ class FetchingBroker:
 
     def _watch_again(self, pause_s: float) -> None:
         self.task.cancel()
-        self.task = self._loop.create_task(self._watch(pause_s), name=self.task.get_name())
-        self.task.add_done_callback(report_crash)
+        self.task = start_task(self._watch(pause_s), TaskKind.VITAL, name=self.task.get_name(), loop=self._loop)
 
     async def _watch(self, pause_s: float) -> None:
         while not self._is_lost:

@@ -24,6 +24,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log.log_storage import LogStorage
 from millstream.broker.metadata_log.snapshot_file import Snapshot, snapshot_of
@@ -232,7 +233,7 @@ class SnapshotTaker:
         self._bytes += size_bytes
         if self._bytes >= self._interval_bytes and self._task is None:
             self._bytes = 0
-            self._task = asyncio.get_running_loop().create_task(self._run(), name="metadata-snapshot")
+            self._task = start_task(self._run(), TaskKind.ROUTINE, name="metadata-snapshot")
 
     def restored(self) -> None:
         """Start counting bytes again, because a snapshot from another node has replaced the log."""

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from millstream.broker.event_loop.background import shared
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.network.peer import PeerConnection
 from millstream.broker.network.peer_link import PeerUnreachable
 from millstream.protocol import Request, Response
@@ -41,7 +42,7 @@ class ConnectionPool:
             raise PeerUnreachable("the connection is closed")
         peer = self._choose(waits_for)
         self._unanswered[peer][waits_for] += 1
-        task = asyncio.create_task(peer.send(request, response_type, version=version, timeout_ms=timeout_ms))
+        task = start_task(peer.send(request, response_type, version=version, timeout_ms=timeout_ms), TaskKind.AWAITED)
         self._tasks.add(task)
         task.add_done_callback(partial(self._ended, self._unanswered[peer], waits_for))
         return await shared(task)

@@ -25,6 +25,7 @@ from functools import partial
 from typing import cast
 
 from millstream.broker.event_loop.background import in_worker
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.dispatch import Dispatcher
 from millstream.broker.network.frame_reader import FRAME_BYTES_MIN, describe_tls_hello
@@ -251,7 +252,7 @@ class Login(asyncio.Protocol):
             exchange = self._exchange = self._exchange or self._rules.new_exchange(self._mechanism)
             if exchange.blocks:
                 responding = self._respond_in_worker(exchange, token, answer)
-                self._responding = self._loop.create_task(responding, name="login")
+                self._responding = start_task(responding, TaskKind.ROUTINE, name="login", loop=self._loop)
                 return
             response = exchange.respond(token)
         except LoginFailed as error:

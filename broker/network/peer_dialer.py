@@ -14,6 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import cast
 
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.hosts import certificate_name, host_and_port, may_need_final_dot
 from millstream.broker.network.peer_link import Address, PeerLink, PeerUnreachable
 from millstream.broker.network.peer_versions import (
@@ -96,7 +97,9 @@ class PeerDialer:
                 raise _failure([cast(BaseException, attempt.exception()) for attempt in first.values()])
             if untried:
                 ip_address = untried.pop(0)
-                attempt = self.loop.create_task(self._attempt(address, ip_address), name=f"dial-{self.client_id}")
+                attempt = start_task(
+                    self._attempt(address, ip_address), TaskKind.AWAITED, name=f"dial-{self.client_id}", loop=self.loop
+                )
                 attempts[attempt] = ip_address
                 first.setdefault(ip_address, attempt)
                 tried.add(ip_address)

@@ -25,6 +25,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any
 
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.event_loop.ticker import Ticker
 from millstream.broker.network.peer_link import PeerLink
 
@@ -82,7 +83,9 @@ class PeerWatch:
             if link.is_idle and link.silent_s >= IDLE_S:
                 link.ping()
         elif watched.trial is None:
-            watched.trial = self._loop.create_task(_try(watched.try_another), name="second-connection")
+            watched.trial = start_task(
+                _try(watched.try_another), TaskKind.AWAITED, name="second-connection", loop=self._loop
+            )
         elif watched.trial.done():
             trial, watched.trial = watched.trial, None
             if not (problem := trial.result()):

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, cast
 
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.network.connection import Connection, client_host
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.platform.clock import Clock
@@ -76,7 +77,7 @@ class TlsAcceptor:
             listening = socket.socket(fileno=socket.dup(each.fileno()))
             listening.setblocking(False)
             listening.listen(backlog)
-            self._begin(self._accept(listening))
+            self._begin(self._accept(listening), TaskKind.VITAL, "tls-accept")
 
     def stop(self) -> None:
         """Stop accepting, and end unfinished handshakes."""
@@ -98,11 +99,8 @@ class TlsAcceptor:
             self._listener_name,
         )
 
-    def _begin(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = self._loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
+    def _begin(self, work: Coroutine[Any, Any, None], kind: TaskKind, name: str) -> asyncio.Task[None]:
+        return start_task(work, kind, name=name, loop=self._loop, kept_in=self._tasks)
 
     async def _accept(self, listening: socket.socket) -> None:
         with listening:
@@ -117,7 +115,9 @@ class TlsAcceptor:
                 connection, protocol = self._new_protocol()
                 connection.session.client_host = client_host(address)
                 if connection.listener.admit(connection):
-                    handshake = self._begin(self._encrypt(client, connection, protocol))
+                    handshake = self._begin(
+                        self._encrypt(client, connection, protocol), TaskKind.ROUTINE, "tls-handshake"
+                    )
                     self._handshakes[handshake] = self._loop.time()
                     handshake.add_done_callback(partial(self._handshake_ended, client, connection))
                 else:

@@ -20,6 +20,7 @@ from itertools import chain
 from millstream.broker.cluster import member_addresses
 from millstream.broker.config import BrokerConfig, ConfigError, ListenerSecurity, SecuritySettings
 from millstream.broker.config.listener_security import LISTENER_PREFIX
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata import MetadataImage, MetadataPublisher
@@ -199,7 +200,7 @@ class NodeCertificates:
         if reason:
             self._for_controllers = former, new
             if self._controller_trials is None or self._controller_trials.done():
-                self._controller_trials = asyncio.create_task(self._run_controller_trials(), name=CLIENT_ID)
+                self._controller_trials = start_task(self._run_controller_trials(), TaskKind.VITAL, name=CLIENT_ID)
         return reason
 
     async def _run_controller_trials(self) -> None:

@@ -9,6 +9,7 @@ from dataclasses import replace
 from millstream.broker.config import BrokerConfig, ListenerSecurity
 from millstream.broker.config import Listener as ListenerSetting
 from millstream.broker.event_loop.background import shared
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.network import Dispatcher, Listener, ListenerLimits, OpenConnections, RequestBudget
 from millstream.broker.network.binding import bind
 from millstream.broker.node.connection_overrides import ConnectionOverrides
@@ -58,7 +59,9 @@ class NodeListeners:
         The system chooses it at the first call. Raises OSError."""
         opening = self._opening_legacy_port
         if opening is None or (opening.done() and opening.exception() is not None):
-            opening = self._opening_legacy_port = asyncio.create_task(self._open_legacy_port(), name="legacy-port")
+            opening = self._opening_legacy_port = start_task(
+                self._open_legacy_port(), TaskKind.AWAITED, name="legacy-port"
+            )
         return await shared(opening)
 
     async def _open_legacy_port(self) -> int:

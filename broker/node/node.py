@@ -30,6 +30,7 @@ from millstream.broker.config import BrokerConfig, DynamicConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.event_loop.ticker import Ticker, tick_ms_of
 from millstream.broker.handler_support import Services
 from millstream.broker.handlers import APIS, CONTROLLER_APIS, COORDINATOR_REQUESTS, NODE_APIS
@@ -278,15 +279,16 @@ class Node:
 
     async def _register(self) -> None:
         """Register with the controller. Waits without a time limit until a controller answers or this node fails."""
-        joining = asyncio.ensure_future(
+        joining = start_task(
             self._metadata_services.join(
                 self.endpoints,
                 self._partitions.files,
                 may_lack_records=self._storage.may_lack_records,
                 has_lost_power=self._storage.has_lost_power,
-            )
+            ),
+            TaskKind.AWAITED,
         )
-        failed = asyncio.ensure_future(self.stop_requested.wait())
+        failed = start_task(self.stop_requested.wait(), TaskKind.AWAITED)
         await asyncio.wait((joining, failed), return_when=asyncio.FIRST_COMPLETED)
         failed.cancel()
         if not joining.done():

@@ -17,6 +17,7 @@ from typing import Any, NoReturn
 
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.event_loop.task_failures import note_unhandled
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import UnknownMetadata
 from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.node.node import Node
@@ -173,7 +174,7 @@ async def _wait_for_others(
 
     A signal ends the wait. The node then finishes its start, and stops in order."""
     _stop_on_signals(node, asyncio.get_running_loop(), on_stopping)
-    stop_requested = asyncio.ensure_future(node.stop_requested.wait())
+    stop_requested = start_task(node.stop_requested.wait(), TaskKind.AWAITED)
     either: set[asyncio.Future[Any]] = {asyncio.wrap_future(on_joined()), stop_requested}
     reports.notify(status="waiting for the other processes")
     done, _ = await asyncio.wait(either, timeout=JOINED_WAIT_S_MAX, return_when=asyncio.FIRST_COMPLETED)

@@ -11,7 +11,8 @@ from importlib.util import find_spec
 from millstream.broker.blocking_http import FAILURES, ResponseTooLarge, cause_of
 from millstream.broker.config import ConfigError, SecuritySettings
 from millstream.broker.event_loop.background import growing_pause_s
-from millstream.broker.event_loop.task_failures import RECURS_AFTER_S, raise_if_stopping, report_crash
+from millstream.broker.event_loop.task_failures import RECURS_AFTER_S, raise_if_stopping
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.health.background import service_finding
 from millstream.broker.health.findings import Finding
 from millstream.broker.installation import how_to_install_extra
@@ -73,8 +74,7 @@ class TokenKeySource:
         self.has_keys = False
         if on_first_keys is None:
             self._load_now()
-        self._task = loop.create_task(self._keep_current(on_first_keys), name="token-keys")
-        self._task.add_done_callback(report_crash)
+        self._task = start_task(self._keep_current(on_first_keys), TaskKind.VITAL, name="token-keys", loop=loop)
 
     def close(self) -> None:
         self._task.cancel()

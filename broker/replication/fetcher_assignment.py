@@ -13,6 +13,7 @@ from functools import partial
 from zlib import crc32
 
 from millstream.broker.config import BrokerConfig
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.partition import BulkRecords, Partition, PartitionTable
 from millstream.broker.platform.volume_budget import Work
 from millstream.broker.replication.fetch_session_handler import FetchBounds
@@ -100,9 +101,7 @@ class BulkAppends:
             bulk.journal()
             raise
         if bulk.needs_sync:
-            syncing = self._loop.create_task(self._journal_synced(bulk))
-            self._syncing.add(syncing)
-            syncing.add_done_callback(self._syncing.discard)
+            start_task(self._journal_synced(bulk), TaskKind.ROUTINE, loop=self._loop, kept_in=self._syncing)
         else:
             bulk.journal()
 

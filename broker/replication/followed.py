@@ -23,6 +23,7 @@ from enum import Enum, auto
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.log import EarlierRecords
 from millstream.broker.partition import (
     FollowerRole,
@@ -443,7 +444,7 @@ class Followed:
 
     def _run(self, state: State, work: Coroutine[None, None, None]) -> None:
         self.enter(state)
-        task = self._wait = self._services.loop.create_task(work)
+        task = self._wait = start_task(work, TaskKind.VITAL, name="follow-partition", loop=self._services.loop)
         self._queues.tasks[task] = None
         task.add_done_callback(self._queues.tasks.pop)
 

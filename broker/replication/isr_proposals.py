@@ -13,6 +13,7 @@ import logging
 from collections.abc import Callable
 from typing import Protocol
 
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import PartitionImage, name_some
 from millstream.broker.partition import Partition, Proposal
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -89,7 +90,7 @@ class IsrProposals:
         """Queue the in-sync set that the leader of `partition` proposes, for the next AlterPartition request."""
         self._partitions[partition] = None
         if self._sending is None:
-            self._sending = self._loop.create_task(self._send(), name="isr-changes")
+            self._sending = start_task(self._send(), TaskKind.ROUTINE, name="isr-changes", loop=self._loop)
 
     async def stop(self) -> None:
         self._partitions.clear()

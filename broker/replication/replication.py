@@ -10,6 +10,7 @@ from itertools import chain
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks, Drainer
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher, name_some
 from millstream.broker.partition import (
     HighWatermarkCheckpoint,
@@ -212,9 +213,13 @@ class Replication:
     def _stop_fetching_from(self, node_id: int) -> None:
         for key in [key for key in self._fetchers if key[0] == node_id]:
             if not len(self._fetchers[key]):
-                stopping = self._loop.create_task(self._fetchers.pop(key).stop(), name=f"stop-fetcher-{node_id}")
-                self._stopping.add(stopping)
-                stopping.add_done_callback(self._stopping.discard)
+                start_task(
+                    self._fetchers.pop(key).stop(),
+                    TaskKind.ROUTINE,
+                    name=f"stop-fetcher-{node_id}",
+                    loop=self._loop,
+                    kept_in=self._stopping,
+                )
 
     # --- periodic tasks ------------------------------------------------------------------------------------------
 

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from millstream.broker.config import BrokerConfig
 from millstream.broker.coordination import CoordinatorPartition, CoordinatorRuntime, Reply, partition_for
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import SHARE_GROUP_STATE, MetadataPublisher
 from millstream.broker.platform.clock import Clock
 from millstream.broker.share_coordinator.records import SharePartitionId, ShareRecord
@@ -243,9 +244,13 @@ class ShareCoordinator:
     # --- long snapshots ----------------------------------------------------------------------------------------
 
     def _begin_later(self, index: int, steps: Steps[LaterRule]) -> None:
-        task = self._loop.create_task(self._run_later(index, steps), name=f"snapshot-{self.topic}-{index}")
-        self._later.add(task)
-        task.add_done_callback(self._later.discard)
+        start_task(
+            self._run_later(index, steps),
+            TaskKind.ROUTINE,
+            name=f"snapshot-{self.topic}-{index}",
+            loop=self._loop,
+            kept_in=self._later,
+        )
 
     async def _run_later(self, index: int, steps: Steps[LaterRule]) -> None:
         async with self._encoding:
@@ -255,7 +260,9 @@ class ShareCoordinator:
 
     def _begin_pruning(self, index: int) -> None:
         if index not in self._pruning:
-            task = self._pruning[index] = self._loop.create_task(self._prune(index), name=f"prune-{self.topic}-{index}")
+            task = self._pruning[index] = start_task(
+                self._prune(index), TaskKind.ROUTINE, name=f"prune-{self.topic}-{index}", loop=self._loop
+            )
             task.add_done_callback(lambda _: self._pruning.pop(index))
 
     async def _prune(self, index: int) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
 from typing import Any, NamedTuple, TypeAlias
 
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.share_coordinator.records import SharePartitionId
@@ -71,9 +72,7 @@ class Reminders:
             task.cancel()
 
     def _begin(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        task = self._loop.create_task(work, name=name)
-        self._sending.add(task)
-        task.add_done_callback(self._sending.discard)
+        start_task(work, TaskKind.ROUTINE, name=name, loop=self._loop, kept_in=self._sending)
 
     # --- dead letters ------------------------------------------------------------------------------------------
 

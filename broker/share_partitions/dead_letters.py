@@ -31,6 +31,7 @@ from millstream.broker.event_loop.background import growing_pause_s, in_worker
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX
 from millstream.broker.event_loop.task_failures import note_failure
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.log import awaited
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.broker.platform.clock import Clock
@@ -137,7 +138,9 @@ class DeadLetters:
             self._begin_writing()
 
     def _begin_writing(self) -> None:
-        self._writing = self._loop.create_task(self._write_all(), name=f"dead-letters-{self._identity.group_id}")
+        self._writing = start_task(
+            self._write_all(), TaskKind.AWAITED, name=f"dead-letters-{self._identity.group_id}", loop=self._loop
+        )
         self._writing.add_done_callback(self._ended)
 
     def _ended(self, writing: asyncio.Task[None]) -> None:

@@ -15,7 +15,8 @@ from functools import partial
 from typing import NamedTuple
 
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.event_loop.task_failures import note_failure, report_crash
+from millstream.broker.event_loop.task_failures import note_failure
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
@@ -108,8 +109,7 @@ class DeletionWatch:
         for place in partitions:
             self._groups.setdefault(group_id, {}).setdefault(place, _Watched()).until_ms = until_ms
         if self._watching is None:
-            self._watching = self._loop.create_task(self._watch(), name="watch-deleted-jobs")
-            self._watching.add_done_callback(report_crash)
+            self._watching = start_task(self._watch(), TaskKind.VITAL, name="watch-deleted-jobs", loop=self._loop)
 
     async def check_now(self, group_id: str) -> None:
         """Returns when the deleted jobs of a group are given up, or after WAIT_S."""
@@ -148,7 +148,8 @@ class DeletionWatch:
         if not self._groups.get(group_id):
             self._groups.pop(group_id, None)
         elif changed and group_id not in self._checks:
-            task = self._loop.create_task(self._check(group_id, changed), name=f"deleted-jobs-{group_id}")
+            check = self._check(group_id, changed)
+            task = start_task(check, TaskKind.AWAITED, name=f"deleted-jobs-{group_id}", loop=self._loop)
             self._checks[group_id] = task
             task.add_done_callback(partial(self._checked, group_id))
 

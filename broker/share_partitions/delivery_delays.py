@@ -23,6 +23,7 @@ from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, Steps
 from millstream.broker.event_loop.task_failures import note_failure
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import DIFFERENCE_MS_MAX, ExpiryClock
 from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch, merge
@@ -142,7 +143,7 @@ class DeliveryDelays:
 
     def _begin_check(self) -> None:
         if (self._checking is None or self._checking.done()) and self._must_check():
-            self._checking = self._loop.create_task(self._check(), name=f"delays-{self._name}")
+            self._checking = start_task(self._check(), TaskKind.AWAITED, name=f"delays-{self._name}", loop=self._loop)
             self._checking.add_done_callback(self._checked)
 
     def drop_deleted(self, config: GroupConfig) -> None:
@@ -211,7 +212,7 @@ class DeliveryDelays:
             # Shrink the cache of due times to the batches of this read, so that it stays small.
             self._newest_due = due
             unpacking = in_worker(newest_due_times, found.records, packed, delay_ms=delay_ms)
-            self._unpacking = self._loop.create_task(unpacking, name=f"unpack-{self._name}")
+            self._unpacking = start_task(unpacking, TaskKind.AWAITED, name=f"unpack-{self._name}", loop=self._loop)
             self._unpacking.add_done_callback(partial(self._unpacked, delay_ms))
         return None
 
@@ -322,7 +323,9 @@ class DeliveryDelays:
                 elif _is_short(header):
                     delayed = find_delayed(data, position, header, **find)
                 else:
-                    finding = self._loop.create_task(in_worker(find_delayed, data, position, header, **find))
+                    finding = start_task(
+                        in_worker(find_delayed, data, position, header, **find), TaskKind.AWAITED, loop=self._loop
+                    )
                     yield finding
                     delayed = finding.result()
                 has_same_rule = config.share_delivery_delay_ms == self._config.share_delivery_delay_ms

@@ -18,6 +18,7 @@ from functools import partial
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.log import AbortedTransaction, ColdRead, NotCached, PartitionLog, TimestampOffset, is_damaged_at
 from millstream.broker.partition import IsolationLevel, Partition, RemoteBatches, RemoteRecords
 from millstream.broker.share_partitions.record_locks import Acquired
@@ -225,7 +226,7 @@ class RemoteReads:
                 self._reading = None
             return reading.result()
         self._offset = offset
-        self._reading = self._loop.create_task(self._read(offset, isolation))
+        self._reading = start_task(self._read(offset, isolation), TaskKind.AWAITED, loop=self._loop)
         self._reading.add_done_callback(self._ended)
         return None
 
@@ -240,7 +241,7 @@ class RemoteReads:
             self.on_read()
 
     def search(self, timestamp: int) -> asyncio.Future[TimestampOffset | None]:
-        return self._loop.create_task(self._search(timestamp))
+        return start_task(self._search(timestamp), TaskKind.AWAITED, loop=self._loop)
 
     async def _search(self, timestamp: int) -> TimestampOffset | None:
         return await self._records.offset_for_timestamp(self._partition, timestamp)

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from typing import Protocol, TypeAlias
 
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.fetching import News
 from millstream.broker.partition import Partition
 from millstream.broker.request import Session
@@ -282,7 +283,9 @@ class ShareMembers:
         for share_partition in self._partitions.of_group(session.group_id):
             share_partition.release(session.member_id)
         self._partitions.member_limits.forget(session.group_id, session.member_id)
-        task = self._settling[session] = self._loop.create_task(self._settle(session), name="release-shared-records")
+        task = self._settling[session] = start_task(
+            self._settle(session), TaskKind.ROUTINE, name="release-shared-records", loop=self._loop
+        )
         task.add_done_callback(lambda _: self._settling.pop(session))
 
     async def _settle(self, session: ShareSession) -> None:

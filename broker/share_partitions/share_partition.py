@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.event_loop.tasks import TaskKind
 from millstream.broker.log import TimestampOffset
 from millstream.broker.partition import Partition, RemoteRecords
 from millstream.broker.platform.clock import ExpiryClock
@@ -401,7 +402,7 @@ class SharePartition:
             self._schedule_unlocking()
         if change.batches:
             # `shared` keeps the write running if the request is cancelled: the change must be completed or undone.
-            code = await shared(self.stored.begin(self._apply(change)))
+            code = await shared(self.stored.begin(self._apply(change), TaskKind.AWAITED))
             if code is not ErrorCode.NONE:
                 raise KafkaError(error_for_clients(code), "the acknowledgement could not be stored")
 
@@ -455,7 +456,7 @@ class SharePartition:
         if self.error is ErrorCode.NONE and self.stored.start_offset < self._locks.start_offset:
             # Store the new start offset. No write has done so: one failed, or all deleted records were finished already
             # and needed none.
-            await self.stored.begin(self._store(()))
+            await self.stored.begin(self._store(()), TaskKind.AWAITED)
         # Count failed writes to detect a failure. The stored start offset is no test: even after success, it can stay
         # before holes and before records that wait for their dead letter.
         return self.error is ErrorCode.NONE and self.stored.failed_write_count == failed_before and not is_in_work

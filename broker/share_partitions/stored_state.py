@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Coroutine, Sequence
 from typing import Any
 
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.share_coordinator.client import ShareStateClient, ShareSummary
 from millstream.broker.share_coordinator.records import (
     NO_START_OFFSET,
@@ -102,14 +103,13 @@ class StoredState:
 
     # --- changes in progress -----------------------------------------------------------------------------------
 
-    def begin(self, change: Coroutine[Any, Any, ErrorCode]) -> asyncio.Task[ErrorCode]:
+    def begin(
+        self, change: Coroutine[Any, Any, ErrorCode], kind: TaskKind = TaskKind.ROUTINE
+    ) -> asyncio.Task[ErrorCode]:
         """Run `change`, a write to the coordinator, as a task that `settled` waits for.
 
         If the write fails for a change that has already taken effect here, the next leader repeats the change."""
-        task = self._loop.create_task(change)
-        self._changes.add(task)
-        task.add_done_callback(self._changes.discard)
-        return task
+        return start_task(change, kind, loop=self._loop, kept_in=self._changes)
 
     async def settled(self) -> None:
         """Returns when all changes are stored."""

@@ -10,6 +10,7 @@ from typing import Any
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.partition import Partition, RemoteRecords
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.share_coordinator.client import ShareStateClient
@@ -113,9 +114,8 @@ class SharePartitionTable:
             opened.append(found)
             yield
         if missing:
-            task = self._loop.create_task(self._load(group_id, missing), name=f"share-state-{group_id}")
-            self._loading.add(task)
-            task.add_done_callback(self._loading.discard)
+            loading = self._load(group_id, missing)
+            start_task(loading, TaskKind.VITAL, name="load-share-state", loop=self._loop, kept_in=self._loading)
         return opened
 
     def _add(self, identity: SharePartitionId, partition: Partition) -> SharePartition:

@@ -76,6 +76,32 @@ def test_only_the_command_line_uses_print() -> None:
     assert not printing
 
 
+def test_only_start_task_creates_tasks() -> None:
+    """It reports their crashes. Ruff cannot ban the method of a loop."""
+    creating = [file.name for file in product_files() for node in file.nodes if creates_task(node)]
+    assert creating == ["broker/event_loop/tasks.py"]
+
+
+@pytest.mark.parametrize(
+    ("code", "is_found"),
+    [
+        ("self._loop.create_task(work)", True),
+        ("context.run(loop.create_task, work)", True),
+        ("asyncio.Task(work)", True),
+        ("Task(work)", True),
+        ("task: asyncio.Task[None] = start_task(work, TaskKind.VITAL)", False),
+    ],
+)
+def test_each_way_to_create_a_task_is_found(code, is_found) -> None:
+    assert any(map(creates_task, ast.walk(ast.parse(code)))) == is_found
+
+
+def creates_task(node: ast.AST) -> bool:
+    if isinstance(node, ast.Call):
+        return "Task" in (getattr(node.func, "attr", None), getattr(node.func, "id", None))
+    return isinstance(node, ast.Attribute) and node.attr == "create_task"
+
+
 def test_every_package_has_a_py_typed_marker() -> None:
     assert all((ROOT / package / "py.typed").exists() for package in PACKAGES)
 

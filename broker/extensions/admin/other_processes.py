@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Mapping
 from http import HTTPStatus
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.admin.page_slices import PageSlices
 from millstream.broker.network.http_client import exchange
 
@@ -45,7 +46,7 @@ class OtherProcesses:
     async def add_metrics(self, own: AsyncIterator[bytes], query: str) -> AsyncIterator[bytes]:
         """Merge `own`, this process's /metrics page, with the pages of the other processes. Yields it in parts."""
         ports = dict(self._admin_ports)
-        asking = [asyncio.ensure_future(_get(port, f"/metrics?{query}")) for port in ports.values()]
+        asking = [start_task(_get(port, f"/metrics?{query}"), TaskKind.AWAITED) for port in ports.values()]
         try:
             pages = {OWN: b"".join([part async for part in own])}
             for index, answer in zip(ports, asking, strict=True):

@@ -14,6 +14,7 @@ from millstream.broker.cluster import ControllerChannel
 from millstream.broker.config import ConfigError
 from millstream.broker.controller.mirrors import Change, Refusals, unknown_mirror
 from millstream.broker.event_loop.slices import Steps, finish
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.mirrors.incoming.link import Link
 from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.incoming.refresh import Refresher, runner_of
@@ -162,9 +163,7 @@ class Mirrors:
                 self._stop(part)
 
     def _stop(self, part: Refresher | Outgoing | Link) -> None:
-        stopping = asyncio.get_running_loop().create_task(part.stop(), name="stop-mirror")
-        self._stopping.add(stopping)
-        stopping.add_done_callback(self._stopping.discard)
+        start_task(part.stop(), TaskKind.ROUTINE, name="stop-mirror", kept_in=self._stopping)
 
     def _leadership_changed(self, partition: Partition, leader_epoch: int | None) -> None:
         key = (partition.topic_id, partition.index)

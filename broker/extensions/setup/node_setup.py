@@ -32,6 +32,7 @@ from millstream.broker.config import ConfigError
 from millstream.broker.config.node_settings import BETWEEN_PROCESSES
 from millstream.broker.controller.placement import REPLICAS_MAX_BY_DEFAULT
 from millstream.broker.event_loop.background import growing_pause_s
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.setup import Change, Setup, SetupError
 from millstream.broker.extensions.setup.applying import apply_with
 from millstream.broker.extensions.setup.node_checks import StartSetup
@@ -87,10 +88,10 @@ class NodeSetup:
     ) -> None:
         """Returns when the set-up is applied, or a stop is requested. Raises ConfigError if the cluster refuses it."""
         self._services.state.waits_for_setup = APPLYING
-        applying = asyncio.ensure_future(self._apply())
-        stopping = asyncio.ensure_future(stop_requested.wait())
+        applying = start_task(self._apply(), TaskKind.AWAITED)
+        stopping = start_task(stop_requested.wait(), TaskKind.AWAITED)
         either: list[asyncio.Future[Any]] = [applying, stopping]
-        has_others = asyncio.ensure_future(self._wait_until(lambda image: len(image.brokers) > 1))
+        has_others = start_task(self._wait_until(lambda image: len(image.brokers) > 1), TaskKind.AWAITED)
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(CLOSED_S_MAX):

@@ -63,7 +63,7 @@ class OwnConnections:
 
         self.require_open()
         try:
-            return asyncio.run_coroutine_threadsafe(do_work(), self._loop).result(WORK_S_MAX)
+            return asyncio.run_coroutine_threadsafe(do_work(), self._loop).result(WORK_S_MAX)  # noqa: TID251
         except TimeoutError:
             raise ClientError("this node did not respond in time") from None
 

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Generic, TypeVar
 
 from millstream.broker.event_loop.background import shared
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
@@ -56,7 +57,7 @@ class LoadingCache(Generic[Key, Value]):
     def _begin(self, key: Key) -> asyncio.Task[Value]:
         task = self._loads.get(key)
         if task is None:
-            task = self._loads[key] = asyncio.ensure_future(self._run(key))
+            task = self._loads[key] = start_task(self._run(key), TaskKind.AWAITED)
             task.add_done_callback(partial(self._loaded, key))
         return task
 

@@ -19,6 +19,7 @@ import logging
 from collections.abc import Callable
 from itertools import count
 
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.tiering.object_store import ObjectMissing
 from millstream.broker.extensions.tiering.remote_reader import RemoteReader
 from millstream.broker.log import EarlierRecords, FullTruncation
@@ -68,7 +69,7 @@ class OutdatedLeaders:
         if partition is self._excused or not self._is_outdated(partition, assigned):
             return True
         if partition not in self._tasks and not self._is_stopped:
-            self._tasks[partition] = asyncio.create_task(self._catch_up(partition), name=f"continue-{partition}")
+            self._tasks[partition] = start_task(self._catch_up(partition), TaskKind.VITAL, name="continue-tiered-log")
         return False
 
     def _is_outdated(self, partition: Partition, assigned: PartitionImage) -> bool:

@@ -12,6 +12,7 @@ from itertools import pairwise
 from operator import attrgetter
 
 from millstream.broker.event_loop.background import shared
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 
 # The memory of a chunk besides its content.
 CHUNK_OVERHEAD_BYTES = 400
@@ -118,7 +119,7 @@ class RangeCache:
             return
         count = max(1, round((end - start) / self.chunk_bytes))
         for first, last in pairwise(start + (end - start) * number // count for number in range(count + 1)):
-            download = asyncio.ensure_future(self._download(path, first, last))
+            download = start_task(self._download(path, first, last), TaskKind.AWAITED)
             chunk = Chunk(path, first, last, download)
             self._add(chunk)
             self._downloads[chunk] = download

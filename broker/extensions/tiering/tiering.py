@@ -17,6 +17,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.load_limit import LoadLimit
 from millstream.broker.event_loop.task_failures import SETTLED_S, failures_of, raise_if_stopping
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.tiering.cleanup import Operation, RemoteLogCleanup
 from millstream.broker.extensions.tiering.deleted_topics import DeletedTopics
 from millstream.broker.extensions.tiering.failures import Failures
@@ -342,7 +343,7 @@ class Tiering:
     async def _begin(self, led: RemoteLogMaintenance | RemoteLogCleanup, limit: LoadLimit) -> None:
         key = led.leadership.partition, limit
         if key not in self._tasks and await led.next_step() is not None:
-            self._tasks[key] = asyncio.create_task(self._work(led, limit), name=f"tiering-{key[0]}")
+            self._tasks[key] = start_task(self._work(led, limit), TaskKind.ROUTINE, name=f"tiering-{key[0]}")
             self._tasks[key].add_done_callback(lambda _: self._tasks.pop(key, None))
 
     async def _work(self, led: RemoteLogMaintenance | RemoteLogCleanup, limit: LoadLimit) -> None:

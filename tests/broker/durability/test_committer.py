@@ -14,8 +14,10 @@ from simulation import SimulatedFilesystem
 from support.groups.loop import VirtualTimeLoop
 
 from millstream.broker.durability import SEGMENT_ONLY_BYTES_MIN, Committer, IntervalCommitter, PageCache, Reference
-from millstream.broker.durability.committer import GATHERED_REQUESTS_MAX
+from millstream.broker.durability.committer import GATHERED_REQUESTS_MAX, resume, resume_all
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
+from millstream.broker.event_loop.task_failures import RECURS_AFTER_S
+from millstream.broker.health.background import task_findings
 from millstream.broker.platform.platform import Platform, WorkerThread
 from millstream.wal import Journal, StorageError, SyncFailed
 
@@ -62,6 +64,36 @@ def test_commit_gathers_until_the_loop_is_idle_or_many_requests_wait(request_cou
 
     with closing(VirtualTimeLoop()) as loop:
         assert loop.run(scenario()) == [True, request_count == 1, False]
+
+
+@pytest.mark.parametrize("fails", [True, False])
+@pytest.mark.parametrize("caller", ["commit", "resume", "resume_all"])
+def test_recurring_exception_of_a_callback_reaches_health_and_spares_the_other_callbacks(caller, fails):
+    called = []
+    callbacks = [{}.popitem if fails else dict, lambda: called.append("next")]
+
+    async def scenario():
+        for _ in range(2):
+            if caller == "commit":
+                committer = committer_on(SimulatedFilesystem(), [])
+                committer.start()
+                for callback in callbacks:
+                    committer.append(1, [b"x"], callback)
+                committer.stop()
+            elif caller == "resume":
+                for callback in callbacks:
+                    resume(callback)
+            else:
+                resume_all(callbacks)
+            await asyncio.sleep(RECURS_AFTER_S)
+
+    with closing(VirtualTimeLoop()) as loop:
+        loop.run(scenario())
+        texts = [each.text for each in task_findings(1, loop)]
+
+    assert called == ["next", "next"]
+    assert len(texts) == fails
+    assert all("'callbacks of the journal' of node 1 keeps failing. Cause: KeyError" in each for each in texts)
 
 
 def test_no_callback_runs_when_a_write_of_the_journal_failed() -> None:

@@ -21,8 +21,8 @@ from millstream.broker.event_loop.task_failures import (
     RECURS_AFTER_S,
     failures_of,
     note_unhandled,
-    report_crash,
 )
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.health.background import task_findings
 
 
@@ -115,14 +115,55 @@ def test_crashed_task_is_logged_and_stays_reported(loop, caplog):
     assert [each.exc_info[0] for each in caplog.records] == [Panic]
 
 
-def test_task_that_returns_or_is_cancelled_has_not_crashed(loop):
-    tasks = [loop.create_task(asyncio.sleep(0)) for _ in range(2)]
-    for task in tasks:
-        task.add_done_callback(report_crash)
-    tasks[0].cancel()
-    loop.settle()
+@pytest.mark.parametrize(
+    ("kind", "counts", "words"),
+    [
+        (TaskKind.VITAL, [1, 1, 1], "'copier' of node 1 has crashed"),
+        (TaskKind.ROUTINE, [0, 1, 0], "'drain' of node 1 keeps failing"),
+    ],
+)
+def test_exception_of_a_task_that_its_owner_keeps_is_logged_once_and_reported(loop, caplog, kind, counts, words):
+    loop.set_exception_handler(None)
+    kept, seen = [], []
 
-    assert not list(task_findings(1, loop))
+    for _ in range(2):
+        kept.append(start_task(drain(), kind, name="copier", loop=loop))
+        loop.advance(round(RECURS_AFTER_S * 1000))
+        seen.append(list(task_findings(1, loop)))
+    kept.clear()
+    loop.advance(round(QUIET_S * 1000))
+    seen.append(list(task_findings(1, loop)))
+
+    assert [len(each) for each in seen] == counts
+    assert words in seen[1][0].text
+    assert [each.exc_info[0] for each in caplog.records] == [Panic, Panic]
+
+
+def test_exception_of_an_awaited_task_reaches_only_its_caller(loop):
+    async def scenario():
+        for kept_in in (None, set()):
+            with pytest.raises(Panic):
+                await start_task(drain(), TaskKind.AWAITED, kept_in=kept_in)
+            await asyncio.sleep(RECURS_AFTER_S)
+
+    loop.run(scenario())
+
+    assert not loop.failures and not list(task_findings(1, loop))
+
+
+@pytest.mark.parametrize("kind", TaskKind)
+def test_task_that_returns_or_is_cancelled_has_not_crashed(loop, kind):
+    kept = set()
+    for _ in range(2):
+        tasks = [start_task(asyncio.sleep(1), kind, loop=loop, kept_in=kept) for _ in range(3)]
+        tasks[0].cancel()  # before its first step
+        loop.settle()
+        tasks[1].cancel()
+        loop.settle()
+        assert kept == {tasks[2]}
+        loop.advance(round(RECURS_AFTER_S * 1000))
+
+    assert not kept and not loop.failures and not list(task_findings(1, loop))
 
 
 @pytest.mark.slow

@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 from millstream.broker.client.configs import Alterations
 from millstream.broker.client.moves import THROTTLED_RATES, THROTTLED_REPLICAS, Move, throttle_settings
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network.http import HttpError
@@ -67,7 +68,7 @@ class MoveLimits:
     def remove_at_the_end(self, visitor: Visitor) -> None:
         """Remove the limits when no partition moves any more."""
         self.stop()
-        self._removal = asyncio.get_running_loop().create_task(self._remove_at_the_end(visitor))
+        self._removal = start_task(self._remove_at_the_end(visitor), TaskKind.VITAL, name="remove-move-limits")
 
     async def remove(self, visitor: Visitor) -> None:
         """Remove the limits, also those that other tools have set. Raises HttpError."""

@@ -88,7 +88,7 @@ class _Connection(Connection):
             self._peer = self._peer or self._connect(self._node_id, "console")
             return await self._peer.send(request, response_class, version=version, timeout_ms=timeout_s * 1000)
 
-        sending = asyncio.run_coroutine_threadsafe(send(), self._loop)
+        sending = asyncio.run_coroutine_threadsafe(send(), self._loop)  # noqa: TID251 - its result is taken below
         try:
             return sending.result(timeout_s + MARGIN_S)
         except TimeoutError:

@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.admin.appended import AppendCounts
 from millstream.broker.extensions.admin.timings import Timings
 from millstream.broker.handler_support import Services
@@ -46,7 +47,7 @@ class TrafficHistory:
         self._last_visit = loop.time()
         if self._sampling is None or self._sampling.done():
             self._samples.clear()
-            self._sampling = loop.create_task(self._sample())
+            self._sampling = start_task(self._sample(), TaskKind.ROUTINE, loop=loop)
         return tuple(self._samples)
 
     def stop(self) -> None:

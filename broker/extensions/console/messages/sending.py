@@ -356,7 +356,7 @@ async def _find_encoder(visitor: Visitor, written_as: str) -> Encoder:
         """The version of the subject `wanted` whose schema id is `number`, or None.
 
         The encoder calls this on a worker thread, so the request to the registry is handed to the event loop."""
-        finding = asyncio.run_coroutine_threadsafe(find_version(ask, str(wanted), number), loop)
+        finding = asyncio.run_coroutine_threadsafe(find_version(ask, str(wanted), number), loop)  # noqa: TID251
         try:
             return finding.result(VERSION_TIMEOUT_S)
         except TimeoutError:

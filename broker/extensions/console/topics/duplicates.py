@@ -19,6 +19,8 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.resumable_producer import next_batch
 from millstream.broker.event_loop.background import growing_pause_s
+from millstream.broker.event_loop.task_failures import note_failure
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.console.cluster.cluster_views import DuplicateProgress
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_TOPIC_SETTINGS
 from millstream.broker.extensions.console.gateway.quotas import Usage
@@ -149,7 +151,7 @@ class _Duplicate:
         loop = asyncio.get_running_loop()
         self._clock = loop.time
         self._ended_s = 0.0
-        self._task = loop.create_task(self._run(), name=f"duplicate of {source.name}")
+        self._task = start_task(self._run(), TaskKind.ROUTINE, name=f"duplicate of {source.name}", loop=loop)
 
     @property
     def is_history(self) -> bool:
@@ -175,7 +177,8 @@ class _Duplicate:
         except asyncio.CancelledError:
             error = "somebody stopped it"
             raise
-        except Exception:  # log the error here, because nothing awaits this task
+        except Exception as unexpected:  # logged here, with the names of the topics
+            note_failure(asyncio.get_running_loop(), "duplicates of topics", unexpected)
             logger.exception("duplicating topic %s to %s failed", progress.source, self._target)
         finally:
             progress.is_running, progress.error = False, error

@@ -30,6 +30,7 @@ from millstream.broker.client.comparing import batches_agree
 from millstream.broker.client.errors import ClientError
 from millstream.broker.controller.mirrors import EPOCH_MARGIN
 from millstream.broker.event_loop.background import Drainer, growing_pause_s, in_worker, short_pauses
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.mirrors.incoming.appending import Appender
 from millstream.broker.extensions.mirrors.incoming.due_partitions import Attention, in_steps
 from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
@@ -437,7 +438,9 @@ class Link:
         if mirrored.task is not None:
             work.close()
             return
-        mirrored.task = self._loop.create_task(self._run(mirrored, work), name=f"mirror-{self.name}-{mirrored}")
+        mirrored.task = start_task(
+            self._run(mirrored, work), TaskKind.ROUTINE, name=f"mirror-{self.name}-{mirrored}", loop=self._loop
+        )
 
     async def _run(self, mirrored: MirroredPartition, work: Coroutine[Any, Any, None]) -> None:
         try:

@@ -16,6 +16,7 @@ from millstream.broker.client.mirrors import LATE, Skipped
 from millstream.broker.controller.mirrors import TOPICS_MAX, AddMirroredTopics, SetTopicState, SourceTopic
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.task_failures import note_failure, raise_if_stopping
+from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.mirrors.incoming.link import Link, require_same_cluster
 from millstream.broker.extensions.mirrors.incoming.origins import FROM_HERE, find_own
 from millstream.broker.extensions.mirrors.incoming.partition_states import CREATED_AGAIN, DELETED, Report
@@ -75,7 +76,7 @@ class Refresher:
         # row.
         self._absent: frozenset[str] = frozenset()
         link.source.forget()
-        self._task = asyncio.get_running_loop().create_task(self._repeat(), name=f"mirror-{link.name}-refresh")
+        self._task = start_task(self._repeat(), TaskKind.VITAL, name="mirror-refresh")
 
     async def stop(self) -> None:
         self._task.cancel()
