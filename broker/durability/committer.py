@@ -32,6 +32,7 @@ from millstream.wal import Buffer, Journal, JournalPoisoned, StorageError
 logger = logging.getLogger(__name__)
 
 # A commit begins when this many requests wait for it, so that the event loop has others to handle during its sync.
+# Waiting for twice as many is no faster.
 GATHERED_REQUESTS_MAX = 40
 COLLECTED_BYTES_MAX = 16 * 1024 * 1024
 

@@ -19,8 +19,10 @@ from millstream.broker.platform.disk_estimate import CONCURRENT_SYNCS, REQUEST_B
 Log = TypeVar("Log")
 
 # A log with this many bytes in a commit syncs its segment on any disk, because a copy would need a request, too.
+# A network volume that keeps up has no lower threshold: a sync needs several round trips there, and a copy needs one.
 SEGMENT_ONLY_BYTES_MIN = 256 * 1000
-# A full commit has at least these bytes, in all and on average for each log.
+# A full commit has at least these bytes, in all and on average for each log. A lower average is no faster, and
+# needs more CPU time.
 FULL_COMMIT_BYTES_MIN = 1000 * 1000
 FULL_LOG_BYTES_MIN = 100 * 1000
 

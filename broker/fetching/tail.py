@@ -3,6 +3,7 @@
 It applies if each partition with news is either quiet, or has only a few new records, all of which are in memory. No
 limit cuts such a response short, and it has nothing to report but offsets and records. So it needs no pauses and no
 message objects. Everything else, including every error, is left to the collector, which may begin at any point.
+The collector also serves aborted transactions, quotas, a `min_bytes` above 1, and large responses.
 """
 
 from __future__ import annotations

@@ -5,7 +5,8 @@
 
 Readies that arrive while the worker is busy are staged and share its next sync: a group commit without a timer. A Ready
 without data for the disk is processed at once, unless others are waiting before it. Processing starts in the next
-iteration of the event loop, so that everything that arrives in one iteration shares a Ready.
+iteration of the event loop, so that everything that arrives in one iteration shares a Ready. The two threads share the
+queue of the WAL without a lock: one appends, and the other removes.
 
 A write that lacks space is repeated, and stalls the log meanwhile. Any other disk error is final.
 

@@ -1,7 +1,8 @@
 """A thread that makes durable writes without the GIL. It needs Linux and the compiled modules.
 
 A thread of Python needs the GIL before and after its write, and a busy event loop releases it only now and then. On a
-fast disk, these two waits take longer than the sync.
+fast disk, these two waits take longer than the sync. So the event loop encodes the usual small WAL commit, and
+hands its bytes to this thread, `journal-writer`, through eventfds.
 """
 
 from __future__ import annotations

@@ -23,7 +23,8 @@ T = TypeVar("T")
 class OutsideThreads:
     """Runs calls in the order of their arrival. A call that hangs keeps its thread, which counts for `threads_max`.
 
-    `call_s_max` includes the wait for a thread. It is None only if the calls have time limits of their own."""
+    `call_s_max` includes the wait for a thread. It is None only if the calls have time limits of their own.
+    A lock protects the queue of calls."""
 
     def __init__(self, name: str, *, threads_max: int, call_s_max: float | None) -> None:
         self._name = name

@@ -32,7 +32,9 @@ class Usage:
 
 
 class Volume:
-    """The event loop reports commits, and reads `usage`. Only other threads may take steps."""
+    """The event loop reports commits, and reads `usage`. Only other threads may take steps.
+
+    These threads change the budget and the estimate under the lock of `_changed`."""
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic, *, has_threads: bool = True) -> None:
         """A simulation has no threads, and the latency of its disk must not start any."""

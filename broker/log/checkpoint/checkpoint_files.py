@@ -108,7 +108,8 @@ def find_partitions(filesystem: Filesystem, data_directory: str) -> dict[str, To
 class CheckpointFiles:
     """The checkpoint files of a data directory, and their contents in memory.
 
-    The lock protects both: the event loop lowers an offset for a truncation while a worker thread writes the files."""
+    The lock protects both: the event loop lowers an offset for a truncation while a worker thread writes the files.
+    The event loop postpones truncations and creations of logs while the lock is held."""
 
     def __init__(self, directory: str) -> None:
         self.directory = directory

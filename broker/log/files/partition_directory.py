@@ -174,7 +174,9 @@ def read_catch_up_source(disk: Disk, directory: str, names: Container[str]) -> i
 
 
 class DelayedDeletions:
-    """Deleted segments and directories of deleted logs. They are removed after a delay."""
+    """Deleted segments and directories of deleted logs. They are removed after a delay.
+
+    The event loop and worker threads both add paths, so a lock protects them."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

@@ -20,7 +20,8 @@ from millstream.wal import IS_LINUX, File, WriteWatch, write_range
 class WrittenFile:
     """A file that this process has written. One thread writes it, and any thread may sync it.
 
-    The writing thread calls `attach`, sets `is_unsynced` after each write, and calls `close`."""
+    The writing thread calls `attach`, sets `is_unsynced` after each write, and calls `close`. Locks protect the
+    descriptor, and how far the file is written."""
 
     __slots__ = (
         "_borrowed",

@@ -17,6 +17,7 @@ is discarded: after a crash, all of them are swapped.
 
 On a running node, `swap_segment` does these steps while the log is read. A worker thread does step 1, all syncs, and
 frees the space of the old files. The event loop does the renames of steps 2 and 3, so readers always find their files.
+Truncations and retention wait for the swap.
 A step that lacks space is repeated until the node stops. The log stays open meanwhile.
 """
 

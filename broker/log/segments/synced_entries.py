@@ -52,6 +52,7 @@ class SegmentSync:
     """Syncs what one log has written since its last SYNCED entry or checkpoint.
 
     Call `add` and `enter` on the event loop. The other methods may be called on any thread, and by several at once.
+    A lock lets one sync wait for the other.
     """
 
     __slots__ = ("_disk", "_entry_end", "_named_segment", "_paths", "_running", "_synced_end")

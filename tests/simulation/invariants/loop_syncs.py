@@ -8,7 +8,7 @@ from types import FrameType
 
 from simulation.machines.process import Process
 
-# The functions that may sync there, and why. docs/ARCHITECTURE.md lists them, too.
+# The functions that may sync there, and why.
 EXCEPTIONS = {
     "PartitionLog.remove_failed_write": "the next append may follow in the same iteration",
     "LogAppender.write_pending": "the first write of a coordinator or a marker cannot wait for `LogDirectorySync`",

@@ -176,7 +176,8 @@ class Pace:
 class SourceReader:
     """The thread that fetches from one broker of the source.
 
-    The thread passes each result to `deliver`. It also calls `connect` itself, because connecting can block."""
+    The thread passes each result to `deliver`. It also calls `connect` itself, because connecting can block. The event
+    loop changes what it fetches, under the lock of `_changed`."""
 
     def __init__(
         self,
