@@ -156,7 +156,7 @@ class CloudStore:
                 raise BucketMissing(f"{cause}: {reason}", cause) from None
             if _NOT_FOUND in reason and not _NO_OBJECT.search(reason):
                 raise _UnexplainedNotFound(f"{key}: {reason}", cause) from None
-            if may_be_missing and isinstance(error, (self._obstore.exceptions.NotFoundError, FileNotFoundError)):
+            if may_be_missing and isinstance(error, FileNotFoundError):
                 raise ObjectMissing(f"{key} does not exist") from None
             kind = ObjectsRefused if _REFUSED.search(reason) else ObjectStoreError
             raise kind(f"{key}: {reason}", cause) from None  # the library's error can contain secrets
