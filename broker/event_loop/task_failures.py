@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass
 from math import inf
 from traceback import walk_tb
@@ -29,25 +29,39 @@ class _Failure:
     first_s: float
     last_s: float
     forgotten_s: float
+    # The subjects that have not succeeded since they failed.
+    subjects: set[Hashable]
 
 
 class TaskFailures:
-    """The failures of one node. The names of tasks are constants or contain a node id, which limits their number."""
+    """The failures of one node. The names of tasks are constants or contain a node id, which limits their number.
+
+    A task can work on several subjects, such as partitions. The success of one does not end the failure of another."""
 
     def __init__(self) -> None:
         self._failures: dict[str, _Failure] = {}
         # The cause of each crash, by the name of the task.
         self.crashed: dict[str, str] = {}
 
-    def failed(self, name: str, error: BaseException, now_s: float, *, kept_s: float = inf) -> None:
+    def failed(
+        self, name: str, error: BaseException, now_s: float, *, kept_s: float = inf, subject: Hashable = None
+    ) -> None:
         """The failure is kept until `succeeded`, or for `kept_s`."""
         former = self._failures.get(name)
-        first_s = former.first_s if former is not None and now_s < former.forgotten_s else now_s
-        self._failures[name] = _Failure(_cause_of(error), first_s, now_s, now_s + kept_s)
+        first_s, subjects = now_s, set[Hashable]()
+        if former is not None and now_s < former.forgotten_s:
+            first_s, subjects = former.first_s, former.subjects
+        subjects.add(subject)
+        self._failures[name] = _Failure(_cause_of(error), first_s, now_s, now_s + kept_s, subjects)
 
-    def succeeded(self, name: str, now_s: float) -> None:
+    def succeeded(self, name: str, now_s: float, *, subject: Hashable = None) -> None:
         if (failure := self._failures.get(name)) is not None:
-            failure.forgotten_s = min(failure.forgotten_s, now_s + SETTLED_S)
+            failure.subjects.discard(subject)
+            if not failure.subjects:
+                failure.forgotten_s = min(failure.forgotten_s, now_s + SETTLED_S)
+
+    def failing_subjects(self, name: str) -> set[Hashable]:
+        return set(self._failures[name].subjects) if name in self._failures else set()
 
     def recurring(self, now_s: float) -> dict[str, str]:
         """The cause of each recurring failure, by the name of its task."""
@@ -66,9 +80,13 @@ def failures_of(loop: asyncio.AbstractEventLoop) -> TaskFailures:
     return _OF_LOOPS.setdefault(loop, TaskFailures())
 
 
-def note_failure(loop: asyncio.AbstractEventLoop, name: str, error: BaseException) -> None:
-    """Report the failure of work that is not periodic. The caller logs it."""
-    failures_of(loop).failed(name, error, loop.time(), kept_s=QUIET_S)
+def note_failure(loop: asyncio.AbstractEventLoop, name: str, error: BaseException, subject: Hashable = None) -> None:
+    """Report the failure of work that may never run again. The caller logs it."""
+    failures_of(loop).failed(name, error, loop.time(), kept_s=QUIET_S, subject=subject)
+
+
+def note_success(loop: asyncio.AbstractEventLoop, name: str, subject: Hashable = None) -> None:
+    failures_of(loop).succeeded(name, loop.time(), subject=subject)
 
 
 def note_unhandled(loop: asyncio.AbstractEventLoop, context: Mapping[str, Any]) -> None:

@@ -24,7 +24,7 @@ def task_findings(node_id: int, loop: asyncio.AbstractEventLoop) -> Iterator[Fin
             Kind.BACKGROUND_TASK_FAILS,
             Severity.WARNING,
             f"The background task '{name}' of node {node_id} keeps failing",
-            f"Cause: {cause}. The node's log has the traceback.",
+            f"Cause: {cause}. The node's log has the error.",
             node_id,
         )
 

@@ -30,7 +30,7 @@ from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, GroupConfi
 from millstream.broker.event_loop.background import growing_pause_s, in_worker
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX
-from millstream.broker.event_loop.task_failures import note_failure
+from millstream.broker.event_loop.task_failures import note_failure, note_success
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.log import awaited
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
@@ -150,8 +150,10 @@ class DeadLetters:
         if (error := writing.exception()) is not None:
             self._problem = "internal error, see the log of the broker"
             logger.error("%s are not written until the next leader tries again", self._name, exc_info=error)
-            note_failure(self._loop, "dead letters", error)
-        elif self._waiting:
+            note_failure(self._loop, "dead letters", error, self._name)
+            return
+        note_success(self._loop, "dead letters", self._name)
+        if self._waiting:
             self._begin_writing()  # These were added between the end of the task and this callback.
         else:
             self._on_idle()

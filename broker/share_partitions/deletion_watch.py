@@ -15,7 +15,7 @@ from functools import partial
 from typing import NamedTuple
 
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.event_loop.task_failures import note_failure
+from millstream.broker.event_loop.task_failures import note_failure, note_success
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.partition import Partition
@@ -164,9 +164,13 @@ class DeletionWatch:
 
     def _checked(self, group_id: str, check: asyncio.Task[None]) -> None:
         del self._checks[group_id]
-        if not check.cancelled() and (error := check.exception()) is not None:
+        if check.cancelled():
+            return
+        if (error := check.exception()) is None:
+            note_success(self._loop, "deleted jobs", group_id)
+        else:
             logger.error("cannot look for deleted jobs of share group %s", group_id, exc_info=error)
-            note_failure(self._loop, "deleted jobs", error)
+            note_failure(self._loop, "deleted jobs", error, group_id)
 
     # --- giving up ---------------------------------------------------------------------------------------------
 

@@ -22,7 +22,7 @@ from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, Steps
-from millstream.broker.event_loop.task_failures import note_failure
+from millstream.broker.event_loop.task_failures import note_failure, note_success
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import DIFFERENCE_MS_MAX, ExpiryClock
@@ -296,10 +296,11 @@ class DeliveryDelays:
         error = checking.exception()
         if error is None or (isinstance(error, KafkaError) and error.code is ErrorCode.OFFSET_OUT_OF_RANGE):
             # Nothing to report. OFFSET_OUT_OF_RANGE means that the log start has moved, which the next fetch handles.
+            note_success(self._loop, "delivery delays", self._name)
             return
         if not isinstance(error, KafkaError | StorageError):
             logger.error("cannot find the due times of %s", self._name, exc_info=error)
-            note_failure(self._loop, "delivery delays", error)
+            note_failure(self._loop, "delivery delays", error, self._name)
             error = KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, "the due times of the records are unknown")
         self._error = error
         self._on_free()

@@ -16,7 +16,7 @@ from random import Random
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.load_limit import LoadLimit
-from millstream.broker.event_loop.task_failures import SETTLED_S, failures_of, raise_if_stopping
+from millstream.broker.event_loop.task_failures import failures_of, note_success, raise_if_stopping
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.tiering.cleanup import Operation, RemoteLogCleanup
 from millstream.broker.extensions.tiering.deleted_topics import DeletedTopics
@@ -58,6 +58,8 @@ PARTITIONS_PER_STEP = 50
 # For how many periodic checks consumers wait for segments that the metadata has lost, after the search has last found
 # one: by default, one hour. While health reports a doubt, they wait for the operator, as they do at any lost object.
 HELD_START_CHECKS_MAX = 120
+# The name under which health reports errors that are not the store's.
+TASK_NAME = "uploads to the object store"
 
 
 class Tiering:
@@ -280,6 +282,9 @@ class Tiering:
             operation.failures.keep_only(lambda each, _: isinstance(each, bytes) or self._is_maintained(each))
         self._read_failures.keep_only(lambda partition, _: _uploads(partition))
         self._uploader.failures.keep_only(lambda partition, _: _uploads(partition))
+        loop = asyncio.get_running_loop()
+        # Failed work that is not due any more, as after a change of the leader, will never report a success.
+        obsolete = failures_of(loop).failing_subjects(TASK_NAME)
         for count, partition in enumerate(list(self._partitions)):
             remote_log = self.remote_log_of(partition)
             if remote_log is not EMPTY_REMOTE_LOG or partition.log.config.remote_storage_enable:
@@ -289,10 +294,14 @@ class Tiering:
                 if self._store_check.has_passed and partition.is_leader:
                     led = self._maintenance_of(partition)
                     led.lost.resume()
-                    await self._begin(led.cleanup, self._cleanup_limit)
-                    await self._begin(led, self._limit)
+                    if await self._begin(led.cleanup, self._cleanup_limit):
+                        obsolete.discard((partition, self._cleanup_limit))
+                    if await self._begin(led, self._limit):
+                        obsolete.discard((partition, self._limit))
             if count % PARTITIONS_PER_STEP == PARTITIONS_PER_STEP - 1:
                 await asyncio.sleep(0)
+        for key in obsolete:
+            note_success(loop, TASK_NAME, key)
 
     def _is_maintained(self, partition: Partition) -> bool:
         has_remote_log = self.remote_log_of(partition) is not EMPTY_REMOTE_LOG
@@ -340,24 +349,31 @@ class Tiering:
         )
         return led
 
-    async def _begin(self, led: RemoteLogMaintenance | RemoteLogCleanup, limit: LoadLimit) -> None:
+    async def _begin(self, led: RemoteLogMaintenance | RemoteLogCleanup, limit: LoadLimit) -> bool:
+        """Returns whether the task runs."""
         key = led.leadership.partition, limit
         if key not in self._tasks and await led.next_step() is not None:
             self._tasks[key] = start_task(self._work(led, limit), TaskKind.ROUTINE, name=f"tiering-{key[0]}")
             self._tasks[key].add_done_callback(lambda _: self._tasks.pop(key, None))
+        return key in self._tasks
 
     async def _work(self, led: RemoteLogMaintenance | RemoteLogCleanup, limit: LoadLimit) -> None:
         """Run the steps that are due for one partition. After an error, the next `check` retries."""
+        loop, partition = asyncio.get_running_loop(), led.leadership.partition
+        key = partition, limit
         try:
             while True:
                 async with limit:
                     step = await led.next_step()
                     if step is None:
                         break
+                    end_offset = self.remote_log_of(partition).end_offset
                     await step()
+                    if limit is self._limit and self.remote_log_of(partition).end_offset > end_offset:
+                        note_success(loop, TASK_NAME, key)  # the rest of a backlog can take hours
         except (KafkaError, ObjectStoreError, StorageError) as error:
             if isinstance(error, StorageError) and led.leadership.is_current:
-                self._note_failure(error)
+                failures_of(loop).failed(TASK_NAME, error, loop.time(), subject=key)
             # Log a repeated error only once. Store errors are compared by type, because their messages contain object
             # names and durations, which differ each time.
             problem = type(error).__name__ if isinstance(error, ObjectStoreError) else str(error)
@@ -370,18 +386,13 @@ class Tiering:
                 )
         except BaseException as error:
             raise_if_stopping(error)
-            self._note_failure(error)
+            failures_of(loop).failed(TASK_NAME, error, loop.time(), subject=key)
             logger.exception("the copies of %s are not maintained until the next check", led.leadership.partition)
         else:
+            note_success(loop, TASK_NAME, key)
             if self._problem and limit is self._limit and not self._uploader.failures:
                 self._problem = ""
                 logger.warning("the object store accepts uploads again")
-
-    def _note_failure(self, error: BaseException) -> None:
-        """Report an error that is not the store's. The work is repeated at each check while it fails."""
-        loop, interval_s = asyncio.get_running_loop(), self._config().remote_log_manager_task_interval_ms / 1000
-        kept_s = SETTLED_S + PAUSE_CHECKS_MAX * interval_s
-        failures_of(loop).failed("uploads to the object store", error, loop.time(), kept_s=kept_s)
 
 
 def _uploads(partition: Partition) -> bool:

@@ -19,6 +19,7 @@ from millstream.broker.event_loop.background import BackgroundTasks, Drainer
 from millstream.broker.event_loop.task_failures import (
     QUIET_S,
     RECURS_AFTER_S,
+    SETTLED_S,
     failures_of,
     note_unhandled,
 )
@@ -73,6 +74,19 @@ def test_task_that_fails_every_other_time_is_reported(loop):
 
 def test_short_burst_of_failures_is_not_reported(loop):
     assert not any(findings_before_each_run(loop, [KeyError] * 3 + [None] * 3, period_s=1))
+
+
+def test_failure_ends_when_each_subject_that_has_failed_succeeds(loop):
+    failures = failures_of(loop)
+    for now_s, subject in ((0, "a"), (RECURS_AFTER_S, "b")):
+        failures.failed("uploads", KeyError(), now_s, subject=subject)
+
+    for subject in ("a", "c"):
+        failures.succeeded("uploads", 10, subject=subject)
+    assert failures.recurring(100)
+
+    failures.succeeded("uploads", 100, subject="b")
+    assert not failures.recurring(100 + SETTLED_S)
 
 
 async def drain():

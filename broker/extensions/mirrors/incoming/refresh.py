@@ -15,7 +15,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import LATE, Skipped
 from millstream.broker.controller.mirrors import TOPICS_MAX, AddMirroredTopics, SetTopicState, SourceTopic
 from millstream.broker.event_loop.background import growing_pause_s
-from millstream.broker.event_loop.task_failures import note_failure, raise_if_stopping
+from millstream.broker.event_loop.task_failures import note_failure, note_success, raise_if_stopping
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.mirrors.incoming.link import Link, require_same_cluster
 from millstream.broker.extensions.mirrors.incoming.origins import FROM_HERE, find_own
@@ -84,16 +84,17 @@ class Refresher:
 
     async def _repeat(self) -> None:
         failures = 0
-        settings = self._link.settings
+        loop, settings = asyncio.get_running_loop(), self._link.settings
         while True:
             pause_s = settings.mirror_metadata_refresh_interval_ms / 1000
             try:
                 await self.refresh()
+                note_success(loop, "refresh of mirrors", self._link.name)
                 failures = 0
             except BaseException as error:  # the loop retries after any error, and the status shows it
                 raise_if_stopping(error)
                 if not isinstance(error, ClientError | KafkaError | ProtocolError | OSError):
-                    note_failure(asyncio.get_running_loop(), "refresh of mirrors", error)
+                    note_failure(loop, "refresh of mirrors", error, self._link.name)
                     logger.exception("refreshing the mirror %s failed", self._link.name)
                 self.problem = connection_problem(error, settings)
                 failures += 1

@@ -18,7 +18,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log, ProducedCopies
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import Skipped
-from millstream.broker.event_loop.task_failures import note_failure
+from millstream.broker.event_loop.task_failures import note_failure, note_success
 from millstream.broker.extensions.mirrors.outgoing.offsets import PartitionOffsets, read_current_table
 from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, MirrorSettings
@@ -97,9 +97,12 @@ class GroupRefresher:
             skip("groups", "all", str(error))
         except BaseException as error:
             with suppress(RuntimeError):  # the event loop has ended
-                self._loop.call_soon_threadsafe(note_failure, self._loop, "groups of mirrors", error)
+                self._loop.call_soon_threadsafe(note_failure, self._loop, "groups of mirrors", error, self._name)
             logger.exception("copying the groups of the mirror %s has failed", self._name)
             skip("groups", "all", "an internal error, see the log of the node")
+        else:
+            with suppress(RuntimeError):
+                self._loop.call_soon_threadsafe(note_success, self._loop, "groups of mirrors", self._name)
 
 
 class Translator:
