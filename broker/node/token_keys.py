@@ -1,4 +1,8 @@
-"""Fetches the public keys with which OAUTHBEARER tokens are checked, and keeps them current."""
+"""Fetches the public keys with which OAUTHBEARER tokens are checked, and keeps them current.
+
+A token with an unknown key causes another download, at most every ten seconds. A listener that gets this mechanism
+while it runs keeps its former SASL settings until the keys have arrived.
+"""
 
 from __future__ import annotations
 

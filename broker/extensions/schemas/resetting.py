@@ -3,6 +3,8 @@
 Clients cache ids, so every id must keep its meaning. A soft delete would ensure that, but the subject's next schema
 would then not be version 1. So a schema moves to the subject `RETIRED` of its context instead. There it is
 soft-deleted, and its version is its id.
+
+A schema gets a new GUID if the reset removes a schema that it refers to.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The cluster of `millstream cluster run`, as the tests inside that command see it."""
+"""The cluster of `millstream cluster run`, as the tests inside that command see it.
+
+Its nodes are restarted to apply `millstream_settings`, and again to remove them. `--set` overrides these settings. A
+node that is down gets them when a test starts it, and a paused node keeps its own. While half of the nodes or more are
+down, none is restarted.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The permissions of each route of the console and the schema registry.
 
 A route of the console needs what a Kafka client needs for the same work.
-docs/reference/security.md has the other rules.
+docs/operations/security.md has the other rules.
 """
 
 from urllib.parse import urlencode

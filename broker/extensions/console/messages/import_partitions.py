@@ -2,6 +2,17 @@
 
 A key must go where producers will write it next. Otherwise it loses its order, and compaction keeps an old value. A
 download contains neither the partition count of its topic nor the partitioner, so both are inferred from its keys.
+
+The first row that fits decides:
+
+| the download | its records |
+|---|---|
+| has a partition that the topic lacks | are partitioned again by key |
+| has the topic's last partition, or its keys show the same count | keep their partitions |
+| is of a topic here with the same count, or its partitioner is unknown | keep their partitions, with a warning |
+| has keys that show another count | are partitioned again by key |
+
+The default partitioners of Java and librdkafka are recognised. Java's is used if neither is.
 """
 
 from __future__ import annotations

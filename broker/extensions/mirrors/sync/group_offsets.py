@@ -21,7 +21,7 @@ from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.messages.list_offsets import LATEST
 
 FINISHED_JOBS = "finished jobs"
-KEEPS_OWN = "it has members at the copy, so it keeps its offsets"
+KEEPS_OWN = "it has members at the copy, so it keeps its offsets. To copy the offsets, stop these members"
 
 
 def why_repeated(position: SharePosition) -> str:
@@ -138,7 +138,8 @@ class GroupCopier:
                 self.skip("offset", name, "the partition has no leader at the copy. It is copied later")
                 continue
             if here > translated:
-                self.skip("offset", name, f"it has read up to {here} at the copy, and up to {translated} at the source")
+                ahead = f"it has read up to {here} at the copy, and up to {translated} at the source"
+                self.skip("offset", name, f"{ahead}. To move it back, use `millstream groups reset-offsets`")
             elif translated > end:
                 self.skip(
                     "offset", name, f"it is {translated}, and records are only copied up to {end}. It is copied later"

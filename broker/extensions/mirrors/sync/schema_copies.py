@@ -5,6 +5,9 @@ assign any itself meanwhile. So the mode says which registry is the copy. `end_i
 
 Both sides have Confluent's REST interface. This cluster's own registry is asked through its leader, and needs no
 address.
+
+A version that the source deletes permanently stays here. If the source uses its number again, the new schema gets
+another version here. With a prefix, a topic's subject is copied under both names.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ promoted. For an outgoing mirror, it also uses the offset table, which maps sour
 the records to compare.
 
 The command line runs all checks. A node runs only `spot_check`, for `sync` and `promote`.
+
+These differences are listed, but pass: excluded topic settings, default intervals of groups, fewer replicas, records
+that have expired in the copy or precede `--from-time` or `--records`, and timestamps at a target with LogAppendTime.
 """
 
 from __future__ import annotations

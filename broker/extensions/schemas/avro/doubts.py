@@ -2,6 +2,15 @@
 
 Each logical type also accepts the form of its underlying type, as Avro's own JSON has it. So a mistyped decimal is
 valid as raw bytes, and a time in the wrong unit is a valid number. Likewise, a mistyped record is a valid map.
+
+| input | result |
+|---|---|
+| a decimal of five or more characters with a comma or a currency; a Unix time in quotation marks | refused |
+| other printable text as a decimal | raw bytes, with a warning |
+| a time in another unit, with a zone that its type lacks, or with too many digits | a warning |
+| a text that fits only the type below `uuid`, `duration` or `big-decimal` | a warning |
+| a wrapped or nearly matching record that a union reads as a map; a number that is rounded | a warning |
+| a mistyped decimal, time or symbol in a union with a string | the string |
 """
 
 from __future__ import annotations

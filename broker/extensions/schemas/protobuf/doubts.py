@@ -1,6 +1,9 @@
 """Finds the values that Protobuf's JSON parser for Python accepts, but changes without an error.
 
 For example, that parser drops the characters that Base64 lacks, and takes an empty text for an empty message.
+
+Bytes with characters that Base64 lacks, and a fraction as an enum, are refused. The other changes get a warning. A word
+that is correct Base64 gets none, because an export can contain it. Nor does an unnamed number of an open enum.
 """
 
 from __future__ import annotations

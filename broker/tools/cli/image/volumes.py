@@ -170,7 +170,7 @@ class Volumes:
         mount = "" if self._volume_of(wanted) else f"mount a volume on {wanted}, "
         return (
             f"{stays}. To move the data, stop the container without removing it, {mount}copy the contents of {former} "
-            f"to {wanted}, and set KAFKA_LOG_DIRS={wanted}. docs/reference/other-tools.md has the commands"
+            f"to {wanted}, and set KAFKA_LOG_DIRS={wanted}. docs/guides/docker.md has the commands"
         )
 
     def _may_be_for_data(self, volume: Path) -> bool:

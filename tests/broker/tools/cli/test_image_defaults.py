@@ -76,7 +76,7 @@ def test_data_goes_to_a_volume_on_a_usual_directory(container, volume):
     assert "data" not in container.log
 
 
-@pytest.mark.parametrize("file", ["docker/image/install-links", "docs/reference/other-tools.md"])
+@pytest.mark.parametrize("file", ["docker/image/install-links", "docs/guides/docker.md"])
 def test_image_and_reference_have_every_usual_directory(file):
     assert set(USUAL_VOLUMES) <= set(re.findall(r"/([\w/-]+)", (ROOT / file).read_text()))
 
