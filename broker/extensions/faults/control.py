@@ -4,6 +4,7 @@
     POST   /faults         add a rule, see FaultRule: {"action": "error", "api": "Produce", "error": "NOT_COORDINATOR"}
     DELETE /faults         remove all rules
     DELETE /faults/ID      remove one
+    GET    /consumers      when consumers got their partitions, and began to read them (consumer_starts.py)
     POST   /retention      delete expired records now
     POST   /compaction     compact all compacted topics now
     POST   /queue-time/MS  let time pass for the records that share groups have not finished
@@ -21,6 +22,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 from pathlib import Path
 
+from millstream.broker.extensions.faults.consumer_starts import ConsumerStarts
 from millstream.broker.extensions.faults.holding import ClientHold
 from millstream.broker.extensions.faults.injection import Faults
 from millstream.broker.extensions.faults.rules import (
@@ -62,6 +64,7 @@ class FaultControl:
         self._reset_path = os.path.join(directory, RESET_FILE)
         self._reset_step = reset_step
         self._hold = ClientHold()
+        self._starts = ConsumerStarts()
         self._address_path = os.path.join(directory, address_file(node_id))
         self._rules = FaultRules(os.path.join(directory, RULES_DIRECTORY))
         self._faults = Faults(self._rules, node_id)
@@ -71,7 +74,7 @@ class FaultControl:
 
     def apis(self, apis: Mapping[int, Api]) -> Mapping[int, Api]:
         """`apis` with handlers that apply the fault rules."""
-        return self._hold.apis(self._faults.apis(apis))
+        return self._hold.apis(self._faults.apis(self._starts.apis(apis)))
 
     async def start(self, port: int) -> None:
         """Listen on `port`, or on any free one if it is 0."""
@@ -108,6 +111,8 @@ class FaultControl:
             case "DELETE", "faults":
                 if not self._rules.remove(rule_id):
                     raise HttpError(HTTPStatus.NOT_FOUND, f"there is no fault {rule_id}")
+            case "GET", "consumers":
+                return self._starts.as_json()
             case "POST", "queue-time" if rule_id.isdecimal():
                 self._pass_queue_time(int(rule_id))
             case "POST", "reset":

@@ -5,10 +5,11 @@ from __future__ import annotations
 import shutil
 import tempfile
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from os import PathLike
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Self, Unpack
+from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY, SETTINGS_FOR_OLD_DATA, settings_for_tests
 from millstream.broker.tools.testing.arguments import setting_texts, warn
@@ -176,6 +177,16 @@ class Cluster(ClusterClient):
 
         for address in self._control_addresses():
             call_node(address, "POST", path)
+
+    def _consumer_reports(self) -> list[Any]:
+        from millstream.broker.client.errors import ClientError
+        from millstream.broker.tools.cli.admin.node_control import call_node
+
+        reports = []
+        for address in self._control_addresses():
+            with suppress(ClientError):  # the node has just ended, so nobody reads from it
+                reports.append(call_node(address, "GET", "/consumers"))
+        return reports
 
     def _control_addresses(self) -> list[str]:
         if not (running := self._running_nodes()):

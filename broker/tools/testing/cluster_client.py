@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from millstream.broker.platform.real_time import monotonic_s
@@ -213,24 +214,45 @@ class ClusterClient:
     def wait_for_group(self, group: str, *, members: int = 1, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until a consumer group has its members: `cluster.wait_for_group("billing", members=2)`.
 
-        It must have exactly `members` members, and their partitions must be assigned."""
-        from millstream.broker.client.groups import describe_group
-        from millstream.protocol import ErrorCode, KafkaError
+        It must have exactly `members` members, and their partitions must be assigned. Then this waits a few seconds
+        until they have begun to read, so that they get the next record. If they do not begin, it only warns."""
+        from millstream.broker.client.groups import find_group
+        from millstream.broker.tools.testing.group_progress import subscription_warnings
 
-        seen = "it does not exist"
+        seen, deadline = "it does not exist", monotonic_s() + timeout_s
 
         def is_settled() -> bool:
             nonlocal seen
-            try:
-                found = self._ask(lambda client: describe_group(client, group))
-            except KafkaError as error:
-                if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
-                    raise
+            if (found := self._ask(lambda client: find_group(client, group))) is None:
                 return members == 0
             seen = f"its state is {found.state}, with {len(found.members)} members"
             return len(found.members) == members and found.state == ("Stable" if members else "Empty")
 
         self._wait_until(is_settled, f"group {group} has {members} members", timeout_s=timeout_s, seen=lambda: seen)
+        if members:
+            self._wait_for_start(group, deadline)
+            for text in self._ask(lambda client: subscription_warnings(client, group)):
+                warn(text)
+
+    def _wait_for_start(self, group: str, deadline: float) -> None:
+        from millstream.broker.client.groups import find_group
+        from millstream.broker.tools.testing.group_start import ASSIGNMENT_S_MAX, unread_partitions
+
+        former, changed_s = None, monotonic_s()
+        while True:
+            found = self._ask(lambda client: find_group(client, group))
+            if found is None or found.state != "Stable":
+                wait_s_max, text = ASSIGNMENT_S_MAX, f"group {group} is no longer stable, so it can miss records"
+            elif unread := self._ask(partial(unread_partitions, group=found, reports=self._consumer_reports())):
+                wait_s_max, text = unread.wait_s_max, unread.warning(group)
+                if (unread, found.members) != former:
+                    former, changed_s = (unread, found.members), monotonic_s()
+            else:
+                return
+            if monotonic_s() > min(deadline, changed_s + wait_s_max):
+                warn(text)
+                return
+            time.sleep(POLL_S_MAX)
 
     def expire_session(self, group: str, *, client_id: str | None = None) -> None:
         """Remove members from a consumer group, as if their sessions had expired: `cluster.expire_session("billing")`.
@@ -280,6 +302,10 @@ class ClusterClient:
     def _serving(self, client: Client) -> Collection[int]:
         """The ids of the nodes that respond."""
         return client.retry(client.brokers)
+
+    def _consumer_reports(self) -> list[Any] | None:
+        """What each node has noted about its consumers. None if the nodes cannot be asked."""
+        return None
 
     def _explanation(self) -> str:
         """Text to append to the error when the cluster does not reach an awaited state. Empty unless overridden."""

@@ -1,0 +1,185 @@
+"""Notes when the consumers of a test get partitions, and when they begin to read them. It changes no response.
+
+A member looks up where it begins only after its group is stable. With `auto.offset.reset=latest`, it never gets the
+records that were written in between. So `Cluster.wait_for_group` compares these times, which it collects from all
+nodes. The nodes of a test run on one machine, and have the same monotonic clock.
+
+| what | is noted at |
+|---|---|
+| a classic member gets partitions | its JoinGroup request, except for the partitions that it keeps |
+| another member gets partitions | the first ConsumerGroupHeartbeat response that has them |
+| a connection starts to read a partition | its first Fetch of the partition, and each ListOffsets response after that |
+
+A member that gets a partition again may need no ListOffsets: it has committed, or keeps its position like kafka-python.
+So each further Fetch counts as a start, too, but as one that was `LOOKUP_S` earlier.
+
+All notes of a connection end with that connection.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any, TypeAlias
+
+from millstream.broker.extensions.faults.injection import FULL, OWN_SOFTWARE, serve_request
+from millstream.broker.network import Api, Connection
+from millstream.broker.platform.real_time import monotonic_s
+from millstream.broker.request import RequestContext, Session
+from millstream.protocol import ApiKey, ProtocolError, TopicPartition
+from millstream.protocol.fetch_bytes import SplitFetch, fetch_layout
+from millstream.protocol.messages.consumer_protocol import ConsumerProtocolSubscription, decode_embedded
+
+# The time that a new member gets for its start, before a connection that only goes on reading can stand for it.
+LOOKUP_S = 1.5
+
+_Times: TypeAlias = dict[TopicPartition, float]
+
+
+@dataclass(slots=True)
+class _Member:
+    """`joined_s` is 0 unless the member is classic. `owned_s` has the time since which it owns a partition."""
+
+    member_id: str
+    joined_s: float
+    owned_s: _Times
+
+
+@dataclass(slots=True)
+class _Notes:
+    client_id: str
+    members: dict[str, _Member] = field(default_factory=dict)
+    started_s: _Times = field(default_factory=dict)
+    # The partitions and the time of the last Fetch.
+    fetched: set[TopicPartition] = field(default_factory=set)
+    fetched_s: float = 0.0
+
+    def starts(self) -> _Times:
+        return self.started_s | {key: max(self.started_s[key], self.fetched_s - LOOKUP_S) for key in self.fetched}
+
+
+class ConsumerStarts:
+    """The notes of one node."""
+
+    def __init__(self) -> None:
+        self._connections: dict[tuple[str, int], _Notes] = {}
+
+    def apis(self, apis: Mapping[int, Api]) -> dict[int, Api]:
+        """The same APIs, with handlers that take notes."""
+        watchers = {
+            ApiKey.JOIN_GROUP: self._join,
+            ApiKey.CONSUMER_GROUP_HEARTBEAT: self._heartbeat,
+            ApiKey.LIST_OFFSETS: self._list_offsets,
+            ApiKey.FETCH: self._fetch,
+        }
+        watched = dict(apis)
+        for key in watchers.keys() & apis.keys():
+            watched[key] = replace(apis[key], handle=partial(_handle, apis[key], watchers[key]))
+        if (fetch := watched.get(ApiKey.FETCH)) is not None and fetch.begin_fast is not None:
+            watched[ApiKey.FETCH] = replace(fetch, begin_fast=partial(self._repeated_fetch, fetch.begin_fast))
+        return watched
+
+    def as_json(self) -> dict[str, object]:
+        """The answer to GET /consumers."""
+        every = self._connections.values()
+        return {
+            "members": [
+                (group, notes.client_id, member.member_id, member.joined_s, _rows(member.owned_s))
+                for notes in every
+                for group, member in notes.members.items()
+            ],
+            "starts": [(notes.client_id, _rows(notes.starts())) for notes in every if notes.started_s],
+        }
+
+    def _join(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
+        kept: list[TopicPartition] = []
+        for protocol in request.protocols[:1]:
+            with suppress(ProtocolError):  # groups of Kafka Connect have another format
+                owned = decode_embedded(ConsumerProtocolSubscription, protocol.metadata).owned_partitions
+                kept = [(each.topic, index) for each in owned for index in each.partitions]
+        member = _Member(request.member_id, monotonic_s(), dict.fromkeys(kept, 0.0))
+        self._notes(context.session).members[request.group_id] = member
+        return api.handle(services, context, request)
+
+    async def _heartbeat(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
+        members = self._notes(context.session).members
+        response = await serve_request(api, services, context, request)
+        if not response.error_code and response.assignment is not None:
+            if request.member_epoch > 0 and request.group_id in members:
+                former = members[request.group_id].owned_s
+            else:  # the member is new, or has a new connection
+                former = dict.fromkeys(_assigned(services, request.topic_partitions or ()), 0.0)
+            now_s = monotonic_s()
+            owned_s = {key: former.get(key, now_s) for key in _assigned(services, response.assignment.topic_partitions)}
+            members[request.group_id] = _Member(response.member_id or request.member_id, 0.0, owned_s)
+        return response
+
+    async def _list_offsets(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
+        started_s = self._notes(context.session).started_s
+        response = await serve_request(api, services, context, request)
+        for topic in response.topics:
+            for each in topic.partitions:
+                if not each.error_code and (topic.name, each.partition_index) in started_s:
+                    started_s[topic.name, each.partition_index] = monotonic_s()
+        return response
+
+    def _fetch(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
+        notes = self._notes(context.session)
+        with suppress(ProtocolError):  # the handler reports it
+            named = set(_existing(services, _fetched(context.api_version, request)))
+            if isinstance(request, SplitFetch) or request.session_epoch <= FULL:
+                notes.fetched = named
+            else:
+                forgotten = ((each.topic or each.topic_id, each.partitions) for each in request.forgotten_topics_data)
+                notes.fetched = notes.fetched.difference(_existing(services, forgotten)) | named
+            notes.fetched_s = monotonic_s()
+            notes.started_s.update(dict.fromkeys(named - notes.started_s.keys(), notes.fetched_s))
+        return api.handle(services, context, request)
+
+    def _repeated_fetch(self, begin_fast: Any, services: Any, connection: Connection, *arguments: Any) -> Any:
+        """The fast path serves only a Fetch that has the same partitions as the last one."""
+        pending = begin_fast(services, connection, *arguments)
+        if pending is not None:
+            self._notes(connection.session).fetched_s = monotonic_s()
+        return pending
+
+    def _notes(self, session: Session) -> _Notes:
+        key = session.client_host, session.client_port
+        if key not in self._connections:
+            self._connections[key] = _Notes(session.client_id)
+            session.when_disconnected(self, lambda: self._connections.pop(key, None))
+        return self._connections[key]
+
+
+def _handle(api: Api, watch: Any, services: Any, context: RequestContext, request: Any) -> Any:
+    if context.session.is_internal or context.session.client_software_name == OWN_SOFTWARE:
+        return api.handle(services, context, request)
+    return watch(api, services, context, request)
+
+
+def _fetched(version: int, request: Any) -> Iterator[tuple[str | bytes, Iterable[int]]]:
+    """The name or id of each topic of a Fetch request, with the indexes of its partitions."""
+    if not isinstance(request, SplitFetch):
+        yield from ((it.topic or it.topic_id, [each.partition for each in it.partitions]) for it in request.topics)
+        return
+    layout = fetch_layout(version)
+    for head, partitions in filter(None, map(layout.split_topic, request.topics)):
+        yield layout.name_of(head), [int.from_bytes(each[:4]) for each in partitions]
+
+
+def _assigned(services: Any, topics: Iterable[Any]) -> Iterator[TopicPartition]:
+    return _existing(services, ((each.topic_id, each.partitions) for each in topics))
+
+
+def _existing(services: Any, topics: Iterable[tuple[str | bytes, Iterable[int]]]) -> Iterator[TopicPartition]:
+    image = services.metadata.image
+    for name_or_id, indexes in topics:
+        topic = (image.topics_by_name if isinstance(name_or_id, str) else image.topics_by_id).get(name_or_id)
+        if topic is not None:
+            yield from ((topic.name, index) for index in indexes if 0 <= index < len(topic.partitions))
+
+
+def _rows(times: _Times) -> list[tuple[str, int, float]]:
+    return [(*key, time_s) for key, time_s in times.items()]

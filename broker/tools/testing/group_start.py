@@ -1,0 +1,97 @@
+"""Whether the members of a stable group have begun to read, so that they get every record that is written now.
+
+A request for records does not name its group, and many clients have the same default client id. So each member that
+has a partition, in any group, needs a start of its own: on a connection with its client id, after it got the partition.
+The nodes report these times (extensions/faults/consumer_starts.py).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, TypeAlias
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.groups import GroupDescription, find_group
+from millstream.broker.client.share_groups import share_offsets
+from millstream.broker.metadata.topic_names import name_some
+from millstream.protocol import TopicPartition
+from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL
+
+# How long a test waits for members to read their partitions, after the group's last progress.
+START_S_MAX = 5.0
+# The same limit while partitions have no member. Members get partitions with a heartbeat, usually every 3 or 5 s.
+ASSIGNMENT_S_MAX = 12.0
+
+# A client id and a partition.
+_Reader: TypeAlias = tuple[str, TopicPartition]
+
+
+@dataclass(frozen=True, slots=True)
+class Unread:
+    """The partitions of a group's topics in which it could miss a record."""
+
+    unassigned: frozenset[TopicPartition]
+    not_started: frozenset[TopicPartition]
+
+    def __bool__(self) -> bool:
+        return bool(self.unassigned or self.not_started)
+
+    @property
+    def wait_s_max(self) -> float:
+        return ASSIGNMENT_S_MAX if self.unassigned else START_S_MAX
+
+    def warning(self, group: str) -> str:
+        names = name_some([f"{topic}-{index}" for topic, index in sorted(self.unassigned | self.not_started)])
+        return (
+            f"group {group} has not begun to read {names}, so it can miss the records that are written now. A member "
+            "may be paused, or may not poll. Let it poll during wait_for_group, or give it auto.offset.reset=earliest"
+        )
+
+
+def unread_partitions(client: Client, group: GroupDescription, reports: Sequence[Mapping[str, Any]] | None) -> Unread:
+    """`reports` are the nodes' answers to GET /consumers. Without them, only share groups show their starts."""
+    assigned = {key for member in group.members for key in member.assignment}
+    existing = {(it.name or "", each.partition_index) for it in client.topics(None) for each in it.partitions}
+    unassigned = {key for key in existing - assigned if key[0] in group.subscribed}
+    not_started: set[TopicPartition] = set()
+    if group.protocol_type == SHARE_PROTOCOL:
+        started = {key for key, each in share_offsets(client, group.group).items() if each.start is not None}
+        not_started = assigned - started
+    elif group.protocol_type == CONSUMER_PROTOCOL and reports is not None:
+        not_started = _not_started(client, group, reports)
+    return Unread(frozenset(unassigned), frozenset(not_started & existing))
+
+
+def _not_started(client: Client, group: GroupDescription, reports: Sequence[Mapping[str, Any]]) -> set[TopicPartition]:
+    members = [each for report in reports for each in report["members"]]
+    starts: defaultdict[_Reader, list[float]] = defaultdict(list)
+    for client_id, rows in (each for report in reports for each in report["starts"]):
+        for topic, index, started_s in rows:
+            starts[client_id, (topic, index)].append(started_s)
+    assignments = {reader: [time_s] for reader, time_s in _assignment_times(group, members).items()}
+    client_ids = {member.client_id for member in group.members}
+    for name in {name for name, client_id, *_ in members if client_id in client_ids} - {group.group}:
+        if (other := find_group(client, name)) is not None:
+            for reader, time_s in _assignment_times(other, members).items():
+                assignments.get(reader, []).append(time_s)
+    return {reader[1] for reader, times in assignments.items() if not _has_later_one_each(times, starts[reader])}
+
+
+def _assignment_times(group: GroupDescription, members: Iterable[Sequence[Any]]) -> dict[_Reader, float]:
+    """When the members got their partitions. 0 if no node knows that, for example after its restart."""
+    noted = [each[2:] for each in members if each[0] == group.group]
+    # Until the last classic member has joined, the former owner of a partition may start to read it.
+    last_join_s = max((joined_s for _, joined_s, _ in noted), default=0.0)
+    owned_s = {(member_id, (topic, index)): time_s for member_id, _, rows in noted for topic, index, time_s in rows}
+    return {
+        (member.client_id, key): owned_s.get((member.member_id, key), last_join_s)
+        for member in group.members
+        for key in member.assignment
+    }
+
+
+def _has_later_one_each(assigned_s: list[float], started_s: list[float]) -> bool:
+    pairs = zip(sorted(assigned_s, reverse=True), sorted(started_s, reverse=True), strict=False)
+    return len(started_s) >= len(assigned_s) and all(assigned < started for assigned, started in pairs)
