@@ -149,7 +149,7 @@ def warn_of_single_replicas(image: MetadataImage) -> None:
     if names:
         logger.warning(
             "topics with a single replica: %s. Their partitions are unavailable while their node is stopped. Add "
-            "replicas with kafka-reassign-partitions",
+            "replicas with `millstream partitions move TOPIC --replicas 3 --execute`",
             name_some(sorted(names), TOPICS_NAMED_MAX),
         )
 

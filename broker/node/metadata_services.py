@@ -219,7 +219,10 @@ class MetadataServices:
     def _log_does_not_arrive(self) -> None:
         """Report that no Raft message has arrived, although a controller accepted this node seconds ago."""
         if not self._config.is_controller and self._legacy_address is None:
-            logger.warning("a controller has accepted this broker, but fetching the metadata log from it fails")
+            logger.warning(
+                "a controller has accepted this broker, but fetching the metadata log from it fails. "
+                "Check that this broker can reach the advertised address of the controller listener"
+            )
             return
         senders = self.controller_senders
         if senders is not None and senders.refused and not self.services.state.serves_clients:

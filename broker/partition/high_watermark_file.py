@@ -71,7 +71,8 @@ def incomplete_partitions(
         log = logs.get(key)
         if log is not None and log.log_end_offset < high_watermark:
             logger.error(
-                "%s lost the committed records %d to %d: it does not lead while another replica has them",
+                "%s lost the committed records %d to %d: it does not lead while another replica has them. "
+                "Check this node's disk",
                 log,
                 log.log_end_offset,
                 high_watermark - 1,

@@ -13,6 +13,12 @@ Expired data is deleted for good, on all replicas. So a node does not rely on th
 
 Clocks are compared by their *origin*: wall time minus this machine's uptime. It only changes when a clock is set, so a
 jump of this machine's clock shows at once, without a new reading of the others.
+
+Clocks agree if they differ by at most a minute. Nodes with the same `broker.machine` count as one clock. A clock that
+shows a time before 2020 was never set, and is ignored. The only controller of a cluster trusts its own clock when no
+other node answers. TLS, Kerberos and OAuth always use the machine's clock.
+
+Only a partition's leader applies `retention.ms`, so a follower's wrong clock makes no record expire.
 """
 
 from __future__ import annotations

@@ -1,7 +1,24 @@
 """How much memory a node may use, and how it divides that.
 
 The limit is that of the control group: `docker run --memory`, `limits.memory` in Kubernetes, or `MemoryMax` and
-`MemoryHigh` of systemd. docs/reference/resources.md lists what takes a share.
+`MemoryHigh` of systemd.
+
+A process keeps `IDLE_BYTES`, and divides the rest into equal shares. With 256 MiB, each of these uses gets 32 MiB:
+
+| use | without a limit |
+|---|---|
+| requests of clients (`queued.max.request.bytes`) | 64 MiB |
+| incomplete requests of slow senders | 128 MiB |
+| fetch responses that are sent from memory, as with TLS | 4 MiB for each consumer |
+| freed memory that the allocator keeps | 64 MiB |
+| compaction's map of keys (`log.cleaner.dedupe.buffer.size`) | 128 MiB |
+| the kernel's socket buffers, which grow for busy clients | what the kernel allows |
+
+Tiered storage adds two shares. The schema registry, the admin port and telemetry add one each. With all of them, each
+of the eleven shares has 17 MiB.
+
+Mirrors, and the records that wait for their sync with `flush=interval`, each take up to one share's size in addition.
+No share covers a schema that is being parsed, unread HTTP responses, seed files, or decompressed batches and metrics.
 """
 
 from __future__ import annotations

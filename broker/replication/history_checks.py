@@ -174,7 +174,8 @@ class HistoryChecks:
             directory = await save_diverged(log, offset)
         logger.error(
             "%s continues without this node's records %d to %d, which its leader lacks. They may have been "
-            "acknowledged before a restore or a loss of metadata, and are kept in %s",
+            "acknowledged before a restore or a loss of metadata, and are kept in %s. "
+            "`millstream log dump --records` prints them",
             partition,
             offset,
             log.log_end_offset - 1,

@@ -155,13 +155,14 @@ class DeliveryDelays:
         delayed, unchecked = self._records.drop_delayed_before(offset), self._records.drop_unchecked_before(offset)
         if delayed:
             logger.warning(
-                "%s has lost %d delayed records: the topic deleted them before they were due",
+                "%s has lost %d delayed records: the topic deleted them before they were due. Raise its retention.ms",
                 self._name,
                 record_count(delayed),
             )
         if unchecked:
             logger.warning(
-                "%s has lost up to %d records: the topic deleted them before they were delivered",
+                "%s has lost up to %d records: the topic deleted them before they were delivered. "
+                "Raise its retention.ms, or start more workers",
                 self._name,
                 record_count(unchecked),
             )
@@ -169,7 +170,8 @@ class DeliveryDelays:
         given_up = self._locks.give_up(delayed, with_letters=has_queue) + self._give_up_unchecked(unchecked, config)
         if due := self._locks.drop_before(offset):
             logger.warning(
-                "%s has lost up to %d records: the topic deleted them before they were finished",
+                "%s has lost up to %d records: the topic deleted them before they were finished. "
+                "Raise its retention.ms, or start more workers",
                 self._name,
                 record_count(due),
             )
@@ -366,7 +368,8 @@ class DeliveryDelays:
         if not self._had_unreadable:
             self._had_unreadable = True
             logger.warning(
-                "%s has records whose header deliver-at or deliver-after cannot be read, first at offset %d: they %s",
+                "%s has records whose header deliver-at or deliver-after cannot be read, first at offset %d: they %s. "
+                "docs/guides/queues.md has the formats",
                 self._name,
                 unreadable[0].first,
                 "become dead letters" if has_queue else "are delivered like those without it",

@@ -95,7 +95,8 @@ class TransactionLimits:
 
     def report_forgotten(self, transactional_id: str) -> None:
         self._forgotten.write(
-            "forgetting the idle transactional id %r before it expires, because of max.transactional.ids=%d",
+            "forgetting the idle transactional id %r before it expires, because of max.transactional.ids=%d. "
+            "A producer that still uses it must be restarted. If clients reuse their ids, raise that setting",
             transactional_id[:100],
             self._config.max_transactional_ids,
         )

@@ -59,7 +59,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "Wait if a node has just started. Otherwise bring the missing nodes back.",
     ),
     Kind.STORAGE_FAILED: (
-        "The node cannot write to its disk, so it [acknowledges no writes](storage.md#failures-of-storage).",
+        "The node cannot write to its disk, so it [acknowledges no writes](guarantees.md#failures-of-storage).",
         f"[Repair the disk]({DISKS}#a-write-or-fsync-has-failed), then restart the node.",
     ),
     Kind.INTERNAL_TOPICS_LACK_REPLICAS: (
@@ -69,7 +69,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "running and nothing is being copied, run the command in the warning.",
     ),
     Kind.DISK_FULL: (
-        "The node's disk is full, so the node [refuses writes](storage.md#failures-of-storage).",
+        "The node's disk is full, so the node [refuses writes](guarantees.md#failures-of-storage).",
         f"[Free space]({DISKS}#the-disk-is-full).",
     ),
     Kind.DISK_NEARLY_FULL: (

@@ -592,7 +592,7 @@ def copy_in_other_ways(site, standby, places):
     assert "records" not in {each["kind"] for each in report["differences"] + report["unchecked"]}
 
 
-# --- scaling.md and reassignment.md -----------------------------------------------------------------------------------
+# --- scaling.md -------------------------------------------------------------------------------------------------------
 
 
 @on_shapes(in_ci="three")
@@ -627,11 +627,11 @@ def have_internal_topics_grown(client):
 
 def reassign_partitions(site):
     site.move({ORDERS: [3], ("orders", 1): [1]})
-    with site.section("reassignment.md", "Reassign partitions") as page:
+    with site.section("scaling.md", "Reassign partitions") as page:
         for words in ("--replicas 3", "--to 2,3"):
             page.run_through(words)
             site.wait_until_applied()
-    with site.section("reassignment.md", "With a file") as page:
+    with site.section("scaling.md", "With a file") as page:
         page.run_through("partitions apply")
         page.repeat("partitions status")
 

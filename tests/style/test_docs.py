@@ -46,8 +46,8 @@ def test_every_missing_feature_named_by_a_handler_is_documented() -> None:
 
 @pytest.mark.exhaustive
 def test_every_message_in_the_manual_is_logged() -> None:
-    manual = (ROOT / "docs" / "reference" / "log-messages.md").read_text(encoding="utf-8")
-    cells = re.findall(r"^\| `(.+?)` \|", manual, re.MULTILINE)
+    manual = (ROOT / "docs" / "operations" / "troubleshooting.md").read_text(encoding="utf-8")
+    cells = re.findall(r"^\| `(.+?)` \|", manual.partition("## Log messages")[2], re.MULTILINE)
     phrases = [phrase for cell in cells for phrase in cell.split("`, `")]
     assert phrases
     texts = [

@@ -135,7 +135,12 @@ class RegistryState:
         try:
             self._replay(record.kind, record.key, record.value)
         except (KeyError, TypeError, ValueError) as error:
-            logger.error("ignoring the record at offset %d of _schemas: it is damaged (%r)", offset, error)
+            logger.error(
+                "ignoring the record at offset %d of _schemas: it is damaged (%r). "
+                "If a schema or a setting is missing, register or set it again",
+                offset,
+                error,
+            )
 
     def replay_marker(self, producer: TransactionalProducer, control_type: ControlType) -> None:
         """Does nothing: a registry does not write in transactions."""
@@ -181,7 +186,8 @@ class RegistryState:
         if others and others[0].text != schema.text:
             # As in Confluent's registry, an id keeps its first schema, because producers may have written data with it.
             logger.error(
-                "ignoring version %d of %s in _schemas: its id %d belongs to another schema",
+                "ignoring version %d of %s in _schemas: its id %d belongs to another schema. "
+                "Register the schema again, which gives it a new id",
                 version,
                 subject,
                 schema.id,

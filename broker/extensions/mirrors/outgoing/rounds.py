@@ -256,7 +256,8 @@ class Rounds:
             return
         lost = first - sent.position
         logger.warning(
-            "the mirror %s lacks %d offsets of %s-%d, from %d on: they were deleted here before they were copied",
+            "the mirror %s lacks %d offsets of %s-%d, from %d on: they were deleted here before they were copied. "
+            "Raise the topic's retention.ms until the mirror has caught up",
             self._name,
             lost,
             *partition,
