@@ -2,11 +2,13 @@
 
 Transaction markers and aborted records are left out. A large batch without gaps is copied as it is, still compressed:
 only its header is rewritten for the new producer. Small batches are joined, because a Produce request can carry only
-one batch for each partition. Batches above the target's size limit are split.
+one batch for each partition. That includes batches with different codecs, as a topic with several producers has them.
+Batches above the target's size limit are split.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -65,6 +67,8 @@ class OutgoingBatch:
     size_bytes: int = RECORD_BATCH_HEADER_SIZE
     leader_epoch: int = -1
     checksum: int = -1
+    # How many bytes of `records` had each codec in the local log.
+    codec_bytes: Counter[Compression] = field(default_factory=Counter)
 
     @property
     def next_offset(self) -> int:
@@ -106,7 +110,11 @@ class OutgoingBatch:
             yield Run(source, target, count)
             target += count
 
-    def add(self, record: Record, size_bytes: int) -> None:
+    def add(self, record: Record, size_bytes: int, codec: Compression) -> None:
+        """Add a record that was stored with `codec`. The batch gets the codec that most of its bytes had."""
+        self.codec_bytes[codec] += size_bytes
+        if codec is not self.compression and self.codec_bytes[codec] > self.codec_bytes[self.compression]:
+            self.compression = codec
         if self.sources and self.next_offset == record.offset:
             self.sources[-1] = (self.sources[-1][0], self.sources[-1][1] + 1)
         else:
@@ -204,11 +212,11 @@ def _join(batches: list[OutgoingBatch], records: list[Record], header: BatchHead
     compression = Compression.NONE if header is None else header.compression
     origin = (-1, -1) if header is None else (header.partition_leader_epoch, header.crc)
     bytes_max = min(bytes_max, JOINED_BYTES_MAX)
-    last = batches[-1] if batches and batches[-1].header is None and batches[-1].compression is compression else None
+    last = batches[-1] if batches and batches[-1].header is None else None
     for record in records:
         size_bytes = _size_of(record)
         if last is None or last.size_bytes + size_bytes > bytes_max:
             last = OutgoingBatch(compression)
             batches.append(last)
-        last.add(record, size_bytes)
+        last.add(record, size_bytes, compression)
         last.leader_epoch, last.checksum = origin

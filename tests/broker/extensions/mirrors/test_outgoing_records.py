@@ -73,6 +73,19 @@ def test_small_batches_are_joined_without_markers_and_aborted_records() -> None:
     assert list(copied.runs(10)) == [Run(1, 10, 1), Run(5, 11, 1), Run(7, 12, 2)]
 
 
+@pytest.mark.parametrize(("size", "codec"), [(10, Compression.NONE), (1000, Compression.GZIP)])
+def test_batches_of_producers_with_different_codecs_are_joined_in_the_codec_of_most_bytes(size, codec):
+    stored = b"".join(
+        batch(first, 1, size=100) + batch(first + 1, 1, size=size, compression=Compression.GZIP)
+        for first in range(0, 100, 2)
+    )
+
+    [copied] = committed_batches(PartitionData(records=stored), 0).batches
+
+    assert [len(record.value) for record in written(copied)] == [100, size] * 50
+    assert read_batch_header(copied.encode(7, 1, 0)[0]).compression is codec
+
+
 def test_time_of_the_log_is_kept() -> None:
     stored = batch(0, 500, size=100, log_append_time_ms=99_999)
     [copied] = committed_batches(PartitionData(records=stored), 0).batches
