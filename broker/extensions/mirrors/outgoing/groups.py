@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import closing, suppress
 from functools import partial
 from itertools import islice, zip_longest
@@ -20,6 +20,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import Skipped
 from millstream.broker.event_loop.task_failures import note_failure, note_success
 from millstream.broker.extensions.mirrors.outgoing.offsets import PartitionOffsets, read_current_table
+from millstream.broker.extensions.mirrors.outgoing.topics import empty_copies, sent_topics
 from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, MirrorSettings
 from millstream.broker.extensions.mirrors.sync.acl_rules import name_missing_acls
@@ -92,7 +93,8 @@ class GroupRefresher:
                 if table is None:
                     table = read_current_table(target, self._name, services.metadata.image)
                     table = {one: offsets for one, offsets in table.items() if settings.includes_topic(one[0])}
-                copy_all_but_topics(settings, table, skip, own, target)
+                sent = [topic.name for topic in sent_topics(settings, services.metadata.image)]
+                copy_all_but_topics(settings, sent, table, skip, own, target)
         except (ClientError, KafkaError, ProtocolError, OSError) as error:
             skip("groups", "all", str(error))
         except BaseException as error:
@@ -108,11 +110,12 @@ class GroupRefresher:
 class Translator:
     """Translates a group's offset in this cluster to the target.
 
-    The result is never too high, so no record is missed."""
+    The result is never too high, so no record is missed. The constructor raises ClientError or KafkaError."""
 
     def __init__(
         self,
         settings: MirrorSettings,
+        topics: Collection[str],
         table: Mapping[TopicPartition, PartitionOffsets],
         skip: Skip,
         own: Client,
@@ -120,11 +123,16 @@ class Translator:
     ) -> None:
         self._settings, self._table, self._skip = settings, table, skip
         self._own, self._target = own, target
+        # A group needs its offset in an empty partition, too. Without one, a consumer begins at the latest offset by
+        # default, and skips the records that were written before it started.
+        self.empty = empty_copies(settings, topics, {one for one, offsets in table.items() if offsets.runs}, target)
 
     def __call__(self, partition: TopicPartition, offset: int) -> int | None:
         """The offset at the target for `offset` here.
 
-        None if nothing was copied yet. Raises ClientError or KafkaError."""
+        None if nothing was copied yet, unless the target's partition is empty. Raises ClientError or KafkaError."""
+        if partition in self.empty:
+            return self.empty[partition]
         offsets = self._table.get(partition)
         if offsets is None or (around := offsets.around(offset)) is None:
             return None if offsets is None else offsets.translate(offset)
@@ -162,17 +170,24 @@ def _follow(here: Log, start: int, offset: int, there: Log, translated: int, end
 
 
 def copy_all_but_topics(
-    settings: MirrorSettings, table: Mapping[TopicPartition, PartitionOffsets], skip: Skip, own: Client, target: Client
+    settings: MirrorSettings,
+    sent: Collection[str],
+    table: Mapping[TopicPartition, PartitionOffsets],
+    skip: Skip,
+    own: Client,
+    target: Client,
 ) -> None:
-    """Copy the settings and offsets of groups. Raises ClientError.
+    """Copy the settings and offsets of groups, for the topics in `sent` that have a copy.
 
-    Also reports differences in ACLs, replication factors and cluster-wide settings, which are not copied."""
-    topics = {topic for topic, _ in table}
+    Also reports differences in ACLs, replication factors and cluster-wide settings, which are not copied.
+    Raises ClientError or KafkaError."""
+    translator = Translator(settings, sent, table, skip, own, target)
+    topics = {topic for topic, _ in (*table, *translator.empty)}
     try:
         copy_group_settings(settings, topics, skip, own, target)
     except (ClientError, KafkaError) as error:
         skip("group settings", "all", str(error))
-    copier = GroupCopier(settings, skip, topics, Translator(settings, table, skip, own, target))
+    copier = GroupCopier(settings, skip, topics, translator)
     try:
         copier.copy_groups(own, target)
         copier.copy_share_groups(own, target)

@@ -236,10 +236,9 @@ async def sync_now(
             # Use the high watermarks, because acknowledged records behind an open transaction must be copied, too.
             ends = list_offsets(own, partitions, LATEST)
             send_schemas(name, settings, image, own, skip)
-            copy_topic_settings(
-                settings, describe_topics_configs(own, sorted({one[0] for one in partitions})), skip, target
-            )
-            copy_all_but_topics(settings, table, skip, own, target)
+            topics = sorted({one[0] for one in partitions})
+            copy_topic_settings(settings, describe_topics_configs(own, topics), skip, target)
+            copy_all_but_topics(settings, topics, table, skip, own, target)
             return {one: found.offset for one, found in ends.items()}
         finally:
             own.close()

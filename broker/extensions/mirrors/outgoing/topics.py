@@ -6,7 +6,7 @@ delete more, because it can have records that this cluster lacks. The status rep
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 
 from millstream.broker.client.client import Client
@@ -207,6 +207,22 @@ def find_starts(
             why = f"it has other records at the target, up to offset {end}. {OTHER_RECORDS_ADVICE}"
             skip("partition", str(theirs), why)
     return found
+
+
+def empty_copies(
+    settings: MirrorSettings, topics: Collection[str], copied: Collection[TopicPartition], target: Client
+) -> dict[TopicPartition, int]:
+    """The partitions of `topics` that are empty at the target, each with the offset that its first record gets there.
+
+    Those in `copied` are not checked. Raises ClientError or KafkaError."""
+    counts = partition_counts(target, sorted(map(settings.target_name, topics))) if topics else {}
+    here = {
+        (name, index): (settings.source_name(name), index) for name, count in counts.items() for index in range(count)
+    }
+    led = target.with_leader(there for there, one in here.items() if one not in copied)
+    usable = set(led).difference(target.unreachable(led))
+    starts, ends = (list_offsets(target, usable, which) for which in (EARLIEST, LATEST))
+    return {here[there]: end.offset for there, end in ends.items() if end.offset == starts[there].offset}
 
 
 def has_batch(client: Client, partition: TopicPartition, end: int, checksum: int) -> bool:

@@ -341,16 +341,18 @@ class Verifier:
                     for one, position in sorted(theirs.items()):
                         self._compare_offset(group.group_id, one, position, ours)
 
+    @cached_property
+    def _translate(self) -> Translator:
+        return Translator(self._settings, self._topics, self._table, self._differs, self._source, self._target)
+
     def _compare_offset(
         self, group: str, one: TopicPartition, position: SharePosition, ours: Mapping[TopicPartition, SharePosition]
     ) -> None:
         target, wanted = Log(self._target, (self._settings.target_name(one[0]), one[1])), position.start
         if self._is_outgoing:
-            translated = Translator(self._settings, self._table, self._differs, self._source, self._target)(one, wanted)
+            translated = self._translate(one, wanted)
             if translated is None:
-                # Nothing of this partition was copied. Either it is empty, or `check_records` reports the missing
-                # records.
-                return
+                return  # nothing of this partition was copied, which `check_records` reports
             wanted = translated
         # The copy's position is not expected to pass the offset at which the copy was promoted, because the source's
         # records from there on were not copied.

@@ -11,6 +11,8 @@ from millstream.broker.client.mirrors import AlterMirror, ChangeTopics, DeleteMi
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.client.topics import add_partitions, delete_topic
+from millstream.broker.extensions.mirrors.settings import parse_settings
+from millstream.broker.extensions.mirrors.verify.comparison import Verifier
 
 
 @pytest.fixture(scope="module")
@@ -52,6 +54,17 @@ def test_groups_move_only_forward_and_never_beyond_the_copy(there, here, mirror,
         set_positions(there, topic, at_source)
         assert remark in str(mirror.sync().messages)
         assert positions(here, topic) == (at_copy, at_copy)
+
+
+def test_groups_get_their_positions_in_an_empty_copy(there, here, mirror, topic):
+    there.create(topic, "ab")
+    there.delete_before(topic, 2)
+    set_positions(there, topic, 2)
+    mirror.follow()
+
+    mirror.sync()
+
+    assert positions(here, topic) == (2, 2)
 
 
 def test_copy_that_lags_is_not_promoted_and_its_mirror_is_not_deleted(there, mirror, topic):
@@ -265,6 +278,27 @@ def test_committed_records_are_sent_once_and_groups_continue_at_the_same_record(
     assert send_all(mirror, there, topic) == "abc"
 
 
+def test_groups_keep_their_positions_in_an_empty_partition(there, here, mirror, topic):
+    """A group without a position begins at the latest offset by default. It would skip the next records."""
+    here.create(topic, "ab")
+    here.delete_before(topic, 2)
+    send_all(mirror, there, topic)
+    set_positions(here, topic, 2)
+    assert len(differences_of_groups(here, there, topic)) == 2
+
+    assert not mirror.sync().refusals
+
+    assert positions(there, topic) == (0, 0)
+    assert not differences_of_groups(here, there, topic)
+
+
+def differences_of_groups(source, target, topic):
+    settings = parse_settings({"bootstrap.servers": target.bootstrap, "mirror.direction": "out"})
+    verifier = Verifier(NAME, settings, [topic], {}, source.client, target.client)
+    verifier.check_the_rest(None)
+    return [each for each in verifier.report.differences if each.kind == "offset"]
+
+
 def test_records_that_the_target_has_are_not_sent_again_and_its_retention_stays(there, here, mirror, topic):
     there.create(topic, "ab", configs={"retention.ms": "-1"})
     here.create(topic, "abc")
@@ -276,12 +310,13 @@ def test_records_that_the_target_has_are_not_sent_again_and_its_retention_stays(
 def test_nothing_is_sent_to_a_topic_with_other_records(there, here, mirror, topic):
     there.create(topic, "xy")
     here.create(topic, "abc")
+    commit_offsets(here.client, topic, {(topic, 0): 1})
 
     mirror.begin(mirror_direction="out")
 
     assert "other records at the target" in mirror.remarks()
     assert mirror.sync().refusals
-    assert there.read(topic) == "xy"
+    assert (there.read(topic), committed_offsets(there.client, topic)) == ("xy", {})
 
 
 def test_sending_leaves_no_gap_when_the_target_loses_its_records(there, here, mirror, topic):
