@@ -18,7 +18,6 @@ from typing import NamedTuple
 from millstream.broker.cluster.controller_channel import Forwarder
 from millstream.broker.config import MIN_ISR, BrokerConfig
 from millstream.broker.metadata import (
-    AUTOMATIC,
     RESOURCE_BROKER,
     MetadataImage,
     MetadataPublisher,
@@ -31,6 +30,7 @@ from millstream.broker.metadata import (
 from millstream.broker.metadata_log import RaftQuorum
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.request import RequestContext, internal_session
+from millstream.broker.stored_marks import AUTOMATIC
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.config_numbers import AlterOperation, ConfigSource
 from millstream.protocol.errors import ErrorCode, KafkaError

@@ -11,13 +11,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from millstream.broker.config.dynamic_broker_config import is_stored_apart
 from millstream.broker.controller.features import require_level
 from millstream.broker.metadata import (
-    APART_SUFFIX,
     HOST_OVERRIDES_MIN_LEVEL,
     RESOURCE_BROKER,
     RESOURCE_TOPIC,
     ConfigRecord,
     MetadataImage,
 )
+from millstream.broker.stored_marks import APART_SUFFIX
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # (resource type, resource name, values by key). None resets a key to its default.

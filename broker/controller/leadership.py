@@ -24,7 +24,6 @@ from dataclasses import dataclass, field
 
 from millstream.broker.config import BrokerConfig, topic_value
 from millstream.broker.metadata import (
-    MAY_BE_OLD,
     NO_LEADER,
     BrokerRegistration,
     MetadataImage,
@@ -33,6 +32,7 @@ from millstream.broker.metadata import (
     PartitionImage,
     has_files,
 )
+from millstream.broker.stored_marks import MAY_BE_OLD
 
 # Whether a topic allows leaders that are not in sync (unclean.leader.election.enable).
 MayBeUnclean = Callable[[str], bool]

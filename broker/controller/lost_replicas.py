@@ -37,7 +37,6 @@ from millstream.broker.controller.leadership import (
 )
 from millstream.broker.controller.power_failures import are_all_back, can_do_without_absent
 from millstream.broker.metadata import (
-    FILES_LOST,
     NO_LEADER,
     MetadataImage,
     PartitionChangeRecord,
@@ -49,6 +48,7 @@ from millstream.broker.metadata import (
     must_report_loss,
     power_failure_offset,
 )
+from millstream.broker.stored_marks import FILES_LOST
 from millstream.protocol import TopicIdPartition
 
 # The latest reports of each broker.

@@ -19,7 +19,6 @@ from collections.abc import Mapping, Sequence
 
 from millstream.broker.controller.leadership import is_active, partitions_in_sync
 from millstream.broker.metadata import (
-    MAY_BE_OLD,
     NO_LEADER,
     MetadataImage,
     PartitionChangeRecord,
@@ -29,6 +28,7 @@ from millstream.broker.metadata import (
     power_failure_mark,
     power_failure_offset,
 )
+from millstream.broker.stored_marks import MAY_BE_OLD
 
 # The reports of a partition's active replicas in its current leader epoch, by node id.
 PartitionReports = Mapping[int, ReplicaReport]

@@ -57,7 +57,6 @@ from millstream.broker.metadata.mirrors import (
     MirrorTopic,
 )
 from millstream.broker.metadata.node_settings import (
-    AUTOMATIC,
     NODE_SETTINGS,
     OF_TOPIC,
     MinIsrSource,
@@ -93,7 +92,6 @@ from millstream.broker.metadata.object_owners import (
 from millstream.broker.metadata.publisher import MetadataPublisher
 from millstream.broker.metadata.rebuilt import is_rebuilt, rebuilt_record
 from millstream.broker.metadata.records import (
-    APART_SUFFIX,
     RESOURCE_BROKER,
     RESOURCE_GROUP,
     RESOURCE_TOPIC,
@@ -131,7 +129,6 @@ from millstream.broker.metadata.records import (
 )
 from millstream.broker.metadata.remote_logs import (
     EMPTY_REMOTE_LOG,
-    NO_OWNER,
     RemoteChange,
     RemoteLog,
     RemoteSegment,
@@ -139,8 +136,6 @@ from millstream.broker.metadata.remote_logs import (
     writer_of,
 )
 from millstream.broker.metadata.replica_state import (
-    FILES_LOST,
-    MAY_BE_OLD,
     RECOVERED_EPOCH_MAX,
     AwaitedReplica,
     ReplicaReport,
@@ -176,8 +171,6 @@ from millstream.broker.metadata.topics_delta import PartitionChange
 
 __all__ = [
     "ACLS_MIN_LEVEL",
-    "APART_SUFFIX",
-    "AUTOMATIC",
     "CHECKED_STORAGE_MIN_LEVEL",
     "CONSUMER_OFFSETS",
     "DEAD_LETTERS_MIN_LEVEL",
@@ -185,13 +178,11 @@ __all__ = [
     "EMPTY_IMAGE",
     "EMPTY_REMOTE_LOG",
     "FAILED_REPLICAS_MIN_LEVEL",
-    "FILES_LOST",
     "FIRST_LEVEL",
     "GROUP_VERSION",
     "HOST_OVERRIDES_MIN_LEVEL",
     "KRAFT_VERSION",
     "MACHINES_MIN_LEVEL",
-    "MAY_BE_OLD",
     "METADATA_VERSION",
     "MIRRORED_SCHEMAS_MIN_LEVEL",
     "MIRRORS_MIN_LEVEL",
@@ -199,7 +190,6 @@ __all__ = [
     "NEWEST_LEVEL",
     "NODE_SETTINGS",
     "NO_LEADER",
-    "NO_OWNER",
     "OBJECT_OWNER",
     "OF_TOPIC",
     "RECOVERED_EPOCH_MAX",

@@ -14,10 +14,11 @@ from types import MappingProxyType
 import msgspec
 
 from millstream.broker.metadata.mirrors import Mirror, MirrorTopic
-from millstream.broker.metadata.records import APART_SUFFIX, RESOURCE_BROKER, RESOURCE_TOPIC
+from millstream.broker.metadata.records import RESOURCE_BROKER, RESOURCE_TOPIC
 from millstream.broker.metadata.remote_logs import RemoteLog
 from millstream.broker.metadata.topic_names import SCHEMAS
 from millstream.broker.security import Acl, DelegationToken, Quotas, ScramCredential
+from millstream.broker.stored_marks import APART_SUFFIX
 
 # The leader of a partition that has none, because no in-sync replica is active.
 NO_LEADER = -1

@@ -21,12 +21,11 @@ from millstream.broker.config.definition import render
 from millstream.broker.metadata.image import NO_CONFIGS, MetadataImage
 from millstream.broker.metadata.records import RESOURCE_BROKER, ConfigRecord
 from millstream.broker.metadata.topic_names import name_some
+from millstream.broker.stored_marks import AUTOMATIC, NODE_SETTINGS_RESOURCE
 from millstream.protocol.config_numbers import ConfigSource
 
 # Its keys are node ids.
-NODE_SETTINGS = (RESOURCE_BROKER, "static")
-# Begins a cluster-wide min.insync.replicas that nodes have set, not an operator. Every release reads "+2" as 2.
-AUTOMATIC = "+"
+NODE_SETTINGS = (RESOURCE_BROKER, NODE_SETTINGS_RESOURCE)
 # Longer values are cut. Only paths and lists of topics get so long, and other nodes merely compare these.
 VALUE_LENGTH_MAX = 500
 DECODED_MAX = 1024

@@ -25,10 +25,10 @@ import msgspec
 from millstream.broker.config.tiering_settings import DELETE_INHERITED
 from millstream.broker.metadata.image import NO_CONFIGS, MetadataImage
 from millstream.broker.metadata.records import RESOURCE_BROKER, ConfigRecord
-from millstream.broker.metadata.remote_logs import EMPTY_REMOTE_LOG, NO_OWNER, OWNER_MAX, RemoteSegment
+from millstream.broker.metadata.remote_logs import EMPTY_REMOTE_LOG, OWNER_MAX, RemoteSegment
+from millstream.broker.stored_marks import END_KEY_PREFIX, NO_OWNER, OBJECTS_RESOURCE, OWNER_KEY, RECOVERED_KEY_PREFIX
 
-OBJECT_OWNER = (RESOURCE_BROKER, "objects")
-_OWNER = "owner"
+OBJECT_OWNER = (RESOURCE_BROKER, OBJECTS_RESOURCE)
 # A cluster that notices a clone draws its new number from a block of this size, which their shared number selects.
 _BLOCK = 30_000  # the square root of OWNER_MAX
 
@@ -52,12 +52,12 @@ class Place(msgspec.Struct, frozen=True):
 
 def owner_of(image: MetadataImage) -> int:
     """The number that this cluster gives to new objects."""
-    return int(_stored(image).get(_OWNER) or crc32(image.cluster_id.encode()) % OWNER_MAX + 1)
+    return int(_stored(image).get(OWNER_KEY) or crc32(image.cluster_id.encode()) % OWNER_MAX + 1)
 
 
 def is_own(image: MetadataImage, owner: int) -> bool:
     """Whether this cluster uploaded the listed objects with this number. Those without one belong to the original."""
-    return _OWNER not in _stored(image) if owner == NO_OWNER else owner == owner_of(image)
+    return OWNER_KEY not in _stored(image) if owner == NO_OWNER else owner == owner_of(image)
 
 
 def is_from_clone(image: MetadataImage, partition: tuple[bytes, int], found: RemoteSegment) -> bool:
@@ -74,8 +74,12 @@ def new_owner_records(image: MetadataImage, random_bytes: bytes, *, has_clone: b
     """The records that make a cluster a copy. A hand-over to its original does not count for it."""
     base, count = (owner_of(image) % _BLOCK * _BLOCK, _BLOCK) if has_clone else (0, OWNER_MAX)
     return [
-        ConfigRecord(*OBJECT_OWNER, _OWNER, str(base + crc32(random_bytes) % count + 1)),
-        *[ConfigRecord(*OBJECT_OWNER, key, None) for key in _stored(image) if key.isdecimal() or key[:4] == "end."],
+        ConfigRecord(*OBJECT_OWNER, OWNER_KEY, str(base + crc32(random_bytes) % count + 1)),
+        *[
+            ConfigRecord(*OBJECT_OWNER, key, None)
+            for key in _stored(image)
+            if key.isdecimal() or key.startswith(END_KEY_PREFIX)
+        ],
         *map(recovered_record, _topics_awaiting_uploads(image)),
         *[
             ConfigRecord(*resource, DELETE_INHERITED, None)
@@ -99,7 +103,7 @@ def is_recovered(image: MetadataImage, topic_id: bytes) -> bool:
 
 
 def recovered_record(topic_id: bytes) -> ConfigRecord:
-    return ConfigRecord(*OBJECT_OWNER, f"recovered.{topic_id.hex()}", "true")
+    return ConfigRecord(*OBJECT_OWNER, f"{RECOVERED_KEY_PREFIX}{topic_id.hex()}", "true")
 
 
 def recovered_end_offset(image: MetadataImage, topic_id: bytes, partition: int) -> int | None:
@@ -109,7 +113,7 @@ def recovered_end_offset(image: MetadataImage, topic_id: bytes, partition: int) 
 
 
 def recovered_end_record(topic_id: bytes, partition: int, end_offset: int) -> ConfigRecord:
-    return ConfigRecord(*OBJECT_OWNER, f"end.{topic_id.hex()}.{partition}", str(end_offset))
+    return ConfigRecord(*OBJECT_OWNER, f"{END_KEY_PREFIX}{topic_id.hex()}.{partition}", str(end_offset))
 
 
 def _topics_awaiting_uploads(image: MetadataImage) -> Iterator[bytes]:

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from millstream.broker.metadata.image import NO_CONFIGS, MetadataImage
 from millstream.broker.metadata.records import RESOURCE_BROKER, ConfigRecord
+from millstream.broker.stored_marks import REBUILT_KEY, REBUILT_RESOURCE
 
-_RESOURCE = (RESOURCE_BROKER, "rebuilt")
-_KEY = "cluster.id"
+_RESOURCE = (RESOURCE_BROKER, REBUILT_RESOURCE)
 
 
 def rebuilt_record(cluster_id: str) -> ConfigRecord:
-    return ConfigRecord(*_RESOURCE, _KEY, cluster_id)
+    return ConfigRecord(*_RESOURCE, REBUILT_KEY, cluster_id)
 
 
 def is_rebuilt(image: MetadataImage) -> bool:
-    return image.configs.get(_RESOURCE, NO_CONFIGS).get(_KEY) == image.cluster_id
+    return image.configs.get(_RESOURCE, NO_CONFIGS).get(REBUILT_KEY) == image.cluster_id

@@ -31,9 +31,6 @@ FORMAT_VERSION = 8
 RESOURCE_TOPIC = ResourceType.TOPIC.value
 RESOURCE_BROKER = ResourceType.BROKER.value
 RESOURCE_GROUP = ResourceType.GROUP.value
-# Suffix of the resource name for broker settings that earlier releases would fail on. Such settings are stored under
-# "1+" instead of "1" (or "+" for all brokers), and earlier releases do not read those names.
-APART_SUFFIX = "+"
 
 
 class UnknownMetadata(Exception):

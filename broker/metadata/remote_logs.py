@@ -23,11 +23,10 @@ from enum import IntEnum
 
 import msgspec
 
-# The owner of segments that releases up to 0.7.0 have uploaded.
-NO_OWNER = 0
+from millstream.broker.stored_marks import NO_OWNER, WRITER_EPOCHS
+
 # So that `RemoteSegment.writer` fits into 63 bits.
 OWNER_MAX = 900_000_000
-_EPOCHS = 10**10
 
 
 class RemoteState(IntEnum):
@@ -75,11 +74,11 @@ class RemoteSegment(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def owner(self) -> int:
-        return self.writer // _EPOCHS
+        return self.writer // WRITER_EPOCHS
 
     @property
     def leader_epoch(self) -> int:
-        return self.writer % _EPOCHS
+        return self.writer % WRITER_EPOCHS
 
     @property
     def age_timestamp(self) -> int:
@@ -91,7 +90,7 @@ def writer_of(owner: int, leader_epoch: int) -> int:
 
     Releases up to 0.7.0 take all of it for the epoch. So they read these objects, but their clean-up leaves them alone:
     it matches exactly ten digits."""
-    return owner * _EPOCHS + leader_epoch
+    return owner * WRITER_EPOCHS + leader_epoch
 
 
 class RemoteLog(msgspec.Struct, frozen=True):

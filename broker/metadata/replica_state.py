@@ -16,6 +16,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from millstream.broker.metadata.image import NO_LEADER, MetadataImage, PartitionImage
+from millstream.broker.stored_marks import MAY_BE_OLD, POWER_FAILURE_PREFIX
 
 # The highest leader epoch that the metadata accepts from stored data. A damaged value must not use up all epochs.
 RECOVERED_EPOCH_MAX = 2**30
@@ -59,27 +60,17 @@ class ReplicaReport(NamedTuple):
 ReplicaReports = Mapping[tuple[bytes, int], ReplicaReport]
 
 
-# A special value of `PartitionImage.last_directory`: the last in-sync replica has lost records, although its broker has
-# the same directory as before. Older releases read the value as a directory id. No directory has this id, so they
-# elect no leader for the partition either.
-FILES_LOST = b"\xff" * 16
-# A special value of `PartitionImage.last_directory`: the last in-sync replica may have an old version of its files.
-# That replica only becomes the leader if no eligible replica is left.
-MAY_BE_OLD = b"\xfe" * 16
-_POWER_FAILURE = b"\xfd" * 8
-
-
 def power_failure_mark(metadata_offset: int) -> bytes:
     """A special value of `PartitionImage.last_directory`: the last in-sync replica has lost its page cache.
 
     Its metadata log then ended at `metadata_offset`. Older releases read the value as a directory id, and wait."""
-    return _POWER_FAILURE + metadata_offset.to_bytes(8, signed=True)
+    return POWER_FAILURE_PREFIX + metadata_offset.to_bytes(8, signed=True)
 
 
 def power_failure_offset(partition: PartitionImage) -> int | None:
     """The offset in the partition's `power_failure_mark`. None if it has no such mark."""
     mark = partition.last_directory
-    return int.from_bytes(mark[8:], signed=True) if mark.startswith(_POWER_FAILURE) else None
+    return int.from_bytes(mark[8:], signed=True) if mark.startswith(POWER_FAILURE_PREFIX) else None
 
 
 class AwaitedReplica(NamedTuple):

@@ -18,7 +18,6 @@ from collections.abc import Callable, Container, Iterable, Mapping
 
 from millstream.broker.log import LogManager, TopicIdPartition
 from millstream.broker.metadata import (
-    FILES_LOST,
     NO_LEADER,
     RECOVERED_EPOCH_MAX,
     MetadataImage,
@@ -30,6 +29,7 @@ from millstream.broker.metadata import (
     power_failure_offset,
 )
 from millstream.broker.partition.high_watermark_file import incomplete_partitions
+from millstream.broker.stored_marks import FILES_LOST
 
 logger = logging.getLogger(__name__)
 

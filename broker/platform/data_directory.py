@@ -17,6 +17,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from millstream.broker.stored_marks import LOCK_ENDING, LOCK_ENDING_WITHOUT_LINEAGE
+
 LOCK_FILE = ".lock"
 BACKUP_LOCK_FILE = ".backup.lock"
 CLAIM_FILE = ".claim"
@@ -47,7 +49,7 @@ class DirectoryLock:
         if self._fd is None:
             self._fd = self._lock()
         os.ftruncate(self._fd, 0)
-        os.pwrite(self._fd, f"{os.getpid()}\n\n".encode("ascii"), 0)
+        os.pwrite(self._fd, b"%d" % os.getpid() + LOCK_ENDING, 0)
         self._backup_fd = _open(self._directory, BACKUP_LOCK_FILE)
 
     def _lock(self) -> int:
@@ -91,7 +93,7 @@ class DirectoryLock:
 def was_claimed_without_lineage(directory: str) -> bool:
     """Whether a release up to 0.10.0 was the last to use the directory. It does not renew `object-lineage`."""
     lock = Path(directory, LOCK_FILE)
-    return lock.exists() and re.fullmatch(rb"[0-9]+\n", lock.read_bytes()) is not None
+    return lock.exists() and re.fullmatch(b"[0-9]+" + LOCK_ENDING_WITHOUT_LINEAGE, lock.read_bytes()) is not None
 
 
 def create_private(directory: str) -> None:

@@ -15,7 +15,7 @@ from millstream.broker.client.users import alter_user, describe_users
 from millstream.broker.config import MIN_ISR
 from millstream.broker.extensions.setup.description import Setup
 from millstream.broker.metadata import MetadataImage
-from millstream.broker.metadata.node_settings import AUTOMATIC
+from millstream.broker.stored_marks import AUTOMATIC
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.transaction_states import ListTransactionsRequest, ListTransactionsResponse

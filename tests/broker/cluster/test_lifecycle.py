@@ -23,7 +23,6 @@ from millstream.broker.controller.broker_registry import Heartbeat, Registration
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.log import LogManager
 from millstream.broker.metadata import (
-    FILES_LOST,
     NO_LEADER,
     BrokerChangeRecord,
     BrokerEndpoint,
@@ -34,6 +33,7 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.network import PeerConnector
 from millstream.broker.partition import ReplicaFiles
+from millstream.broker.stored_marks import FILES_LOST
 from millstream.protocol import Request, Response
 from millstream.protocol.messages.controller import (
     BrokerHeartbeatRequest,

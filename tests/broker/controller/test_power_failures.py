@@ -15,7 +15,8 @@ from millstream.broker.controller.broker_registry import (
     decide_registration,
 )
 from millstream.broker.controller.lost_replicas import decide_after_power_failure
-from millstream.broker.metadata import FILES_LOST, NO_LEADER, PartitionChangeRecord, ReplicaReport, ReplicaState
+from millstream.broker.metadata import NO_LEADER, PartitionChangeRecord, ReplicaReport, ReplicaState
+from millstream.broker.stored_marks import FILES_LOST
 
 KEY = (TOPIC_ID, 0)
 DIRECTORY = b"d" * 16

@@ -1,0 +1,53 @@
+"""Every stored mark: a special name or value that gives a field of an existing format another meaning.
+
+Data directories contain these, so none may change, and all must stay readable. Add no more: a new meaning gets a typed
+field and the next `metadata.version`. docs/decisions/0007 has the same list.
+
+One mark is defined in `protocol`, which cannot import this module: a producer id from `CHOSEN_PRODUCER_ID_MIN` on is
+that of a topic's first records, see `extensions/setup/first_records.py`.
+"""
+
+# --- resource names of the brokers' config records ---
+# The releases before each of these never read its name.
+
+# The static settings that nodes have published, by node id. See `metadata/node_settings.py`.
+NODE_SETTINGS_RESOURCE = "static"
+# Which cluster owns the objects of tiered storage. `metadata/object_owners.py` explains its keys.
+OBJECTS_RESOURCE = "objects"
+OWNER_KEY = "owner"
+RECOVERED_KEY_PREFIX = "recovered."
+END_KEY_PREFIX = "end."
+# `millstream recover` has made the cluster whose id is under this key.
+REBUILT_RESOURCE = "rebuilt"
+REBUILT_KEY = "cluster.id"
+# Broker settings that earlier releases would fail on are stored under "1+" instead of "1", or "+" for all brokers.
+APART_SUFFIX = "+"
+
+# --- values of config records ---
+
+# Begins a cluster-wide min.insync.replicas that nodes have set, not an operator. Every release reads "+2" as 2.
+AUTOMATIC = "+"
+
+# --- values of `PartitionImage.last_directory` ---
+# Older releases read them as directory ids. No directory has such an id, so they elect no leader for the partition.
+
+# The last in-sync replica has lost records, although its broker has the same directory as before.
+FILES_LOST = b"\xff" * 16
+# The last in-sync replica may have an old version of its files. It only leads if no eligible replica is left.
+MAY_BE_OLD = b"\xfe" * 16
+# The last in-sync replica has lost its page cache. An int64 follows: the offset at which its metadata log then ended.
+POWER_FAILURE_PREFIX = b"\xfd" * 8
+
+# --- `RemoteSegment.writer`, which also begins the name of an object ---
+
+# The writer is `owner * WRITER_EPOCHS + leader_epoch`. Releases up to 0.7.0 take all of it for the epoch.
+WRITER_EPOCHS = 10**10
+# The owner of segments that releases up to 0.7.0 have uploaded.
+NO_OWNER = 0
+
+# --- files ---
+
+# Follows the process id in `.lock`. Its empty second line says that the node renews `object-lineage`.
+LOCK_ENDING = b"\n\n"
+# That of releases up to 0.10.0, which do not.
+LOCK_ENDING_WITHOUT_LINEAGE = b"\n"
