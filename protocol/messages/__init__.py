@@ -1,7 +1,7 @@
 """The messages of Kafka's protocol. Each module has one API or a family of them, see `_SHARED_MODULES`.
 
-`REQUESTS` and `RESPONSES` map an API key to its message class. The modules consumer_protocol, group_records,
-transaction_records and control_records define formats that are embedded in other messages or in records.
+`REQUESTS` and `RESPONSES` map an API key to its message class. The modules consumer_protocol, group_records and
+transaction_records define formats that are embedded in other messages or in records.
 
 The messages have the versions from Kafka 3.9's oldest to trunk's newest stable one. Fields have Kafka's names in
 snake case. Structs have Kafka's names, unless two different structs in a module would have the same one.
@@ -34,12 +34,10 @@ _SHARED_MODULES = {
     ApiKey.CONSUMER_GROUP_HEARTBEAT: "consumer_groups",
     ApiKey.CONSUMER_GROUP_DESCRIBE: "consumer_groups",
     ApiKey.ALTER_PARTITION: "controller",
-    ApiKey.ENVELOPE: "controller",
     ApiKey.BROKER_REGISTRATION: "controller",
     ApiKey.BROKER_HEARTBEAT: "controller",
     ApiKey.UNREGISTER_BROKER: "controller",
     ApiKey.ALLOCATE_PRODUCER_IDS: "controller",
-    ApiKey.CONTROLLER_REGISTRATION: "controller",
     ApiKey.UNREGISTER_CONTROLLER: "controller",
     ApiKey.CREATE_DELEGATION_TOKEN: "delegation_tokens",
     ApiKey.RENEW_DELEGATION_TOKEN: "delegation_tokens",
@@ -52,14 +50,9 @@ _SHARED_MODULES = {
     ApiKey.DESCRIBE_GROUPS: "groups",
     ApiKey.LIST_GROUPS: "groups",
     ApiKey.DELETE_GROUPS: "groups",
-    ApiKey.VOTE: "quorum",
-    ApiKey.BEGIN_QUORUM_EPOCH: "quorum",
-    ApiKey.END_QUORUM_EPOCH: "quorum",
     ApiKey.DESCRIBE_QUORUM: "quorum",
-    ApiKey.FETCH_SNAPSHOT: "quorum",
     ApiKey.ADD_RAFT_VOTER: "quorum",
     ApiKey.REMOVE_RAFT_VOTER: "quorum",
-    ApiKey.UPDATE_RAFT_VOTER: "quorum",
     ApiKey.DESCRIBE_CLIENT_QUOTAS: "quotas",
     ApiKey.ALTER_CLIENT_QUOTAS: "quotas",
     ApiKey.ALTER_REPLICA_LOG_DIRS: "replicas",
@@ -67,7 +60,6 @@ _SHARED_MODULES = {
     ApiKey.ELECT_LEADERS: "replicas",
     ApiKey.ALTER_PARTITION_REASSIGNMENTS: "replicas",
     ApiKey.LIST_PARTITION_REASSIGNMENTS: "replicas",
-    ApiKey.ASSIGN_REPLICAS_TO_DIRS: "replicas",
     ApiKey.SASL_HANDSHAKE: "sasl",
     ApiKey.SASL_AUTHENTICATE: "sasl",
     ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS: "scram",
@@ -102,7 +94,21 @@ _SHARED_MODULES = {
     ApiKey.WRITE_TXN_MARKERS: "transactions",
 }
 
-_LISTED = dict.fromkeys(ApiKey)
+# Only the nodes of Apache Kafka send these requests to each other, so they have no message classes.
+BETWEEN_KAFKA_NODES = frozenset(
+    {
+        ApiKey.VOTE,
+        ApiKey.BEGIN_QUORUM_EPOCH,
+        ApiKey.END_QUORUM_EPOCH,
+        ApiKey.ENVELOPE,
+        ApiKey.FETCH_SNAPSHOT,
+        ApiKey.CONTROLLER_REGISTRATION,
+        ApiKey.ASSIGN_REPLICAS_TO_DIRS,
+        ApiKey.UPDATE_RAFT_VOTER,
+    }
+)
+
+_LISTED = dict.fromkeys(key for key in ApiKey if key not in BETWEEN_KAFKA_NODES)
 
 
 class MessageClasses(Mapping[ApiKey, type[Message]]):
@@ -127,6 +133,8 @@ class MessageClasses(Mapping[ApiKey, type[Message]]):
         return len(_LISTED)
 
     def _load(self, key: ApiKey | PrivateApiKey) -> type[Message]:
+        if key in BETWEEN_KAFKA_NODES:
+            raise KeyError(key)
         for declared in vars(import_module(f"{__name__}.{_module_of(key)}")).values():
             if isinstance(declared, type) and issubclass(declared, self._kind) and declared is not self._kind:
                 assert declared.__schema__.api is not None, f"{declared.__name__} names no API"
@@ -143,4 +151,4 @@ def _module_of(key: ApiKey | PrivateApiKey) -> str:
 REQUESTS = MessageClasses(Request)
 RESPONSES = MessageClasses(Response)
 
-__all__ = ["REQUESTS", "RESPONSES", "MessageClasses"]
+__all__ = ["BETWEEN_KAFKA_NODES", "REQUESTS", "RESPONSES", "MessageClasses"]

@@ -1,7 +1,7 @@
-"""Requests from nodes to the active controller: registration, heartbeats, producer ids and forwarded requests.
+"""Requests from nodes to the active controller: registration, heartbeats, ISR changes and producer ids.
 
-BrokerRegistration (62), BrokerHeartbeat (63), UnregisterBroker (64), ControllerRegistration (70),
-UnregisterController (94), AllocateProducerIds (67), Envelope (58: a forwarded client request; KIP-590).
+BrokerRegistration (62), BrokerHeartbeat (63), UnregisterBroker (64), UnregisterController (94),
+AllocateProducerIds (67), AlterPartition (56).
 
 BrokerRegistration v2 adds log_dirs (KIP-858), v3 previous_broker_epoch (KIP-966); BrokerHeartbeat v1
 offline_log_dirs (KIP-858), v2 cordoned_log_dirs (KIP-1066).
@@ -13,14 +13,11 @@ from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.schema import (
     Array,
     Boolean,
-    Bytes,
     Int8,
     Int16,
     Int32,
     Int64,
-    Message,
     NullableArray,
-    NullableBytes,
     NullableString,
     Request,
     Response,
@@ -91,20 +88,6 @@ class UnregisterBrokerResponse(Response, api=ApiKey.UNREGISTER_BROKER, versions=
     error_message: NullableString = ""
 
 
-class ControllerRegistrationRequest(Request, api=ApiKey.CONTROLLER_REGISTRATION, versions=(0, 0), flexible_since=0):
-    controller_id: Int32 = 0
-    incarnation_id: Uuid = field()
-    zk_migration_ready: Boolean = False
-    listeners: Array[Listener] = field()
-    features: Array[Feature] = field()
-
-
-class ControllerRegistrationResponse(Response, api=ApiKey.CONTROLLER_REGISTRATION, versions=(0, 0), flexible_since=0):
-    throttle_time_ms: Int32 = 0
-    error_code: Int16 = 0
-    error_message: NullableString = ""
-
-
 class UnregisterControllerRequest(Request, api=ApiKey.UNREGISTER_CONTROLLER, versions=(0, 0), flexible_since=0):
     controller_id: Int32 = 0
 
@@ -125,17 +108,6 @@ class AllocateProducerIdsResponse(Response, api=ApiKey.ALLOCATE_PRODUCER_IDS, ve
     error_code: Int16 = 0
     producer_id_start: Int64 = 0
     producer_id_len: Int32 = 0
-
-
-class EnvelopeRequest(Request, api=ApiKey.ENVELOPE, versions=(0, 0), flexible_since=0):
-    request_data: Bytes = b""
-    request_principal: NullableBytes = b""
-    client_host_address: Bytes = b""
-
-
-class EnvelopeResponse(Response, api=ApiKey.ENVELOPE, versions=(0, 0), flexible_since=0):
-    response_data: NullableBytes = None
-    error_code: Int16 = 0
 
 
 class AlterPartitionRequest(Request, api=ApiKey.ALTER_PARTITION, versions=(0, 3), flexible_since=0):
@@ -191,11 +163,3 @@ class AlterPartitionResponsePartitionData(Struct):
     isr: Array[Int32] = field()
     leader_recovery_state: Int8 = field(since=1)
     partition_epoch: Int32 = 0
-
-
-class DefaultPrincipalData(Message, versions=(0, 0), flexible_since=0):
-    """DefaultPrincipalData: the principal inside an Envelope request."""
-
-    type: String = ""
-    name: String = ""
-    token_authenticated: Boolean = False

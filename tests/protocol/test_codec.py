@@ -21,7 +21,7 @@ from millstream.protocol import (
 )
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import DETACHED_BYTES_MIN, Detached
-from millstream.protocol.messages import REQUESTS, RESPONSES
+from millstream.protocol.messages import BETWEEN_KAFKA_NODES, REQUESTS, RESPONSES
 from millstream.protocol.messages.api_versions import ApiVersion, ApiVersionsRequest, ApiVersionsResponse
 from millstream.protocol.messages.committed_offsets import (
     OffsetFetchRequest,
@@ -46,10 +46,11 @@ from millstream.protocol.schema import Message
 
 
 def test_every_api_has_a_request_and_a_response_class() -> None:
-    assert set(REQUESTS) == set(RESPONSES) == set(ApiKey)
+    assert set(REQUESTS) == set(RESPONSES) == set(ApiKey) - BETWEEN_KAFKA_NODES
+    assert {REQUESTS.get(key) for key in BETWEEN_KAFKA_NODES} == {None}
 
 
-@pytest.mark.parametrize("key", list(ApiKey), ids=lambda key: key.name)
+@pytest.mark.parametrize("key", list(REQUESTS), ids=lambda key: key.name)
 def test_request_and_response_have_the_same_versions(key: ApiKey) -> None:
     request, response = REQUESTS[key].__schema__, RESPONSES[key].__schema__
     assert (request.versions, request.flexible_since) == (response.versions, response.flexible_since)

@@ -40,7 +40,6 @@ FLEXIBLE_SINCE = {
     ApiKey.DESCRIBE_CONFIGS: 4,
     ApiKey.SASL_AUTHENTICATE: 2,
     ApiKey.ALTER_PARTITION_REASSIGNMENTS: 0,
-    ApiKey.BEGIN_QUORUM_EPOCH: 1,
     ApiKey.DESCRIBE_CLUSTER: 0,
     ApiKey.CONSUMER_GROUP_HEARTBEAT: 0,
 }
@@ -54,7 +53,7 @@ def test_request_header_is_flexible_since_the_apis_first_flexible_version(key: A
 
 
 def test_headers_of_sasl_handshake_and_offset_delete_are_never_flexible() -> None:
-    for key in ApiKey:
+    for key in REQUESTS:
         ever = any(request_header_is_flexible(key, version) for version in range(100))
         assert ever == (key not in NEVER_FLEXIBLE)
         assert any(response_header_is_flexible(key, version) for version in range(100)) == (
@@ -74,7 +73,7 @@ def test_request_header_is_flexible_when_the_version_is_unknown() -> None:
     assert not request_header_is_flexible(9999, 3)
 
 
-@pytest.mark.parametrize("key", list(ApiKey), ids=lambda key: key.name)
+@pytest.mark.parametrize("key", list(REQUESTS), ids=lambda key: key.name)
 def test_response_header_depends_on_the_version(key: ApiKey) -> None:
     first, last = REQUESTS[key].__schema__.versions
     for version in range(first, last + 1):

@@ -37,5 +37,5 @@ def test_messages_are_encoded_and_decoded_like_kio_does(cls: type[Message]) -> N
 
 def test_comparison_covers_almost_all_messages() -> None:
     known = [(cls, version) for cls in all_messages() for version in versions_of(cls) if kio_codec.entity(cls, version)]
-    assert len({cls for cls, _ in known}) > 180
-    assert len(known) > 600
+    assert len({cls for cls, _ in known}) > 160
+    assert len(known) > 580

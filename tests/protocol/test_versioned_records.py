@@ -14,7 +14,6 @@ from millstream.protocol.messages.consumer_protocol import (
     decode_embedded,
     encode_embedded,
 )
-from millstream.protocol.messages.control_records import ControlRecordTypeSchema, EndTxnMarker
 from millstream.protocol.messages.group_records import GroupMetadataKey, OffsetCommitKey, OffsetCommitValue
 from millstream.protocol.messages.transaction_records import TransactionLogKey, TransactionLogValue
 from millstream.protocol.schema import Message
@@ -84,9 +83,3 @@ def test_transaction_log_record_has_kafkas_bytes() -> None:
     encoded = encode_versioned(value, 1)
     assert encoded[:2] == b"\0\1" and encoded.endswith(b"\1\2\2\0\2")
     assert decode_versioned(TransactionLogValue, encoded) == value
-
-
-def test_control_records_have_kafkas_bytes() -> None:
-    assert encode_versioned(ControlRecordTypeSchema(type=1), 0) == b"\0\0\0\1"
-    assert encode_versioned(EndTxnMarker(coordinator_epoch=9), 0) == b"\0\0\0\0\0\x09"
-    assert decode_versioned(EndTxnMarker, b"\0\0\0\0\0\x09").coordinator_epoch == 9

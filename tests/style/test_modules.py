@@ -22,8 +22,6 @@ ENTRY_POINTS = {
     "millstream.broker.tools.testing.host",
     "millstream.pytest_plugin",
 }
-# Formats of the library `protocol` that the broker does not need.
-FOR_OTHER_PROGRAMS = {"millstream.protocol.messages.control_records"}
 
 
 def test_every_module_has_a_docstring() -> None:
@@ -37,7 +35,7 @@ def test_every_installed_module_is_imported() -> None:
         request.__module__ for request in REQUESTS.values()
     }
     of_commands = {location_of(name)[0] for name in SUMMARIES}
-    needed = ENTRY_POINTS.union(FOR_OTHER_PROGRAMS, of_apis, of_commands, *imports.values())
+    needed = ENTRY_POINTS.union(of_apis, of_commands, *imports.values())
     packages = {file.module for file in product_files() if file.path.name == "__init__.py"}
     assert sorted({file.module for file in product_files()} - needed - packages) == []
 

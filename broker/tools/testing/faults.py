@@ -72,8 +72,9 @@ def _without_effect(rule: FaultRule, nodes: Collection[int]) -> Iterator[str]:
 
     if rule.node is not None and rule.node not in nodes:
         yield f"this fault matches no request, because there is no node {rule.node}"
+    request = REQUESTS.get(rule.api_key)
     for condition, names in (("topic", TOPIC_LISTS), ("group", ("group_id", *GROUP_LISTS))):
-        if getattr(rule, condition) is not None and not any(hasattr(REQUESTS[rule.api_key], each) for each in names):
+        if getattr(rule, condition) is not None and not any(hasattr(request, each) for each in names):
             yield f"this fault matches no request, because {rule.api} cannot be chosen by {condition}: use client_id"
     if rule.seconds and rule.action is not FaultAction.DELAY:
         yield "seconds has no effect, except in delay(): end this fault with times or remove()"

@@ -11,11 +11,9 @@ from millstream.protocol.messages import (
     REQUESTS,
     RESPONSES,
     consumer_protocol,
-    control_records,
     group_records,
     transaction_records,
 )
-from millstream.protocol.messages.controller import DefaultPrincipalData
 from millstream.protocol.schema import Message, Struct
 
 M = TypeVar("M", bound=Message)
@@ -25,13 +23,12 @@ INTEGER_BITS = {"b": 8, "h": 16, "i": 32, "q": 64}
 
 def internal_messages() -> list[type[Message]]:
     """The message classes that are neither requests nor responses."""
-    found = [
+    return [
         declared
-        for module in (consumer_protocol, group_records, transaction_records, control_records)
+        for module in (consumer_protocol, group_records, transaction_records)
         for declared in vars(module).values()
         if isinstance(declared, type) and issubclass(declared, Message) and declared is not Message
     ]
-    return [*found, DefaultPrincipalData]
 
 
 def all_messages() -> list[type[Message]]:

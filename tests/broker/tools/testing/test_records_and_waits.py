@@ -273,6 +273,7 @@ def test_lists_and_bytes_become_settings_in_kafkas_format():
         (lambda cluster: cluster.silence("Fetch", node=2), "no node 2"),
         (lambda cluster: cluster.silence("Fetch", group="billing"), "chosen by group"),
         (lambda cluster: cluster.silence("Heartbeat", topic="orders"), "chosen by topic"),
+        (lambda cluster: cluster.silence("Vote", topic="orders"), "matches no request"),
         (lambda cluster: cluster.silence("Fetch", seconds=1), "seconds has no effect"),
         (lambda cluster: cluster.disconnect("Fetch", error="NOT_COORDINATOR"), "error has no effect"),
     ],
