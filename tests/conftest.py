@@ -11,6 +11,7 @@ import signal
 import subprocess
 import sys
 import uuid
+from collections import Counter
 from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 from typing import IO, Any
@@ -65,7 +66,7 @@ SLOW_FOLDERS = {
 # Here `millstream.Cluster` starts a new Python, as it does for users. For other tests, `BrokerStarter` forks its host.
 WITH_NEW_HOSTS = ("tests/broker/tools/testing/",)
 FIXTURES_WITH_PROCESSES = {"broker", "start_broker"}
-EXHAUSTIVE_MARKS = {"exhaustive", "toolchain", "timing", "own_network", "soak"}
+EXHAUSTIVE_MARKS = {"exhaustive", "toolchain", "timing", "own_network"}
 # The folders whose tests all have the other mark of such an expression. They are not imported: that takes seconds.
 OMITTED_FOLDERS = {"not slow": SLOW_FOLDERS, "not exhaustive": {"toolchains"}}
 QUICK_TESTS = QuickTests.read()
@@ -140,11 +141,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Mark slow, exhaustive, quick and soak tests. Every exhaustive test is also slow."""
     if _is_worker(config):
         items.sort(key=lambda item: item.path.parts)  # all workers must have the same order
-    first_cases: dict[str, pytest.Item] = {}
+    earlier_cases: Counter[str] = Counter()
     for item in items:
         folder = item.path.relative_to(TESTS).parts[0]
         marks = {mark.name for mark in item.iter_markers()}
         assert folder != "toolchains" or "toolchain" in marks, f"{item.nodeid} needs the mark `toolchain`"
+        assert "soak" not in marks, f"{item.nodeid} sets the mark `soak`: make it exhaustive, and list it in soak.toml"
         if marks & EXHAUSTIVE_MARKS:
             item.add_marker(pytest.mark.exhaustive)
             item.add_marker(pytest.mark.slow)
@@ -153,8 +155,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         name, marks = item.nodeid.removeprefix("tests/"), {mark.name for mark in item.iter_markers()}
         if QUICK_TESTS.includes(name, marks):
             item.add_marker(pytest.mark.quick)
-        if SOAK_TESTS.includes(name, marks, is_first_case=first_cases.setdefault(name.partition("[")[0], item) is item):
+        function = name.partition("[")[0]
+        if SOAK_TESTS.includes(name, marks, case_index=earlier_cases[function]):
             item.add_marker(pytest.mark.soak)
+        earlier_cases[function] += 1
 
 
 @pytest.hookimpl(tryfirst=True)

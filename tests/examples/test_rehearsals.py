@@ -13,7 +13,6 @@ import json
 import shutil
 
 import pytest
-from support.exhaustive import mostly_soak
 from support.manual import settings_of
 from support.processes.former_version import former_refs, former_version
 from support.rehearsal.applications import DEAD_LETTERS, QUEUES
@@ -45,7 +44,7 @@ BACKUP = "backups/monday"
 
 def on_shapes(*, in_ci, nodes_min=1):
     others = [name for name, shape in SHAPES.items() if name != in_ci and shape.nodes >= nodes_min]
-    return pytest.mark.parametrize("empty_site", mostly_soak([in_ci, *others]), indirect=True)
+    return pytest.mark.parametrize("empty_site", [in_ci, *others], indirect=True)
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ ROUNDS = 4
 KNOWN = [cls for cls in all_messages() if cls.__name__ in kafka_python.classes()]
 
 
-@pytest.mark.soak
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("cls", KNOWN, ids=lambda cls: cls.__name__)
 def test_messages_are_encoded_and_decoded_like_kafka_python_does(cls: type[Message]) -> None:
     for version in versions_of(cls):

@@ -7,15 +7,14 @@ Kafka's own code.
 from __future__ import annotations
 
 import pytest
-from support.codecs import kafka_java, kio_codec
+from support.codecs import kio_codec
 from support.codecs.generated import Generator, all_messages, versions_of
 
 from millstream.protocol import decode, encode
 from millstream.protocol.schema import Message
 
 ROUNDS = 3
-# Where Java is installed, CI compares with Kafka's own code.
-pytestmark = pytest.mark.exhaustive if kafka_java.missing_tool() else pytest.mark.soak
+pytestmark = pytest.mark.exhaustive
 
 
 @pytest.mark.parametrize("cls", all_messages(), ids=lambda cls: cls.__name__)

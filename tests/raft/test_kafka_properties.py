@@ -10,7 +10,7 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from support.exhaustive import mostly_soak
+from support.exhaustive import mostly_exhaustive
 from support.raft.cluster import Cluster
 from support.raft.simulated_node import Faults
 
@@ -18,7 +18,7 @@ from millstream.raft import Outcome
 
 pytestmark = pytest.mark.slow
 
-SEEDS = mostly_soak(range(40), in_ci=5)
+SEEDS = mostly_exhaustive(range(40), by_default=5)
 
 
 def cluster_for(seed: int, smallest: int, largest: int) -> Cluster:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
 import pytest
 from support.selection import TESTS, QuickTests, SoakTests
 from support.skips import allowed_skips
@@ -21,26 +23,39 @@ def exists(name):
 def test_every_listed_name_exists():
     skipped = [name for each in allowed_skips() for name in each.tests]
 
-    assert [name for name in (*QuickTests.read().kinds, *SoakTests.read().kinds, *skipped) if not exists(name)] == []
+    assert [name for name in (*QuickTests.read().kinds, *SoakTests.read().in_ci, *skipped) if not exists(name)] == []
 
 
 @pytest.mark.parametrize(
-    ("test", "marks", "is_first_case", "is_included"),
+    ("test", "marks", "case_index", "is_included"),
     [
-        ("logins/test_matrix.py::test_any", ["exhaustive"], True, True),
-        ("logins/test_matrix.py::test_any", ["slow"], True, False),
-        ("logins/test_matrix.py::test_any", ["exhaustive", "timing"], True, False),
-        ("logins/test_matrix.py::test_plain[java]", ["exhaustive"], False, False),
-        ("log/test_crash.py::test_any[0]", ["exhaustive"], True, False),
-        ("log/test_crash.py::test_any[1]", ["exhaustive"], False, True),
-        ("log/test_crash.py::test_any[1]", [], False, False),
-        ("cluster/test_new.py::test_any[1]", ["exhaustive"], False, False),
+        ("logins/test_matrix.py::test_any", ["exhaustive"], 0, True),
+        ("logins/test_matrix.py::test_any", ["slow"], 0, False),
+        ("logins/test_matrix.py::test_any", ["exhaustive", "timing"], 0, False),
+        ("logins/test_matrix.py::test_plain[java]", ["exhaustive"], 1, False),
+        ("log/test_crash.py::test_any[0]", ["exhaustive"], 0, False),
+        ("log/test_crash.py::test_any[1]", ["exhaustive"], 1, True),
+        ("log/test_crash.py::test_any[1]", [], 1, False),
+        ("log/test_crash.py::test_rules[1]", ["exhaustive"], 1, False),
+        ("log/test_crash.py::test_rules[2]", ["exhaustive"], 2, True),
+        ("cluster/test_new.py::test_any[1]", ["exhaustive"], 1, False),
     ],
 )
-def test_only_listed_exhaustive_tests_leave_ci(test, marks, is_first_case, is_included):
-    soak = SoakTests({"all": ["logins"], "further_cases": ["log"], "none": ["logins/test_matrix.py::test_plain"]})
+def test_only_listed_exhaustive_tests_leave_ci(test, marks, case_index, is_included):
+    lists = {"all": ["logins"], "further_cases": ["log"], "none": ["logins/test_matrix.py::test_plain"]}
+    soak = SoakTests({**lists, "cases_in_ci": {"log/test_crash.py::test_rules": 2}})
 
-    assert soak.includes(test, marks, is_first_case=is_first_case) == is_included
+    assert soak.includes(test, marks, case_index=case_index) == is_included
+
+
+@pytest.mark.parametrize("mark", ["soak", "exhaustive"])
+def test_collection_refuses_a_test_that_sets_the_mark_soak_itself(request, mark):
+    item = pytest.Function.from_parent(request.node.parent, name="test_new", callobj=lambda: None)
+    item.add_marker(mark)
+    conftest = request.config.pluginmanager.get_plugin(str(TESTS / "conftest.py"))
+
+    with pytest.raises(AssertionError, match="list it in soak") if mark == "soak" else nullcontext():
+        conftest.pytest_collection_modifyitems(request.config, [item])
 
 
 @pytest.mark.parametrize(

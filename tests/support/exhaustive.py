@@ -1,4 +1,4 @@
-"""Divides the cases of a test into usual ones, exhaustive ones, and those of `scripts/soak all`."""
+"""Divides the cases of a test into usual ones and exhaustive ones."""
 
 from __future__ import annotations
 
@@ -12,15 +12,11 @@ def mostly_exhaustive(cases: Iterable[Any], *, by_default: int = 1) -> list[Any]
     """For `parametrize`: all but the first `by_default` cases are exhaustive.
 
     A case is the value of the parameter, a tuple if there are several parameters, or a `pytest.param`."""
-    return [case if index < by_default else _marked(case, pytest.mark.exhaustive) for index, case in enumerate(cases)]
+    return [case if index < by_default else _exhaustive(case) for index, case in enumerate(cases)]
 
 
-def mostly_soak(cases: Iterable[Any], *, in_ci: int = 1) -> list[Any]:
-    """For `parametrize`: CI runs the first `in_ci` cases, and `scripts/soak all` the others."""
-    return [case if index < in_ci else _marked(case, pytest.mark.soak) for index, case in enumerate(cases)]
-
-
-def _marked(case: Any, mark: pytest.MarkDecorator) -> Any:
+def _exhaustive(case: Any) -> Any:
+    mark = pytest.mark.exhaustive
     if isinstance(case, type(pytest.param())):
         return pytest.param(*case.values, id=case.id, marks=[*case.marks, mark])
     values = case if isinstance(case, tuple) else (case,)

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import math
 import re
 import tomllib
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
+from typing import Any
 
 TESTS = Path(__file__).parents[1]
 _END_OF_A_NAME = re.compile(r"/|::|\[|$")
-_FILE_IS_SLOW = re.compile(r"^pytestmark = .*\bmark\.(slow|exhaustive|toolchain|timing|own_network|soak)\b", re.M)
+_FILE_IS_SLOW = re.compile(r"^pytestmark = .*\bmark\.(slow|exhaustive|toolchain|timing|own_network)\b", re.M)
 
 
 class QuickTests:
@@ -41,18 +43,19 @@ class QuickTests:
 
 
 class SoakTests:
-    def __init__(self, lists: Mapping[str, Iterable[str]]) -> None:
-        self.kinds = {name: kind for kind in ("all", "further_cases", "none") for name in lists[kind]}
+    def __init__(self, lists: Mapping[str, Any]) -> None:
+        counts = {"all": 0, "further_cases": 1, "none": math.inf}
+        # How many cases of each function stay in CI.
+        self.in_ci = {name: count for kind, count in counts.items() for name in lists[kind]} | lists["cases_in_ci"]
 
     @classmethod
     def read(cls) -> SoakTests:
         return cls(tomllib.loads((TESTS / "soak.toml").read_text()))
 
-    def includes(self, test: str, marks: Collection[str], *, is_first_case: bool) -> bool:
+    def includes(self, test: str, marks: Collection[str], *, case_index: int) -> bool:
         if "exhaustive" not in marks or "timing" in marks:
             return False
-        kind = next((self.kinds[outer] for outer in names_around(test) if outer in self.kinds), "none")
-        return kind == "all" or (kind == "further_cases" and not is_first_case)
+        return case_index >= next((self.in_ci[outer] for outer in names_around(test) if outer in self.in_ci), math.inf)
 
 
 def names_around(name: str) -> list[str]:

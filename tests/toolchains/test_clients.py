@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.exhaustive import mostly_soak
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import read_partition
 from support.processes.share_consumers import configure_group
@@ -250,30 +249,30 @@ def test_describe_cluster_returns_id_controller_and_nodes(client: Client) -> Non
     assert found["id"]
 
 
-@clients(mostly_soak(EVERY))
+@clients(EVERY)
 def test_create_topic_fails_when_the_topic_exists(client: Client, topic: str) -> None:
     client.ask("create topic", topic=topic, partitions=1)
     assert client.error("create topic", topic=topic, partitions=1) == "TOPIC_ALREADY_EXISTS"
 
 
-@clients(mostly_soak(EVERY))
+@clients(EVERY)
 def test_create_topic_fails_when_the_name_is_invalid(client: Client) -> None:
     error = client.error("create topic", topic="no blanks", partitions=1)
     assert error in {"INVALID_TOPIC_EXCEPTION", "INVALID_TOPIC"}
 
 
-@clients(mostly_soak(EVERY))
+@clients(EVERY)
 def test_create_topic_fails_when_there_are_more_replicas_than_brokers(client: Client, topic: str) -> None:
     assert client.error("create topic", topic=topic, partitions=1, replicas=3) == "INVALID_REPLICATION_FACTOR"
 
 
-@clients(mostly_soak(EVERY))
+@clients(EVERY)
 def test_delete_topic_fails_when_the_topic_is_unknown(client: Client, topic: str) -> None:
     # Some clients repeat the request, because another node could know the topic.
     assert client.error("delete topic", topic=topic, settings={"retries": "1"}) == "UNKNOWN_TOPIC_OR_PARTITION"
 
 
-@clients(mostly_soak(EVERY))
+@clients(EVERY)
 def test_produce_fails_when_the_topic_is_unknown(client: Client, topic: str) -> None:
     # Each client has one of these settings. They end its search for the topic.
     settings = {"max.block.ms": "500", "retries": "1"}
@@ -284,7 +283,7 @@ def test_produce_fails_when_the_topic_is_unknown(client: Client, topic: str) -> 
     assert topic not in client.ask("topics")
 
 
-@clients(mostly_soak(WITH_GROUPS))
+@clients(WITH_GROUPS)
 def test_produce_fails_when_the_batch_exceeds_the_topic_limit(client: Client, topic: str) -> None:
     client.ask("create topic", topic=topic, partitions=1, configs={"max.message.bytes": "1000"})
     error = client.error("produce", topic=topic, records=[{"value": "x" * 2000, "partition": 0}])
@@ -293,19 +292,19 @@ def test_produce_fails_when_the_batch_exceeds_the_topic_limit(client: Client, to
     assert client.ask("offset", topic=topic, at="latest") == 1
 
 
-@clients(mostly_soak(WITH_GROUPS))
+@clients(WITH_GROUPS)
 def test_alter_configs_fails_when_the_value_is_invalid(client: Client, topic: str) -> None:
     client.ask("create topic", topic=topic, partitions=1)
     assert client.error("alter configs", topic=topic, configs={"retention.ms": "-2000"}) == "INVALID_CONFIG"
 
 
-@clients(mostly_soak(WITH_GROUPS))
+@clients(WITH_GROUPS)
 def test_create_partitions_fails_when_the_number_is_lower(client: Client, topic: str) -> None:
     client.ask("create topic", topic=topic, partitions=2)
     assert client.error("create partitions", topic=topic, partitions=1) == "INVALID_PARTITIONS"
 
 
-@clients(mostly_soak(["java", "franz-go", "rskafka"]))
+@clients(["java", "franz-go", "rskafka"])
 def test_read_fails_when_the_offset_is_out_of_range(client: Client, topic: str) -> None:
     client.ask("create topic", topic=topic, partitions=1)
     client.ask("produce", topic=topic, records=values(1))

@@ -151,7 +151,7 @@ def test_get_offsets_supports_timestamps_and_special_values(tools: Tools, topic:
             f"{topic}:1:0",
         ]
     [newest] = tools.run("kafka-get-offsets", "--topic", topic, "--time", "max-timestamp").lines
-    assert newest.rpartition(":")[2] in "012"
+    assert newest.rpartition(":")[2] in {"0", "1", "2"}
     [first] = tools.run("kafka-get-offsets", "--topic", topic, "--time", "0").lines
     assert first.endswith(":0")
     # There is no tiered storage.

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 from confluent_kafka import KafkaException, Message
 from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
-from support.exhaustive import mostly_soak
 from support.mirrors import Mirrored, connected, stored_batches
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition, take
 from support.toolchains.old_kafka import KafkaWithZooKeeper, release
@@ -53,7 +52,7 @@ def started(version: str, directory: Path) -> Source:
     return KafkaWithZooKeeper(directory / "kafka", wanted, settings)
 
 
-@pytest.fixture(params=mostly_soak(RELEASES, in_ci=2))
+@pytest.fixture(params=RELEASES)
 def source(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Source]:
     with started(request.param, tmp_path) as kafka:
         yield kafka

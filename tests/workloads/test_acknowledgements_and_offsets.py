@@ -19,7 +19,7 @@ from millstream.protocol.messages.metadata import MetadataRequest, MetadataReque
 from millstream.protocol.messages.transactions import InitProducerIdRequest
 from millstream.protocol.records import Record, build_batch, iterate_batches, read_batch_header, read_records
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.exhaustive
 
 StartBroker = Callable[..., BrokerProcess]
 

@@ -11,7 +11,7 @@ from kafka import KafkaProducer
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import read_partition
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.exhaustive
 
 DEADLINE_S = 60.0
 

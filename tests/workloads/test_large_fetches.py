@@ -84,7 +84,6 @@ def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureBroker]:
 
 
 @pytest.mark.parametrize("protocol", ["SSL", "SASL_SSL"])
-@pytest.mark.soak
 def test_consumers_read_all_records_over_tls(secure: SecureBroker, topic: str, protocol: str) -> None:
     """With their settings for encryption: certificates of clients, or a user and password with PLAIN."""
     certificate = str(secure.client_certificate)
@@ -113,7 +112,6 @@ def test_consumers_read_all_records_over_tls(secure: SecureBroker, topic: str, p
     assert (answer["failures"], answer["distinct"]) == ([], 800)
 
 
-@pytest.mark.soak
 def test_fetch_returns_fewer_than_min_bytes_when_its_wait_time_is_over(broker: BrokerProcess, topic: str) -> None:
     create_topic(broker.bootstrap, topic, 8)
     settings = {"auto_offset_reset": "earliest", "fetch_min_bytes": 1024 * 1024, "fetch_max_wait_ms": 500}
@@ -133,7 +131,6 @@ def test_fetch_returns_fewer_than_min_bytes_when_its_wait_time_is_over(broker: B
     producer.close()
 
 
-@pytest.mark.soak
 def test_fetch_returns_as_soon_as_min_bytes_are_available(broker: BrokerProcess, topic: str) -> None:
     """fetch.min.bytes counts the bytes of all partitions. The wait time is longer than the test."""
     create_topic(broker.bootstrap, topic, 8)
@@ -154,7 +151,6 @@ def test_fetch_returns_as_soon_as_min_bytes_are_available(broker: BrokerProcess,
     producer.close()
 
 
-@pytest.mark.soak
 def test_metadata_contains_the_advertised_address_of_the_listener_that_the_client_uses(
     topic: str, start_broker: StartBroker
 ) -> None:

@@ -66,7 +66,6 @@ def subscribed(broker: BrokerProcess, group: str, topic: str, **settings: Any) -
     return client
 
 
-@pytest.mark.soak
 def test_consumer_finds_a_topic_that_is_created_after_it_subscribed(
     broker: BrokerProcess, producer: Producer, topic: str
 ) -> None:
@@ -86,7 +85,6 @@ def test_consumer_finds_a_topic_that_is_created_after_it_subscribed(
     reader.close()
 
 
-@pytest.mark.soak
 def test_topic_is_created_when_a_consumer_with_auto_creation_subscribes(
     broker: BrokerProcess, producer: Producer, topic: str
 ) -> None:
@@ -116,7 +114,6 @@ def test_record_of_the_maximum_size_can_be_read(broker: BrokerProcess, producer:
     reader.close()
 
 
-@pytest.mark.soak
 def test_restarted_consumer_resumes_after_the_last_stored_offset(
     broker: BrokerProcess, producer: Producer, topic: str
 ) -> None:
@@ -139,7 +136,6 @@ def test_restarted_consumer_resumes_after_the_last_stored_offset(
     second.close()
 
 
-@pytest.mark.soak
 def test_each_member_receives_its_topic_when_subscriptions_differ(
     broker: BrokerProcess, producer: Producer, topic: str
 ) -> None:

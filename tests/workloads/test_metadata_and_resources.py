@@ -32,7 +32,7 @@ from millstream.protocol.messages.offset_for_leader_epoch import (
 )
 from millstream.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.exhaustive
 
 StartBroker = Callable[..., BrokerProcess]
 
@@ -212,14 +212,15 @@ def test_requests_write_no_log_lines(broker: BrokerProcess, topic: str) -> None:
     create_topic(broker.bootstrap, topic)
     client = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 0, "batch.num.messages": 1})
     deliver(client, topic, [{"value": b"x"}])
-    before = len(broker.log_text())
+    before = broker.log_text().count("\n")
 
     deliver(client, topic, [{"value": b"x"}] * 500)
     with RawClient(broker.bootstrap) as raw:
         for n in range(500):
             raw.fetch(topic, n)
 
-    assert len(broker.log_text()) - before < 1000
+    # On a busy machine, the node may log a few warnings during these 1,000 requests.
+    assert broker.log_text().count("\n") - before < 20
 
 
 def test_broker_with_1000_topics_uses_less_than_256_mib(start_broker: StartBroker, topic: str) -> None:

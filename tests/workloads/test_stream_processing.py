@@ -87,7 +87,6 @@ def test_record_of_50_mib_can_be_read(broker: BrokerProcess, topic: str) -> None
     assert records[0].value() == value
 
 
-@pytest.mark.soak
 def test_records_of_each_producer_keep_their_order_with_50_producers_and_50_partitions(
     broker: BrokerProcess, topic: str
 ) -> None:
@@ -120,7 +119,6 @@ def test_records_of_each_producer_keep_their_order_with_50_producers_and_50_part
     reader.close()
 
 
-@pytest.mark.soak
 def test_read_committed_consumer_restores_state_from_a_compacted_topic(broker: BrokerProcess, topic: str) -> None:
     """As KafkaRateLimiterStateStorage: the last value of each key is the state."""
     create_topic(broker.bootstrap, topic, 3, configs={"cleanup.policy": "compact"})
@@ -139,7 +137,6 @@ def test_read_committed_consumer_restores_state_from_a_compacted_topic(broker: B
     assert state == {b"limiter-%d" % n: b"%d" % (693 + n) for n in range(7) if n != 3}
 
 
-@pytest.mark.soak
 def test_producer_can_use_new_partitions_when_a_topic_grows(broker: BrokerProcess, topic: str) -> None:
     create_topic(broker.bootstrap, topic, 50)
     sender = client(broker, {**SCRIPT, "topic.metadata.refresh.interval.ms": 200})
@@ -154,7 +151,6 @@ def test_producer_can_use_new_partitions_when_a_topic_grows(broker: BrokerProces
     assert len(read_partition(broker.bootstrap, topic, 0)) == 2
 
 
-@pytest.mark.soak
 def test_all_records_are_consumed_when_members_join_and_leave_under_load(broker: BrokerProcess, topic: str) -> None:
     """Their rebalancing test, with the cooperative-sticky assignor."""
     create_topic(broker.bootstrap, topic, 12)

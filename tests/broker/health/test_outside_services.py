@@ -15,7 +15,6 @@ from http.client import HTTPConnection
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
-from support.exhaustive import mostly_soak
 from support.mirrors import Mirrored, connected
 from support.network.canned_http import answer, serving
 from support.processes.broker_process import BrokerProcess
@@ -188,7 +187,7 @@ def hang_until_reported(site, service):
     return end_hang, kind
 
 
-@pytest.mark.parametrize("service", mostly_soak(list(SERVICES), in_ci=5))
+@pytest.mark.parametrize("service", list(SERVICES))
 def test_node_names_the_cause_serves_a_new_topic_and_stops_while_a_service_hangs(site, service):
     _, kind = hang_until_reported(site, service)
 
@@ -200,9 +199,7 @@ def test_node_names_the_cause_serves_a_new_topic_and_stops_while_a_service_hangs
     assert site.node.stop() == 0
 
 
-@pytest.mark.parametrize(
-    "service", mostly_soak(["otlp", "directory-at-start", "jwks", "mirror-source", "mirror-target"], in_ci=2)
-)
+@pytest.mark.parametrize("service", ["otlp", "directory-at-start", "jwks", "mirror-source", "mirror-target"])
 def test_warning_ends_when_the_service_answers_again(site, service):
     end_hang, kind = hang_until_reported(site, service)
 

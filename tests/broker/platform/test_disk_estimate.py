@@ -5,7 +5,7 @@ import random
 from dataclasses import replace
 
 import pytest
-from support.exhaustive import mostly_exhaustive, mostly_soak
+from support.exhaustive import mostly_exhaustive
 from support.queued_disk import Disk, Load, Node, always_copy, always_sync
 
 from millstream.broker.platform.disk_estimate import (
@@ -45,7 +45,7 @@ def settled(node, disk, load, after_s=0):
     return node.run(disk, load, seconds)
 
 
-@pytest.mark.parametrize("seed", mostly_soak(mostly_exhaustive(range(100)), in_ci=10))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(100)))
 def test_node_carries_what_either_way_alone_carries_with_ease(seed, request):
     if seed in (13, 49):
         reason = "above half of the bandwidth, commits just too small to sync leave a backlog that stalls later ones"
@@ -65,7 +65,7 @@ def test_node_carries_what_either_way_alone_carries_with_ease(seed, request):
             assert settled(node, disk, load).carries(load)
 
 
-@pytest.mark.parametrize("seed", mostly_soak(mostly_exhaustive(range(1000, 1040)), in_ci=5))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(1000, 1040)))
 def test_node_returns_to_what_it_did_before_a_burst_or_a_slow_time(seed):
     rng, node = random.Random(seed), Node(seed)
     disk = any_disk(rng)
@@ -79,7 +79,7 @@ def test_node_returns_to_what_it_did_before_a_burst_or_a_slow_time(seed):
     assert after.wait_ms(0.5) < 2 * before.wait_ms(0.5) + 5
 
 
-@pytest.mark.parametrize("seed", mostly_soak(mostly_exhaustive(range(2000, 2060)), in_ci=5))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(2000, 2060)))
 def test_readers_get_most_of_a_disk_and_add_little_to_its_latency(seed):
     disk = replace(any_disk(random.Random(seed)), iops=3000, step="write")
     found = settled(Node(seed), disk, Load(2, readers=4))

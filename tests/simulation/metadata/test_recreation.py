@@ -6,7 +6,7 @@ from collections.abc import Callable
 from random import Random
 
 import pytest
-from support.exhaustive import mostly_exhaustive, mostly_soak
+from support.exhaustive import mostly_exhaustive
 
 from simulation.clients import (
     Client,
@@ -76,7 +76,7 @@ def recreate_a_topic_under_load(seed: int) -> None:
         cluster.world.close()
 
 
-@pytest.mark.parametrize("seed", mostly_soak(SEEDS))
+@pytest.mark.parametrize("seed", mostly_exhaustive(SEEDS))
 def test_recreated_topic_contains_only_its_own_records(seed: int) -> None:
     recreate_a_topic_under_load(seed)
 

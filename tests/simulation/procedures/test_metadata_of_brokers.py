@@ -1,7 +1,6 @@
 """All dedicated controllers lose their metadata, and get the copy of a broker."""
 
 import pytest
-from support.exhaustive import mostly_soak
 
 from millstream.broker.health.findings import Kind
 from simulation.procedures.site import METADATA
@@ -19,7 +18,7 @@ def assert_cluster_works(site):
     assert {each.kind for each in site.problems()} <= {Kind.NO_SPARE_CONTROLLER}
 
 
-@pytest.mark.parametrize("count", mostly_soak([1, 3]))
+@pytest.mark.parametrize("count", [1, 3])
 def test_controller_without_metadata_offers_the_copy_of_a_broker(site, count):
     broker, _, *controllers = site.begin(nodes=2, controllers=count)
     site.create("orders", "1:2")

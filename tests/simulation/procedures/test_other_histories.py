@@ -3,7 +3,6 @@
 import errno
 
 import pytest
-from support.exhaustive import mostly_soak
 
 from millstream.broker.health.findings import Kind
 from simulation.machines.broker import DATA_DIRECTORY
@@ -77,7 +76,7 @@ def test_replica_with_acknowledged_records_takes_over_from_an_outdated_leader(si
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("written", mostly_soak(["xyz", "xy", "x"]))
+@pytest.mark.parametrize("written", ["xyz", "xy", "x"])
 def test_acknowledged_records_are_set_aside_and_named_when_the_outdated_leader_has_replaced_them(site, written):
     outdated, newest = restore_metadata_with_outdated_isr(site)
     site.write(ORDERS, written)
@@ -122,9 +121,7 @@ def test_follower_keeps_its_records_and_its_doubt_until_it_can_save_them(site):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize(
-    ("configs", "written"), mostly_soak([({}, "xyz"), ({}, ""), (TIERED, "stuvwxyz"), (COMPACTED, "xyz")], in_ci=3)
-)
+@pytest.mark.parametrize(("configs", "written"), [({}, "xyz"), ({}, ""), (TIERED, "stuvwxyz"), (COMPACTED, "xyz")])
 def test_node_that_joins_a_restored_cluster_sets_the_discarded_records_aside(site, configs, written):
     first, joining = restore_without_node_2(site, configs, written)
 
@@ -137,7 +134,7 @@ def test_node_that_joins_a_restored_cluster_sets_the_discarded_records_aside(sit
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("configs", mostly_soak([TIERED, {}, COMPACTED]))
+@pytest.mark.parametrize("configs", [TIERED, {}, COMPACTED])
 def test_replica_that_only_lags_sets_nothing_aside_after_it_has_fetched_the_metadata(site, configs):
     _, node, _ = site.begin()
     site.create("orders", "1:2", configs)
@@ -384,7 +381,7 @@ def elect_uncleanly(site, node):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize(("configs", "written"), mostly_soak([({}, "xyz"), ({}, "x"), (COMPACTED, "xy")]))
+@pytest.mark.parametrize(("configs", "written"), [({}, "xyz"), ({}, "x"), (COMPACTED, "xy")])
 def test_follower_sets_its_records_aside_when_an_unclean_election_chooses_another_history(site, configs, written):
     first, joining = restore_without_node_2(site, configs, written)
     elect_joining_node(site, first, joining)
@@ -398,7 +395,7 @@ def test_follower_sets_its_records_aside_when_an_unclean_election_chooses_anothe
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize(("configs", "written"), mostly_soak([({}, "xyz"), ({}, ""), (COMPACTED_SOON, "ababab")]))
+@pytest.mark.parametrize(("configs", "written"), [({}, "xyz"), ({}, ""), (COMPACTED_SOON, "ababab")])
 def test_ordinary_unclean_election_sets_nothing_aside(site, configs, written):
     former, elected, _ = site.begin()
     site.create("orders", "1:2", configs)
@@ -439,7 +436,7 @@ def join_restored_cluster_with_added_partition(site, replicas=(1, 2, 3)):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize(("replicas", "written"), mostly_soak([([2, 1, 3], "x"), ([2, 1, 3], ""), ([1, 2, 3], "xyz")]))
+@pytest.mark.parametrize(("replicas", "written"), [([2, 1, 3], "x"), ([2, 1, 3], ""), ([1, 2, 3], "xyz")])
 def test_added_partition_sets_the_directory_of_a_discarded_history_aside(site, replicas, written):
     joining = join_restored_cluster_with_added_partition(site)
     site.settle()
@@ -468,7 +465,7 @@ def test_added_partition_gets_its_records_back_when_only_the_metadata_was_old(si
     assert [(keys(node, ADDED), site.set_aside(node)) for node in backups] == [("pq", [])] * 3
 
 
-@pytest.mark.soak
+@pytest.mark.exhaustive
 @pytest.mark.xfail(reason="a start cannot tell that the partition is newer than its directory", strict=True)
 def test_added_partition_stays_empty_after_a_restart_when_the_former_directory_could_not_be_renamed(site):
     joining = join_restored_cluster_with_added_partition(site, [2])
@@ -482,7 +479,7 @@ def test_added_partition_stays_empty_after_a_restart_when_the_former_directory_c
     assert site.read(ADDED) == {}
 
 
-@pytest.mark.soak
+@pytest.mark.exhaustive
 @pytest.mark.xfail(reason="compaction has removed the batch that would show the other history", strict=True)
 def test_replicas_agree_when_the_elected_replica_of_another_history_has_compacted_its_log(site):
     first, joining = restore_without_node_2(site, COMPACTED_SOON, "xy")

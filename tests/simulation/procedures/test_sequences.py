@@ -1,7 +1,6 @@
 """A cluster keeps one history through sequences of procedures, see `model.py`."""
 
 import pytest
-from support.exhaustive import mostly_soak
 
 from simulation.procedures.model import Model
 
@@ -20,12 +19,12 @@ SEQUENCES = [
 ]
 
 
-@pytest.mark.parametrize(("nodes", "steps"), mostly_soak(SEQUENCES, in_ci=4))
+@pytest.mark.parametrize(("nodes", "steps"), SEQUENCES)
 def test_sequence_keeps_one_history(site, nodes, steps):
     Model(site, nodes).perform(*steps.split(), "write", "work")
 
 
-@pytest.mark.parametrize("seed", mostly_soak(range(2, 42), in_ci=2))
+@pytest.mark.parametrize("seed", range(2, 42))
 def test_random_sequence_keeps_one_history(site, seed):
     Model(site, nodes=3 if seed % 3 else 1).perform_at_random(PROCEDURES)
 

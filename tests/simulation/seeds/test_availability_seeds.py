@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.exhaustive import mostly_soak
+from support.exhaustive import mostly_exhaustive
 
 from simulation.invariants.availability import INVARIANTS
 from simulation.invariants.checker import rule_of
@@ -14,7 +14,7 @@ SEEDS_OF_A_MUTANT_MAX = 10
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", mostly_soak(range(5)))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(5)))
 def test_healthy_nodes_accept_writes_while_faults_last(seed):
     run_availability_seed(seed)
 

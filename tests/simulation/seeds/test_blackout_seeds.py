@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from support.exhaustive import mostly_soak
 
 from millstream.broker.controller import broker_registry, power_failures
 from millstream.broker.metadata import ReplicaState
@@ -34,12 +33,10 @@ def test_cluster_returns_with_all_that_its_disks_have(seed):
 
 @pytest.mark.parametrize(
     ("mutate", "invariant"),
-    mostly_soak(
-        [
-            (the_last_node_to_start_leads, a_committed_record_on_any_returning_disk_is_kept),
-            (a_short_log_waits_for_its_files, every_partition_gets_a_leader_when_all_replicas_are_back),
-        ]
-    ),
+    [
+        (the_last_node_to_start_leads, a_committed_record_on_any_returning_disk_is_kept),
+        (a_short_log_waits_for_its_files, every_partition_gets_a_leader_when_all_replicas_are_back),
+    ],
 )
 def test_invariant_detects_its_mutant(mutate, invariant, monkeypatch):
     mutate(monkeypatch)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from support.exhaustive import mostly_soak
 
 from simulation.invariants.checker import rule_of
 from simulation.mutants.healing import MUTANTS
@@ -14,14 +13,14 @@ from simulation.scenarios.varied import FailoverScenario, VariedScenario
 pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(1800)]
 
 
-@pytest.mark.parametrize("seed", mostly_soak([0, 3, 6, 9]))
+@pytest.mark.parametrize("seed", [0, 3, 6, 9])
 @pytest.mark.parametrize("scenario", [VariedScenario, FailoverScenario, RepairScenario])
 def test_failovers_and_repairs_make_nothing_worse(scenario, seed):
     scenario(seed).run()
 
 
 # The later mutants can need many seeds, because each change of timing moves their races.
-@pytest.mark.parametrize("mutant", mostly_soak(MUTANTS, in_ci=2), ids=lambda mutant: mutant.mutate.__name__)
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.mutate.__name__)
 def test_simulation_detects_the_mutant(mutant, monkeypatch):
     mutant.mutate(monkeypatch)
     for seed in mutant.seeds:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.exhaustive import mostly_soak
+from support.exhaustive import mostly_exhaustive
 
 from simulation.invariants.checker import rule_of
 from simulation.mutants.maintenance import MUTANTS
@@ -16,7 +16,7 @@ SEEDS_OF_A_MUTANT_MAX = 30
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", mostly_soak(range(len(PROXIES))))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(len(PROXIES))))
 def test_maintenance_loses_no_acknowledged_record(seed):
     run_maintenance_seed(seed)
 

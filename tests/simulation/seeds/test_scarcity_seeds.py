@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.exhaustive import mostly_soak
+from support.exhaustive import mostly_exhaustive
 
 from simulation.invariants.checker import rule_of
 from simulation.invariants.scarcity import INVARIANTS
@@ -14,7 +14,7 @@ SEEDS_WITH_NARROW_LINKS = [seed for seed in range(50) if "bandwidth" in SHORTAGE
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", mostly_soak(range(6)))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(6)))
 def test_busy_cluster_is_only_slow(seed):
     run_scarcity_seed(seed)
 

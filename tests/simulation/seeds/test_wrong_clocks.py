@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 
 import pytest
-from support.exhaustive import mostly_exhaustive, mostly_soak
+from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.metadata_log.raft_quorum import TERMS_BEGIN_MS
 from millstream.protocol.errors import ErrorCode
@@ -63,7 +63,7 @@ def clock_problems(cluster):
     return [finding.problem for each in asked for finding in each.result() if finding.kind.startswith("clock")]
 
 
-@pytest.mark.parametrize("first_seed", mostly_soak(range(0, 10, 2)))
+@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 10, 2)))
 def test_nothing_is_lost_when_one_clock_is_wrong_under_faults(first_seed):
     for seed in (first_seed, first_seed + 1):
         run_clock_seed(seed, faults_max=3)

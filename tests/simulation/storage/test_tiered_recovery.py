@@ -6,7 +6,6 @@ from copy import deepcopy
 from random import Random
 
 import pytest
-from support.exhaustive import mostly_soak
 
 from millstream.broker.health.findings import Kind
 from millstream.broker.metadata import RESOURCE_BROKER, RESOURCE_TOPIC, owner_of, place_of
@@ -105,7 +104,7 @@ def lose_replicas(cluster):
     until(cluster, "a replica leads", lambda: cluster.is_quiet() and any(each.leads(TOPIC, 0) for each in lost))
 
 
-@pytest.mark.parametrize("seed", mostly_soak(range(1, 21)))
+@pytest.mark.parametrize("seed", range(1, 21))
 def test_uploaded_and_new_records_survive_lost_disks_unclean_elections_and_restores(seed):
     cluster, rng = start(replicas=2, settings=UNCLEAN, seed=seed), Random(seed)
     store, uploaded = cluster.world.object_store, set()

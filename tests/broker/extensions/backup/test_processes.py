@@ -6,7 +6,6 @@ import json
 import shutil
 
 import pytest
-from support.exhaustive import mostly_soak
 from support.faults.directory_tree import tree
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic, deliver, producer, read_partition
@@ -101,7 +100,7 @@ def test_cluster_of_a_test_needs_the_processes_combined(original, tmp_path, mess
         assert all(len(read_partition(cluster.bootstrap, *partition)) == 1 for partition in PARTITIONS)
 
 
-@pytest.mark.parametrize("processes", mostly_soak(["2", "1"]))
+@pytest.mark.parametrize("processes", ["2", "1"])
 def test_recovered_node_has_the_partitions_of_all_processes(node, data, message, processes):
     former = (data / "processes/1/metadata").stat().st_ino
 

@@ -26,7 +26,7 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message_factory import GetMessageClass
-from support.exhaustive import mostly_soak
+from support.exhaustive import mostly_exhaustive
 from support.processes.broker_process import BrokerProcess
 from support.processes.console_client import ConsoleClient
 from support.processes.ports import free_ports
@@ -216,17 +216,17 @@ def assert_round_trips(topic: Topic, values_of: Any, seed: int) -> None:
             assert [(each.key, each.headers) for each in copies] == [(each.key, each.headers) for each in originals]
 
 
-@pytest.mark.parametrize("seed", mostly_soak(range(40), in_ci=3))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(40), by_default=3))
 def test_random_avro_keeps_its_value_and_type(topic: Topic, seed: int) -> None:
     assert_round_trips(topic, avro_values, seed)
 
 
-@pytest.mark.parametrize("seed", mostly_soak(range(10), in_ci=3))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(10), by_default=3))
 def test_random_json_keeps_its_value_and_type(topic: Topic, seed: int) -> None:
     assert_round_trips(topic, json_values, seed)
 
 
-@pytest.mark.parametrize("seed", mostly_soak(range(10), in_ci=3))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(10), by_default=3))
 def test_random_protobuf_keeps_its_value_and_type(topic: Topic, seed: int) -> None:
     assert_round_trips(topic, protobuf_values, seed)
 

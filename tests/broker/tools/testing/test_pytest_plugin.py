@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.exhaustive import mostly_exhaustive, mostly_soak
+from support.exhaustive import mostly_exhaustive
 from support.processes.application_tests import run_application_tests
 from support.processes.broker_process import BrokerProcess
 
@@ -197,7 +197,7 @@ def test_mark_and_option_reset_the_shared_node_before_other_fixtures(tmp_path):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("way", mostly_soak(["cluster run", "option", "fixture"]))
+@pytest.mark.parametrize("way", ["cluster run", "option", "fixture"])
 def test_cluster_that_the_plugin_has_not_started_is_not_reset(way, broker, tmp_path):
     own = f"@pytest.fixture(scope='session')\ndef kafka_bootstrap(): return {broker.bootstrap!r}"
     (tmp_path / "test_application.py").write_text(TESTS_WITH_RESETS + (own if way == "fixture" else ""))

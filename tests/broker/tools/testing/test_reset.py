@@ -13,7 +13,7 @@ import pytest
 from confluent_kafka import KafkaException, ShareConsumer, TopicPartition
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer
-from support.exhaustive import mostly_soak
+from support.exhaustive import mostly_exhaustive
 from support.processes.confluent import DEADLINE_S, consumer, deliver, poll_until, producer, take
 from support.waiting import wait_until
 
@@ -86,7 +86,7 @@ def setup_file(tmp_path_factory):
     return directory / "setup.yaml"
 
 
-@pytest.fixture(scope="module", params=mostly_soak([1, 3]))
+@pytest.fixture(scope="module", params=mostly_exhaustive([1, 3]))
 def running(request, setup_file):
     """A cluster, and its state at the start."""
     with started(request.param, setup_file) as cluster:
@@ -255,7 +255,7 @@ def test_forgotten_consumer_can_neither_commit_nor_keep_its_partitions(cluster, 
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("protocol", mostly_soak(["consumer", "classic"]))
+@pytest.mark.parametrize("protocol", ["consumer", "classic"])
 def test_polling_consumer_joins_again_and_misses_no_record(cluster, client, protocol):
     with closing(consumer(cluster.bootstrap, group_id="billing", group_protocol=protocol)) as reader:
         cluster.produce("orders", ["old"])
@@ -270,7 +270,7 @@ def test_polling_consumer_joins_again_and_misses_no_record(cluster, client, prot
         poll_until(reader, lambda: list_groups(client) and describe_group(client, "billing").state == "Stable")
 
 
-@pytest.mark.soak
+@pytest.mark.exhaustive
 def test_open_clients_of_kafka_python_miss_no_record(cluster):
     common = {"bootstrap_servers": cluster.bootstrap}
     reader = kafka.KafkaConsumer("orders", group_id="billing", auto_offset_reset="earliest", **common)

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 from confluent_kafka import Consumer
-from support.exhaustive import mostly_soak
+from support.exhaustive import mostly_exhaustive
 from support.processes.confluent import poll_until
 from support.processes.default_consumers import CONSUMERS, application
 from support.waiting import wait_until
@@ -15,7 +15,7 @@ import millstream
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(scope="module", params=mostly_soak([1, 3]))
+@pytest.fixture(scope="module", params=mostly_exhaustive([1, 3]))
 def cluster(request):
     with millstream.Cluster(request.param) as started:
         yield started
@@ -38,7 +38,7 @@ def assert_next_records_arrive(cluster, recwarn, group, topic, *lists):
     wait_until(lambda: sent <= {each for values in lists for each in values}, "all records have arrived")
 
 
-@pytest.mark.parametrize("kind", mostly_soak(list(CONSUMERS)))
+@pytest.mark.parametrize("kind", mostly_exhaustive(CONSUMERS))
 def test_new_consumer_gets_the_next_records_and_no_older_one(cluster, name, kind, recwarn):
     cluster.produce(name, "older")
     with application(kind, cluster.bootstrap, name, name) as values:
@@ -47,7 +47,7 @@ def test_new_consumer_gets_the_next_records_and_no_older_one(cluster, name, kind
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("kind", mostly_soak(["consumer", "classic", "kafka-python", "aiokafka"]))
+@pytest.mark.parametrize("kind", ["consumer", "classic", "kafka-python", "aiokafka"])
 def test_reader_with_the_same_client_id_does_not_count_for_another_group(cluster, name, kind, recwarn):
     with application(kind, cluster.bootstrap, f"{name}-first", name):
         cluster.wait_for_group(f"{name}-first")
@@ -55,7 +55,7 @@ def test_reader_with_the_same_client_id_does_not_count_for_another_group(cluster
             assert_next_records_arrive(cluster, recwarn, name, name, values)
 
 
-@pytest.mark.soak
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("kind", CONSUMERS)
 def test_records_arrive_after_a_member_has_joined_and_after_it_has_left(cluster, name, kind, recwarn):
     with application(kind, cluster.bootstrap, name, name) as first:
@@ -65,7 +65,7 @@ def test_records_arrive_after_a_member_has_joined_and_after_it_has_left(cluster,
         assert_next_records_arrive(cluster, recwarn, name, name, first)
 
 
-@pytest.mark.soak
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("kind", CONSUMERS)
 def test_open_consumer_gets_the_next_records_after_a_reset(cluster, name, kind, recwarn):
     with application(kind, cluster.bootstrap, name, name) as values:
