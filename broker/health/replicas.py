@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from millstream.broker.cluster import Cause, StorageFailures
 from millstream.broker.health.findings import Finding, Kind, Severity
-from millstream.broker.log import DIVERGED_SUFFIX, leftover_partition
+from millstream.broker.log import DIVERGED_SUFFIX, UNCOMPARED_SUFFIX, leftover_partition
 from millstream.broker.metadata import some_partitions
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.replication import damaged_offsets
@@ -107,6 +107,8 @@ def leftover_findings(node_id: int, sizes: Mapping[str, int], unmatched: Contain
         remark = ", which may have records that the replica lacks" if path in unmatched else ""
         if path.endswith(DIVERGED_SUFFIX):
             remark = ", with records that the partition may have lost in a recovery"
+        elif path.endswith(UNCOMPARED_SUFFIX):
+            remark = ", kept as a precaution because the replica could not be compared with its leader"
         # Scripts search for "damaged", which must not stay after a repair.
         name = path.rpartition("/")[2].replace(".damaged", ".* from before a repair")
         text = f"{size_text(size_bytes)} in {name}{remark}"

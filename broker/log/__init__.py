@@ -35,7 +35,7 @@ from millstream.broker.log.checkpoint.checkpoint_files import (
 from millstream.broker.log.checkpoint.checkpointing import Checkpoint
 from millstream.broker.log.checkpoint.log_checkpoint import check_in_place
 from millstream.broker.log.cleaning.compaction_trigger import Cleanable
-from millstream.broker.log.cleaning.diverged_records import save_diverged
+from millstream.broker.log.cleaning.diverged_records import save_records
 from millstream.broker.log.cleaning.former_directory import CopyComparison, record_files
 from millstream.broker.log.cleaning.log_cleaner import LogCleaner
 from millstream.broker.log.cleaning.rescue import rescue_segments
@@ -48,7 +48,7 @@ from millstream.broker.log.files.checkpoint_format import FORMAT_VERSION as CHEC
 from millstream.broker.log.files.checkpoint_format import read_by_topic_id, write_by_topic_id, write_checkpoint
 from millstream.broker.log.files.cold_reads import ColdRead, awaited, until_cached
 from millstream.broker.log.files.disk import Disk, NotCached
-from millstream.broker.log.files.leftovers import DIVERGED_SUFFIX, leftover_partition, used_bytes
+from millstream.broker.log.files.leftovers import DIVERGED_SUFFIX, UNCOMPARED_SUFFIX, leftover_partition, used_bytes
 from millstream.broker.log.files.own_files import (
     METADATA_FILE,
     is_deleted_partition,
@@ -116,6 +116,7 @@ __all__ = [
     "RESTORED",
     "STEP_BYTES",
     "TIME_ENTRY",
+    "UNCOMPARED_SUFFIX",
     "AbortedTransaction",
     "ActiveProducer",
     "AppendOrigin",
@@ -186,7 +187,7 @@ __all__ = [
     "remove_paths",
     "replay_batches",
     "rescue_segments",
-    "save_diverged",
+    "save_records",
     "stored_outlines",
     "swap_repaired",
     "sync_damage_markers",

@@ -11,7 +11,8 @@ acknowledges only what it has compared. If it has records that the leader lacks:
 | unknown cluster | are any | the same |
 
 A follower outside the ISR saves all its records, and copies the whole log, if a truncation would not make the two
-logs equal, or if that cannot be proven.
+logs equal, or if that cannot be proven. Only records that the leader provably lacks are reported as lost. The others
+go to a `*-uncompared-stray` directory: usually the leader has only compacted or deleted them.
 
 A replica that becomes the leader is not compared, because its log is then the history of the partition. An unclean
 election can choose an unverified one. So after such an election, each follower compares the last batch that the leader
@@ -33,7 +34,7 @@ from typing import NamedTuple
 
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.slices import Slices
-from millstream.broker.log import Truncation, save_diverged
+from millstream.broker.log import Truncation, save_records
 from millstream.broker.metadata import CHECKED_STORAGE_MIN_LEVEL, METADATA_VERSION, MetadataPublisher, finalized
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import (
@@ -118,7 +119,8 @@ class HistoryChecks:
             if _must_start_over(partition, doubt, shared):
                 offset = 0
             if offset < log.log_end_offset:
-                await self._give_up(partition, max(offset, log.log_start_offset))
+                diverged_offset = shared.end_offset if shared.differs else log.log_end_offset
+                await self._give_up(partition, max(offset, log.log_start_offset), diverged_offset)
                 return
         self._after_election.discard(partition)
         self._unverified.discard(str(partition))
@@ -158,36 +160,49 @@ class HistoryChecks:
             if not self._users[leader_id] and leader_id in self._peers:
                 self._peers.pop(leader_id).close()
 
-    async def _give_up(self, partition: Partition, offset: int) -> None:
+    async def _give_up(self, partition: Partition, offset: int, diverged_offset: int) -> None:
         log = partition.log
         self._partitions.files.follower_is_level(partition.key)
         if offset < log.log_end_offset:
-            await self._set_aside(partition, offset)
+            await self._set_aside(partition, offset, diverged_offset)
         if offset <= log.log_start_offset:
             restart_at(partition, 0)  # the start offset and the producers belong to the other history, too
         else:
             partition.truncate(Truncation(log, log.truncation_offset(offset), refuses_gaps=partition.may_lose_records))
 
-    async def _set_aside(self, partition: Partition, offset: int) -> None:
-        log = partition.log
+    async def _set_aside(self, partition: Partition, offset: int, diverged_offset: int) -> None:
         async with self._saving:
-            directory = await save_diverged(log, offset)
-        logger.error(
-            "%s continues without this node's records %d to %d, which its leader lacks. They may have been "
-            "acknowledged before a restore or a loss of metadata, and are kept in %s. "
-            "`millstream log dump --records` prints them",
-            partition,
-            offset,
-            log.log_end_offset - 1,
-            directory,
-        )
+            uncompared, diverged = await save_records(partition.log, offset, diverged_offset)
+        if uncompared is not None:
+            logger.warning(
+                "%s is copied from its leader again, because this node's records %d to %d could not be compared with "
+                "the leader's after retention or compaction. They are kept in %s as a precaution, and matter only if "
+                "the cluster was restored or recovered",
+                partition,
+                uncompared.start_offset,
+                uncompared.end_offset - 1,
+                uncompared.directory,
+            )
+        if diverged is not None:
+            logger.error(
+                "%s continues without this node's records %d to %d, which its leader lacks. They may have been "
+                "acknowledged before a restore or a loss of metadata, and are kept in %s. "
+                "`millstream log dump --records` prints them",
+                partition,
+                diverged.start_offset,
+                diverged.end_offset - 1,
+                diverged.directory,
+            )
 
 
 class _Shared(NamedTuple):
-    """Where two logs part. `is_proven`: both still have the batch before that offset."""
+    """Where two logs part. `is_proven`: both still have the batch before that offset.
+
+    `differs`: the leader has not merely compacted the follower's records from that offset on."""
 
     end_offset: int
     is_proven: bool
+    differs: bool
     lacks_start: bool
     leader_end_offset: int
     leader_high_watermark: int
@@ -229,10 +244,12 @@ class _Comparison:
         _, leader_end = await self._end_of_epoch(self._partition.leader_epoch)
         end_offset = self._log.log_end_offset
         is_equal = end_offset <= leader_end and await self._is_equal(end_offset - 1)
+        differs = is_equal is False
         # A leader's epochs say nothing about records that it has deleted, or not found in the object store yet.
         if is_equal is False or (is_equal is None and self._log.config.compact):
             end_offset = await self._end_of_shared_epochs()
             is_equal = await self._is_equal(end_offset - 1)
+            differs = differs or is_equal is False or await self._differs_at(end_offset)
         if is_equal is False:
             end_offset = await self._first_difference(end_offset - 1)
             is_equal = await self._is_equal(end_offset - 1)
@@ -241,7 +258,7 @@ class _Comparison:
         # This also confirms that all answers came from the leader of this epoch.
         _, leader_end = await self._end_of_epoch(self._partition.leader_epoch)
         high_watermark = leader_end if state is None else state.high_watermark
-        return _Shared(end_offset, bool(is_equal), lacks_start, leader_end, high_watermark)
+        return _Shared(end_offset, bool(is_equal), differs, lacks_start, leader_end, high_watermark)
 
     async def contradicts_epochs(self) -> bool:
         """Whether the last batch of the shared leader epochs differs. A missing or unreadable one proves nothing."""
@@ -260,6 +277,17 @@ class _Comparison:
         if own is None or other is None or not (own.record_count and other.record_count):
             return False
         return _is_same_but_compacted(own, other) is False
+
+    async def _differs_at(self, offset: int) -> bool:
+        """Whether the follower's record at the end of the shared leader epochs is of another history.
+
+        That the leader lacks its epoch proves nothing: a replica that copies a compacted log misses whole epochs."""
+        if offset >= self._log.log_end_offset:
+            return False
+        epoch = self._log.leader_epochs.epoch_of(offset)
+        if epoch > self._partition.leader_epoch or await self._is_equal(offset) is False:
+            return True
+        return (await self._end_of_epoch(max(epoch, 0)))[0] == epoch
 
     async def _lacks_start(self) -> bool:
         """Whether the follower has deleted records that the leader still keeps. No fetch would bring them back."""

@@ -2,6 +2,7 @@
 
 <topic>-<partition>.<topic id>[-<number>]-failed-stray      the former directory of a failed replica
 <topic>-<partition>.<topic id>-<number>-diverged-stray      records of another history
+<topic>-<partition>.<topic id>-<number>-uncompared-stray    records that could not be compared with the leader's
 <topic>-<partition>.<topic id>[-<number>]-stray             any other directory
 <topic>-<partition>/<offset>.log.damaged or .set-aside      a segment
 """
@@ -15,6 +16,7 @@ from millstream.protocol import TopicIdPartition
 from millstream.wal import Filesystem
 
 DIVERGED_SUFFIX = "-diverged-stray"
+UNCOMPARED_SUFFIX = "-uncompared-stray"
 FORMER_SUFFIX = "-failed-stray"
 LEFTOVER_FILE_SUFFIXES = (".damaged", ".set-aside")
 _FORMER = re.compile(r".+-([0-9]+)\.([0-9a-f]{32})(-[0-9]+)?" + FORMER_SUFFIX)

@@ -24,7 +24,7 @@ NAMED_MAX = 20
 _PARTITION = re.compile(r"(.+)-(0|[1-9][0-9]*)")
 _RENAMED = r".+-[0-9]+\.[0-9a-f]{32}(-[0-9]+)?"
 _DELETED = re.compile(_RENAMED + "-delete")
-_STRAY = re.compile(_RENAMED + r"(-failed|-diverged)?-stray(\.new)?")
+_STRAY = re.compile(_RENAMED + r"(-failed|-diverged|-uncompared)?-stray(\.new)?")
 _IN_PARTITION = re.compile(
     r"""[0-9]{20}\.(log|index|timeindex|txnindex)(\.(deleted|cleaned|swap|tmp))?
       | [0-9]{20}\.(snapshot|summary|needs-repair)(\.deleted)?

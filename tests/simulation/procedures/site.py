@@ -122,10 +122,10 @@ class Site:
         put(node.machine.disk, path, files)
         node.inode = str(self.world.rng.getrandbits(32))
 
-    def set_aside(self, node):
+    def set_aside(self, node, suffix="-stray"):
         """The keys in the node's `*-stray` directories. Those of internal topics are binary."""
         files = sorted(contents(node.machine.disk).items())
-        logs = [data for path, data in files if "-stray/" in path and path.endswith(".log")]
+        logs = [data for path, data in files if f"{suffix}/" in path and path.endswith(".log")]
         return [record.key.decode(errors="backslashreplace") for data in logs for record in records_in(data)]
 
     # --- commands ---

@@ -182,6 +182,25 @@ def test_joining_node_keeps_only_what_it_can_compare(site, is_deleted, set_aside
     site.settle()
 
     assert site.set_aside(node) == set_aside
+    assert not losses(site) and not node.process.error_lines
+
+
+@pytest.mark.exhaustive
+def test_replica_whose_last_batches_the_leader_has_compacted_is_not_reported_as_lost(site):
+    leader, node, _ = site.begin()
+    site.create("orders", "1:2", COMPACTED_SOON | {"internal.segment.bytes": "700"})
+    site.write(ORDERS, "ab")
+    node.kill()
+    site.write(ORDERS, "ababxyzxyz")
+    site.until("it has compacted", lambda: leader.records(*ORDERS)[0].offset >= 2)
+
+    site.remove(node, METADATA, IDENTITY)
+    site.start(node)
+    site.settle()
+
+    assert site.set_aside(node, "-uncompared-stray") == ["a", "b"]
+    site.until("health says why", lambda: any("could not be compared" in each.text for each in site.findings()))
+    assert not losses(site) and not node.process.error_lines
 
 
 @pytest.mark.exhaustive
@@ -342,6 +361,29 @@ def test_records_are_set_aside_when_the_outdated_leader_has_compacted_their_offs
     site.settle()
 
     assert (set(keys(newest)), site.set_aside(newest)[-2:]) == (set("abxyz"), ["c", "d"])
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("segment_bytes", mostly_soak(["700", "300"]))
+def test_follower_that_copies_its_log_again_reports_only_what_the_leader_lacks(site, segment_bytes):
+    leader, former, _ = site.begin()
+    site.create("orders", "2:1", {"internal.segment.bytes": segment_bytes})
+    site.write(ORDERS, "ab")
+    site.world.network.close_port("node-1", "node-2", CLIENT_PORT)
+    site.world.run_for(0.6)
+    site.write(ORDERS, "c", acks=1)
+    former.kill()
+    site.world.network.open_port("node-1", "node-2", CLIENT_PORT)
+    site.until("node 1 leads", lambda: leader.leads(*ORDERS))
+    site.write(ORDERS, "xy")
+    site.run("records delete orders:0 --to-offset 2 --yes")
+
+    site.remove(former, METADATA, IDENTITY)
+    site.start(former)
+    site.settle()
+
+    assert [site.set_aside(former, each) for each in ("-uncompared-stray", "-diverged-stray")] == [["a", "b"], ["c"]]
+    assert ["records 2 to 2, which its leader lacks" in line for line in former.process.error_lines] == [True]
 
 
 @pytest.mark.exhaustive
