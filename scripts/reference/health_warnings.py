@@ -169,8 +169,8 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.BACKGROUND_TASK_FAILS: (
         "A background task of the node, such as retention, keeps failing with an unexpected error, or has crashed.",
-        "Fix the cause, which is in the node's log. The warning ends at most 10 minutes after the task works again. "
-        "After a crash, restart the node.",
+        "Fix the cause, which is in the node's log. When the task works again, the warning usually ends within "
+        "15 seconds, and always within 10 minutes. After a crash, restart the node.",
     ),
     Kind.OUTSIDE_SERVICE_FAILS: (
         "The node cannot use the other cluster of a mirror, the JWKS endpoint of an identity provider, or an OTLP "
