@@ -67,7 +67,7 @@ from millstream.broker.log.producers.producer_state import ProducerStates, earli
 from millstream.broker.log.replica.appending import AppendResult
 from millstream.broker.log.replica.partition_log import LogState, PartitionLog
 from millstream.broker.log.replica.pending_batches import NOT_PLAIN
-from millstream.broker.log.replica.segment_source import OpenSegment, SegmentSource, closed_segments
+from millstream.broker.log.replica.segment_source import KnownProducers, OpenSegment, SegmentSource, closed_segments
 from millstream.broker.log.replica.truncation import (
     EarlierRecords,
     FullTruncation,
@@ -132,6 +132,7 @@ __all__ = [
     "EarlierRecords",
     "FullTruncation",
     "InvalidRecords",
+    "KnownProducers",
     "LeaderEpochs",
     "LogCleaner",
     "LogConfig",

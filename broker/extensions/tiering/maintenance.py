@@ -23,6 +23,7 @@ from millstream.broker.extensions.tiering.object_store import (
 from millstream.broker.extensions.tiering.ownership import Ownership
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.extensions.tiering.segment_objects import SegmentObjects, check_objects
+from millstream.broker.extensions.tiering.uploaded_producers import UploadedProducers
 from millstream.broker.extensions.tiering.uploader import Uploader, is_tiered
 from millstream.broker.log import PartitionLog, SegmentSource, awaited, dated_segment
 from millstream.broker.metadata import RemoteChange, RemoteLog, RemoteSegment
@@ -58,6 +59,7 @@ class RemoteLogMaintenance:
         self._uploader = uploader
         self._ownership = ownership
         self._read_failures = read_failures
+        self._producers = UploadedProducers(store, leadership.partition, read_failures)
         self._remote_log = remote_log
         self.lost = lost
         self.cleanup = cleanup
@@ -133,7 +135,7 @@ class RemoteLogMaintenance:
                 await self._uploader.probe(self.leadership)
             finally:
                 self.cleanup.request_inventory()  # which finds the probe, and has it deleted
-        await self._uploader.upload(self.leadership, remote_log, source)
+        await self._uploader.upload(self.leadership, remote_log, source, self._producers)
 
     async def _end_upload(self, remote_log: RemoteLog) -> None:
         """Abandon an interrupted upload, unless it is complete and the disk no longer has its records.
@@ -170,7 +172,7 @@ class RemoteLogMaintenance:
             failures.failed(partition, error, self._now_s())
             self._next_read_ms = self._clock.monotonic_ms() + self._check_interval_ms
             if isinstance(error, ObjectMissing) and self._is_readable(segment) and self._ownership.may_delete(segment):
-                await self._uploader.upload_again(self.leadership, segment)
+                await self._uploader.upload_again(self.leadership, segment, self._producers)
         else:
             failures.succeeded(partition, self._now_s())
             self._checked = segment

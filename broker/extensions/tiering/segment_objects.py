@@ -10,7 +10,7 @@ import logging
 import sys
 from bisect import bisect_right
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from struct import Struct
@@ -40,6 +40,7 @@ from millstream.broker.log import (
     OFFSET_ENTRY,
     TIME_ENTRY,
     AbortedTransaction,
+    KnownProducers,
     LeaderEpochs,
     ProducerStates,
     decode_aborted,
@@ -302,23 +303,49 @@ async def describe_objects(store: ObjectStore, named: SegmentObjects) -> RemoteS
         raise ObjectMissing(f"{named.log_path} is missing or empty")
     remote = SegmentObjects(replace(named.segment, size_bytes=size_bytes), named.log_path, named.indexes_path)
     stored = await _download_indexes(store, remote)
-    _, position = _floor(stored.offset_index, OFFSET_ENTRY, sys.maxsize) or (0, 0)
     max_timestamp, _ = _floor(stored.time_index, TIME_ENTRY, sys.maxsize) or (-1, 0)
     end_offset = remote.base_offset
-    while position < size_bytes:
-        for header in await _download_headers(store, remote, position):
-            end_offset, max_timestamp = header.next_offset, max(max_timestamp, header.max_timestamp)
-            position += header.size_bytes
+    async for header in _last_headers(store, remote, stored):
+        end_offset, max_timestamp = header.next_offset, max(max_timestamp, header.max_timestamp)
     epochs = tuple(LeaderEpochs.decode(stored.leader_epochs, remote.indexes_path).entries_from(remote.base_offset))
     return replace(remote.segment, end_offset=end_offset, max_timestamp=max_timestamp, epochs=epochs)
+
+
+async def download_producers(store: ObjectStore, remote: SegmentObjects) -> KnownProducers | None:
+    """Returns the producer state at the end of a segment. Raises ObjectStoreError and CorruptionError.
+
+    Returns None if the metadata has shortened the segment, whose snapshot is then of a later offset."""
+    stored, end_offset = await _download_indexes(store, remote), remote.base_offset
+    async for header in _last_headers(store, remote, stored):
+        end_offset = header.next_offset
+    if end_offset != remote.segment.end_offset:
+        return None
+    producers = KnownProducers(end_offset, stored.producer_snapshot)
+    await in_worker(producers.decode)  # only finds damage
+    return producers
+
+
+async def _last_headers(
+    store: ObjectStore, remote: SegmentObjects, stored: SegmentIndexes
+) -> AsyncIterator[BatchHeader]:
+    """Yields the headers from the last entry of the offset index on. A large index interval leaves many."""
+    _, position = _floor(stored.offset_index, OFFSET_ENTRY, sys.maxsize) or (0, 0)
+    length = SCAN_BYTES
+    while position < remote.segment.size_bytes:
+        for header in await _download_headers(store, remote, position, length):
+            yield header
+            position += header.size_bytes
+        length = min(2 * length, CHUNK_BYTES)
 
 
 async def _download_indexes(store: ObjectStore, remote: SegmentObjects) -> SegmentIndexes:
     return decode_indexes(await get_object(store, remote.indexes_path), remote.indexes_path)
 
 
-async def _download_headers(store: ObjectStore, remote: SegmentObjects, position: int) -> list[BatchHeader]:
-    end = min(position + SCAN_BYTES, remote.segment.size_bytes)
+async def _download_headers(
+    store: ObjectStore, remote: SegmentObjects, position: int, length: int = SCAN_BYTES
+) -> list[BatchHeader]:
+    end = min(position + length, remote.segment.size_bytes)
     window = await get_complete_range(store, remote.log_path, position, end)
     return [header for _, header in _headers(memoryview(window), remote, position)]
 

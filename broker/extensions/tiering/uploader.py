@@ -19,6 +19,7 @@ import logging
 import sys
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
@@ -42,6 +43,7 @@ from millstream.broker.extensions.tiering.object_store import (
     probe_key,
 )
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
+from millstream.broker.extensions.tiering.uploaded_producers import UploadedProducers
 from millstream.broker.log import LogConfig, OpenSegment, SegmentSource, awaited, check_segment, closed_segments
 from millstream.broker.metadata import (
     EMPTY_REMOTE_LOG,
@@ -56,6 +58,7 @@ from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
 
@@ -145,13 +148,29 @@ class Uploader:
             return source if not source.segment.damage and is_due(source, log.config, self._clock.now_ms()) else None
         return None
 
-    async def upload(self, leadership: Leadership, remote_log: RemoteLog, source: SegmentSource) -> None:
+    async def upload(
+        self, leadership: Leadership, remote_log: RemoteLog, source: SegmentSource, producers: UploadedProducers
+    ) -> None:
         """Check a closed segment, and upload it as a remote segment unless it is damaged.
 
         Raises KafkaError, ObjectStoreError or StorageError."""
-        # Never upload damage: all replicas delete their files after the upload, so nothing could repair it.
-        if not await check_segment(source.log, source.segment) or source.segment.damage:
-            return
+        try:
+            opened = await _open_if_intact(source, remote_log.segments[-1] if remote_log.segments else None, producers)
+        except ObjectStoreError as error:
+            self._failed(leadership.partition, error)
+            raise
+        if opened is not None:
+            with closing(opened):
+                await self._upload(leadership, remote_log, source, opened, producers)
+
+    async def _upload(
+        self,
+        leadership: Leadership,
+        remote_log: RemoteLog,
+        source: SegmentSource,
+        opened: OpenSegment,
+        producers: UploadedProducers,
+    ) -> None:
         start_offset = max(remote_log.end_offset, source.base_offset, leadership.partition.log.log_start_offset)
         if remote_log.segments and start_offset > remote_log.end_offset:
             logger.error(
@@ -174,21 +193,21 @@ class Uploader:
         )
         topic = leadership.partition.topic
         self.counts.attempts[topic] += 1
-        opened, has_begun = source.open(), False
+        oldest, has_begun = source.log.segments[0], False
         try:
             await self._requests.send(leadership, RemoteChange.START_COPY, segment=segment)
             has_begun = True
             async with self._memory.taking(min(UPLOAD_BYTES, segment.size_bytes + PART_BYTES)):
-                await self._put_objects(leadership, segment, opened)
+                producers.remember(segment, await self._put_objects(leadership, segment, opened))
             self.failures.succeeded(leadership.partition, self._now_s())
             await self._requests.send(leadership, RemoteChange.FINISH_COPY, segments=[segment])
         except Exception as error:
-            self._failed(leadership.partition, error)
             if has_begun:
                 self._interrupted.append(((leadership.partition.topic_id, leadership.partition.index), segment))
+            if isinstance(error, StorageError) and not source.log.segments.has(oldest):
+                return  # retention has deleted files meanwhile; the next attempt reads only those that are left
+            self._failed(leadership.partition, error)
             raise
-        finally:
-            opened.close()
         logger.info(
             "%s: copied the offsets %d to %d to the object store (%d bytes)",
             leadership.partition,
@@ -197,20 +216,22 @@ class Uploader:
             segment.size_bytes,
         )
 
-    async def upload_again(self, leadership: Leadership, segment: RemoteSegment) -> None:
+    async def upload_again(self, leadership: Leadership, segment: RemoteSegment, producers: UploadedProducers) -> None:
         """Write the lost objects of a remote segment, if this disk has the same file. Raises like `upload`."""
         partition = leadership.partition
         log_key, indexes_key = (object_key(partition.topic_id, partition.index, segment, end) for end in (LOG, INDEXES))
         lost = [key for key in (indexes_key, log_key) if await self._store.head(key) is None]
         source = await awaited(partition.log.without_blocking(partial(_same_file, leadership, segment)))
-        if not lost or source is None or not await check_segment(source.log, source.segment) or source.segment.damage:
+        previous = partition.whole.remote.find(segment.start_offset - 1)
+        if not lost or source is None or (opened := await _open_if_intact(source, previous, producers)) is None:
             return
-        opened = source.open()
         try:
             async with self._memory.taking(min(UPLOAD_BYTES, segment.size_bytes + PART_BYTES)):
                 for key in lost:
-                    parts = self._read(partition.topic, opened) if key == log_key else one_part(await _indexes(opened))
-                    await self._store.put(key, parts)
+                    if key == log_key:
+                        await self._store.put(key, self._read(partition.topic, opened))
+                    else:
+                        await self._put_indexes(key, opened)
                     logger.warning("%s: uploaded the lost object %s again", partition, key)
         finally:
             opened.close()
@@ -235,14 +256,21 @@ class Uploader:
     def _now_s(self) -> float:
         return self._clock.monotonic_ms() / 1000
 
-    async def _put_objects(self, leadership: Leadership, segment: RemoteSegment, opened: OpenSegment) -> None:
+    async def _put_objects(self, leadership: Leadership, segment: RemoteSegment, opened: OpenSegment) -> bytes:
+        """Returns the producer snapshot that was written."""
         topic, topic_id = leadership.partition.topic, leadership.partition.topic_id
         partition = leadership.partition.index
-        await self._store.put(object_key(topic_id, partition, segment, INDEXES), one_part(await _indexes(opened)))
+        snapshot = await self._put_indexes(object_key(topic_id, partition, segment, INDEXES), opened)
         if not leadership.is_current:
             # The next leader may have forgotten this attempt. With both objects, it would look like a clone's upload.
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         await self._store.put(object_key(topic_id, partition, segment, LOG), self._read(topic, opened))
+        return snapshot
+
+    async def _put_indexes(self, key: str, opened: OpenSegment) -> bytes:
+        indexes = SegmentIndexes(*await in_interruptible_worker(opened.read_indexes), opened.leader_epochs)
+        await self._store.put(key, one_part(msgspec.msgpack.encode(indexes)))
+        return indexes.producer_snapshot
 
     async def _read(self, topic: str, opened: OpenSegment) -> AsyncIterator[bytes]:
         for position in range(0, opened.size_bytes, PART_BYTES):
@@ -268,9 +296,18 @@ def _same_file(leadership: Leadership, segment: RemoteSegment) -> SegmentSource 
     return None
 
 
-async def _indexes(opened: OpenSegment) -> bytes:
-    indexes = await in_interruptible_worker(opened.read_indexes)
-    return msgspec.msgpack.encode(SegmentIndexes(*indexes, opened.leader_epochs))
+async def _open_if_intact(
+    source: SegmentSource, previous: RemoteSegment | None, producers: UploadedProducers
+) -> OpenSegment | None:
+    """Returns None if the segment is damaged, or was truncated or deleted meanwhile. Raises like `upload`."""
+    truncations = source.log.segments.truncations
+    earlier = await producers.before(source, previous)
+    if source.log.segments.truncations != truncations:
+        return None
+    # Never upload damage: all replicas delete their files after the upload, so nothing could repair it.
+    if not await check_segment(source.log, source.segment) or source.segment.damage:
+        return None
+    return source.open(earlier)
 
 
 def is_due(source: SegmentSource, config: LogConfig, now_ms: int) -> bool:

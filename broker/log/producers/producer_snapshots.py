@@ -18,13 +18,15 @@ least as many new records as there are producers. See `LargeSnapshot`.
 from __future__ import annotations
 
 import threading
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import pairwise
+from operator import attrgetter
 
 from sortedcontainers import SortedList
 
-from millstream.broker.log.files.disk import Buffer, Disk, LogDisk
+from millstream.broker.log.files.disk import Buffer, Disk
 from millstream.broker.log.producers.idle_producers import ProducerLimit
 from millstream.broker.log.producers.producer_snapshot_format import EncodedProducers, snapshot_file
 from millstream.broker.log.producers.producer_state import ENCODED_AT_ONCE, ProducerStates
@@ -113,21 +115,33 @@ class ProducerSnapshots:
         if self._limit is not None:
             states.idle.share(self._limit)
 
-    def restorer(self, segments: Sequence[Segment], end_offset: int) -> Callable[[Disk], ProducerStates]:
+    def newest_known_offset(self, end_offset: int) -> int:
+        """Returns the highest offset up to `end_offset` whose state needs no batch headers, or -1."""
+        self._collect()
+        snapshot = next(self._snapshots.irange(maximum=end_offset, reverse=True), -1)
+        return max(snapshot, self.empty_until if self.empty_until <= end_offset else -1)
+
+    def restorer(
+        self, segments: Sequence[Segment], end_offset: int, *, snapshots_from: int = 0
+    ) -> Callable[[Disk], ProducerStates]:
         """Returns a function that restores the producer state below `end_offset`, on any thread and with its own disk.
 
-        It changes no files. Raises StorageError if a checkpoint has removed the snapshot meanwhile."""
+        It changes no files, and uses no snapshot below the offset `snapshots_from`.
+        Raises StorageError if a checkpoint has removed the snapshot meanwhile."""
         self._collect()
         directory = self._directory
-        snapshots, empty_until = tuple(self._snapshots), self.empty_until
-        first, *others = [segment.base_offset for segment in segments]
-        bases = [first, *(base for base in others if base < end_offset)]
+        snapshots, empty_until = tuple(self._snapshots.irange(snapshots_from, end_offset)), self.empty_until
+        listed = segments[:]
 
         def restore(disk: Disk) -> ProducerStates:
             manager = ProducerSnapshots(disk, directory, snapshots=snapshots, empty_until=empty_until)
             manager._may_change_files = False
-            found = [Segment(disk, directory, base) for base in bases]
-            return manager.load(LogSegments(LogDisk(disk, directory), directory, found), end_offset)
+            states, position = manager._newest(listed[0].base_offset, end_offset)
+            for segment in _segments_between(listed, position, end_offset):
+                # The log's own `Segment` belongs to the event loop.
+                _replay_segment(states, Segment(disk, directory, segment.base_offset), position, end_offset)
+            states.restored_until = end_offset
+            return states
 
         return restore
 
@@ -145,15 +159,10 @@ class ProducerSnapshots:
     def load(self, segments: LogSegments, end_offset: int) -> ProducerStates:
         """Restore the producer state below `end_offset`, the end of the written records."""
         states, position = self._newest(segments[0].base_offset, end_offset)
-        if position < end_offset:
-            for segment in segments[segments.index_of(position) :]:
-                if segment.base_offset >= end_offset:
-                    break
-                if segment.size_bytes:
-                    _replay_segment(states, segment, max(position, segment.base_offset), end_offset)
+        for segment in _segments_between(segments, position, end_offset):
+            _replay_segment(states, segment, position, end_offset)
         states.restored_until = end_offset
-        if self._may_change_files:
-            self.aborted_in(segments.active, segments, end_offset)  # before `update` adds entries
+        self.aborted_in(segments.active, segments, end_offset)  # before `update` adds entries
         self.use(states)
         return states
 
@@ -355,11 +364,27 @@ class ProducerSnapshots:
         return ProducerStates(), log_start
 
 
+def _segments_between(segments: Sequence[Segment], start_offset: int, end_offset: int) -> Sequence[Segment]:
+    if start_offset >= end_offset:
+        return ()
+    base_of = attrgetter("base_offset")
+    first = max(0, bisect_right(segments, start_offset, key=base_of) - 1)
+    return segments[first : bisect_left(segments, end_offset, key=base_of)]
+
+
 def _replay_segment(states: ProducerStates, segment: Segment, start_offset: int, end_offset: int) -> None:
     """Update `states` from `start_offset` to `end_offset` with the batches of `segment`."""
+    if not segment.size_bytes:
+        return
+    start_offset = max(start_offset, segment.base_offset)
     for position, header in segment.scan_below(end_offset, segment.trusted_start(start_offset)):
         if header.producer_id >= 0 and header.base_offset >= start_offset:
-            _replay_batch(states, header, partial(segment.disk.pread, segment.log_path, header.size_bytes, position))
+            replay_stored_batch(states, header, segment.disk, segment.log_path, position)
+
+
+def replay_stored_batch(states: ProducerStates, header: BatchHeader, disk: Disk, path: str, position: int) -> None:
+    """Update `states` with a producer's batch in a segment file. Only a marker is read. Raises StorageError."""
+    _replay_batch(states, header, partial(disk.pread, path, header.size_bytes, position))
 
 
 def replay_batches(states: ProducerStates, records: Buffer) -> None:

@@ -5,12 +5,18 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 from support.log import batch
 from support.processes.data_node import data_node
 from support.tiering import MemoryStore, copy_segments
 
 from millstream.broker.extensions.tiering.object_store import segment_of_key
-from millstream.broker.extensions.tiering.segment_objects import SegmentObjects, check_objects, describe_objects
+from millstream.broker.extensions.tiering.segment_objects import (
+    SegmentObjects,
+    check_objects,
+    describe_objects,
+    download_producers,
+)
 from millstream.broker.log import LogConfig
 from millstream.wal import CorruptionError
 
@@ -58,3 +64,12 @@ def test_store_that_ignores_the_start_of_a_range_fails():
 
     with pytest.raises(CorruptionError, match="unlike its index"):
         asyncio.run(check_objects(store, remote))
+
+
+@pytest.mark.parametrize(("end_offset", "producers"), [(3, (3, b"")), (2, None)])
+def test_producers_of_a_segment_are_used_unless_it_was_shortened(end_offset, producers):
+    store = MemoryStore()
+    topic_id, remote = uploaded(store)
+    listed = SegmentObjects.of(topic_id, 0, replace(remote.segment, end_offset=end_offset))
+
+    assert asyncio.run(download_producers(store, listed)) == producers
