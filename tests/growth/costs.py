@@ -69,6 +69,27 @@ class Meter:
             self.lines_by_function[f"{code.co_filename.removeprefix(PRODUCT)}: {code.co_qualname}"] += lines
 
 
+class RealDisks:
+    """For `Meter.counting`: the bytes of this thread's system calls. Only Linux counts them."""
+
+    listed_names = 0
+    trace = ()
+
+    @property
+    def read_bytes(self) -> int:
+        return self._count("rchar")
+
+    @property
+    def written_bytes(self) -> int:
+        return self._count("wchar")
+
+    def _count(self, name: str) -> int:
+        if sys.platform != "linux":
+            return 0
+        with open("/proc/thread-self/io", encoding="ascii") as file:
+            return int(dict(line.split(":") for line in file)[name])
+
+
 def _work_of(disks: tuple[SimulatedFilesystem, ...]) -> dict[str, int]:
     return {
         "written_bytes": sum(disk.written_bytes for disk in disks),

@@ -27,9 +27,13 @@ def partitions(cluster, count):
 def write_data_directory(fill, size, root):
     with storing_cluster() as cluster:
         fill(cluster, size)
-        cluster.stop(cluster.brokers[1])
-        for name, content in contents(cluster.brokers[1].machine.disk).items():
-            (root / name).mkdir() if name.endswith("/") else (root / name).write_bytes(content)
+        copy_data_directory(cluster, root)
+
+
+def copy_data_directory(cluster, root):
+    cluster.stop(cluster.brokers[1])
+    for name, content in contents(cluster.brokers[1].machine.disk).items():
+        (root / name).mkdir() if name.endswith("/") else (root / name).write_bytes(content)
 
 
 def back_up_and_restore(fill, size, meter):

@@ -75,6 +75,17 @@ class StoringCluster:
     def counting(self, meter: Meter) -> Any:
         return meter.counting(*(broker.machine.disk for broker in self.brokers.values()))
 
+    @contextmanager
+    def counting_without_journals(self, meter: Meter) -> Iterator[None]:
+        """For the start of a node, which reads the newest files of its journals. These have a limit of their own."""
+        disks = [broker.machine.disk for broker in self.brokers.values()]
+        for disk in disks:
+            meter.costs.update(disk.journal_bytes)
+        with self.counting(meter):
+            yield
+        for disk in disks:
+            meter.costs.subtract(disk.journal_bytes)
+
     def count_cheapest(self, meter: Meter, operation: Callable[[int], object]) -> None:
         """Repeat a short operation, and count the cheapest run. The others may have met periodic work."""
         meters = [Meter() for _ in range(REPETITIONS)]
@@ -133,6 +144,11 @@ class StoringCluster:
         records = keyed_batch(
             [(b"key", b"value")], timestamp=now_ms, producer_id=7, producer_epoch=0, base_sequence=sequence
         )
+        self.produce(partitions, records, acks=acks, node_id=node_id)
+
+    def produce(
+        self, partitions: Sequence[TopicPartition], records: bytes, *, acks: int = -1, node_id: int = 1
+    ) -> None:
         topics = [
             TopicProduceData(
                 name=name, partition_data=[PartitionProduceData(index=n, records=records) for n in indexes]
@@ -169,7 +185,10 @@ class StoringCluster:
 
     def housekeep(self, broker: SimulatedBroker, work: Callable[[Any], Any]) -> None:
         """Run a periodic task of the node now."""
-        task = broker.process.spawn(work(broker.node._housekeeping))
+        self.run_on(broker, work(broker.node._housekeeping))
+
+    def run_on(self, broker: SimulatedBroker, work: Any) -> None:
+        task = broker.process.spawn(work)
         self.world.run_until(task.done, within_s=WITHIN_S)
         task.result()
 

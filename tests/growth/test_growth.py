@@ -5,7 +5,14 @@ from __future__ import annotations
 
 import pytest
 
-from growth import rows_of_backups, rows_of_coordinators, rows_of_lifetimes, rows_of_logs, rows_of_partitions
+from growth import (
+    rows_of_background_work,
+    rows_of_backups,
+    rows_of_coordinators,
+    rows_of_lifetimes,
+    rows_of_logs,
+    rows_of_partitions,
+)
 
 TABLE = [
     *rows_of_logs.ROWS,
@@ -20,5 +27,18 @@ TABLE = [
     "row", [pytest.param(row, id=str(row), marks=() if row.essential else pytest.mark.exhaustive) for row in TABLE]
 )
 def test_cost_grows_no_faster_than_allowed(row):
+    excesses = row.excesses()
+    assert not excesses, "\n".join(excesses)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    "row",
+    [
+        pytest.param(row, id=str(row), marks=() if str(row) in rows_of_background_work.IN_CI else pytest.mark.soak)
+        for row in rows_of_background_work.ROWS
+    ],
+)
+def test_bytes_of_background_work_grow_no_faster_than_allowed(row):
     excesses = row.excesses()
     assert not excesses, "\n".join(excesses)

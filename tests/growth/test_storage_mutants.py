@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from growth import rows_of_logs, rows_of_partitions
+from growth import rows_of_background_work, rows_of_logs, rows_of_partitions
+from millstream.broker.log import SegmentSource
 from millstream.broker.log.checkpoint.checkpoint_files import CheckpointFiles
 from millstream.broker.log.producers.idle_producers import ProducerLimit
 from millstream.broker.log.producers.producer_snapshots import ProducerSnapshots
@@ -12,7 +13,7 @@ from millstream.broker.log.recovery.opening import LogOpening
 
 pytestmark = pytest.mark.exhaustive
 
-ROWS = {str(row): row for row in (*rows_of_logs.ROWS, *rows_of_partitions.ROWS)}
+ROWS = {str(row): row for row in (*rows_of_logs.ROWS, *rows_of_partitions.ROWS, *rows_of_background_work.ROWS)}
 
 
 def each_log_rewrites_the_checkpoint_files(patch):
@@ -49,6 +50,10 @@ def roll_checks_all_snapshots(patch):
     patch.setattr(ProducerSnapshots, "_drop_superseded", check_all)
 
 
+def upload_reads_the_producers_from_older_segments(patch):
+    patch.setattr(SegmentSource, "needs_earlier_producers", False)
+
+
 @pytest.mark.parametrize(
     ("mutant", "row", "cost"),
     [
@@ -56,6 +61,7 @@ def roll_checks_all_snapshots(patch):
         (replay_truncates_one_log_after_the_other, "replace_a_disk_by_partitions", "written_bytes"),
         (limit_sums_the_producers_of_all_partitions, "first_write_after_a_restart_by_partitions", "calls"),
         (roll_checks_all_snapshots, "roll_by_segments", "calls"),
+        (upload_reads_the_producers_from_older_segments, "upload_all_with_plain_producers_by_segments", "read_bytes"),
     ],
 )
 def test_row_fails_with_the_mistake(mutant, row, cost, monkeypatch):

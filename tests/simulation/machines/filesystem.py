@@ -74,6 +74,8 @@ class SimulatedFile:
         self._filesystem.step("read", self._path)
         data = bytes(self._content.visible[position : position + length])
         self._filesystem.read_bytes += len(data)
+        if self._path.endswith(".wal"):
+            self._filesystem.journal_bytes["read_bytes"] += len(data)
         return data
 
     def pwrite(self, data: Buffer, position: int) -> None:
@@ -127,6 +129,8 @@ class SimulatedFilesystem:
         self.names = names or SimulatedNames()
         self.operations = 0
         self.written_bytes = self.read_bytes = self.listed_names = 0
+        # The part of those two counts that belongs to journals.
+        self.journal_bytes = {"read_bytes": 0, "written_bytes": 0}
         self.trace: list[tuple[str, str]] = []
         self.crash_at: int | None = None
         self.capacity_bytes: int | None = None
@@ -305,7 +309,10 @@ class SimulatedFilesystem:
             content.write(data[: self.rng.randrange(len(data) + 1)], position)
             raise
         self.on_write(path, len(data))
-        self.written_bytes += len(data.rstrip(b"\0"))  # padding depends on the place of a frame in its block
+        size_bytes = len(data.rstrip(b"\0"))  # padding depends on the place of a frame in its block
+        self.written_bytes += size_bytes
+        if path.endswith(".wal"):
+            self.journal_bytes["written_bytes"] += size_bytes
         growth = max(position + len(data) - len(content.visible), 0)
         available = growth if self.capacity_bytes is None else min(growth, self.free_bytes(path))
         if available < growth:

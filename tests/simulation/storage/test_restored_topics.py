@@ -12,7 +12,7 @@ from simulation.machines.mirror_source import CLUSTER_ID, SimulatedSource, use_s
 from simulation.replication.test_cluster_scenarios import TOPIC, leader_of
 from simulation.replication.test_start_inside_batch import call, offsets_of, produce
 from simulation.replication.test_transaction_scenarios import create_topic, start_cluster
-from simulation.workloads.mirrored_topics import MIRROR, SETTINGS, _carry_out
+from simulation.workloads.mirrored_topics import MIRROR, SETTINGS, carry_out
 
 
 def restore(cluster, broker, topic_id):
@@ -23,9 +23,9 @@ def restore(cluster, broker, topic_id):
     world.mirror_source.stop()
 
     async def change():
-        await _carry_out(broker.node, SetMirror(MIRROR, CLUSTER_ID, SETTINGS, is_new=True))
-        await _carry_out(broker.node, AddMirroredTopics(MIRROR, [SourceTopic(TOPIC, topic_id, [0])]))
-        await _carry_out(broker.node, SetTopicState(MIRROR, [topic_id], MirrorState.STOPPING))
+        await carry_out(broker.node, SetMirror(MIRROR, CLUSTER_ID, SETTINGS, is_new=True))
+        await carry_out(broker.node, AddMirroredTopics(MIRROR, [SourceTopic(TOPIC, topic_id, [0])]))
+        await carry_out(broker.node, SetTopicState(MIRROR, [topic_id], MirrorState.STOPPING))
 
     def is_writable():
         topics = [each.image.mirror_topics.get(topic_id) for each in cluster.running]

@@ -79,7 +79,7 @@ class MirrorOperator(Client):
         if change is not None and ready:
             broker = self.rng.choice(ready)
             assert broker.process is not None and broker.node is not None
-            broker.process.spawn(_carry_out(broker.node, change))
+            broker.process.spawn(carry_out(broker.node, change))
 
     def _change_to(self, state: MirrorState) -> SetTopicState:
         return SetTopicState(MIRROR, [self._copy.topic_id], state)
@@ -108,7 +108,7 @@ class CopyReader(Consumer):
         return request
 
 
-async def _carry_out(node: Node, change: Change) -> None:
+async def carry_out(node: Node, change: Change) -> None:
     mirroring = node._optional._mirroring
     if mirroring is not None:
         mirrors: Mirrors = mirroring._mirrors or mirroring._begin()
