@@ -277,14 +277,3 @@ ROWS = [
     *rows("mirror all", mirror_all, kinds=AT_SOURCE, by="batches"),
     *rows("resume and promote a mirror", resume_and_promote, SAME_BYTES, AT_SOURCE, by="batches"),
 ]
-# One row for each kind of work. The others belong to the soak.
-IN_CI = {
-    "upload_the_next_after_a_restart_with_plain_producers_by_segments",
-    "compact_all_with_an_idempotent_producer_by_segments",
-    "delete_the_oldest_after_a_restart_with_plain_producers_by_segments",
-    "checkpoint_with_plain_producers_by_segments",
-    "return_after_a_stop_with_plain_producers_by_segments",
-    "back_up_and_restore_with_plain_producers_by_segments",
-    "resume_and_promote_a_mirror_with_a_transactional_producer_by_batches",
-}
-assert {str(row) for row in ROWS} >= IN_CI

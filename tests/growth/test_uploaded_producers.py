@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 from simulation.faults.stored_files import take
-from support.exhaustive import mostly_soak
 
 from growth.long_log import LongLog, Producers, long_log
 from growth.rows_of_background_work import nothing
@@ -38,10 +37,8 @@ def assert_uploads_agree_with_their_batches(long):
         assert (by_id(uploaded), uploaded.ongoing) == (by_id(replayed), replayed.ongoing)
 
 
-@pytest.mark.parametrize(
-    "event", mostly_soak([LongLog.change_leader, LongLog.restart, LongLog.kill_and_restart, nothing])
-)
-@pytest.mark.parametrize("producers", mostly_soak([Producers.MANY, Producers.TRANSACTIONAL, Producers.IDEMPOTENT]))
+@pytest.mark.parametrize("event", [LongLog.change_leader, LongLog.restart, LongLog.kill_and_restart, nothing])
+@pytest.mark.parametrize("producers", [Producers.MANY, Producers.TRANSACTIONAL, Producers.IDEMPOTENT])
 def test_upload_has_the_producers_of_segments_that_retention_has_deleted(producers, event):
     with long_log(producers, 4, nodes=3, configs=TIERED) as long:
         long.upload()

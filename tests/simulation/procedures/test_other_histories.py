@@ -364,7 +364,7 @@ def test_records_are_set_aside_when_the_outdated_leader_has_compacted_their_offs
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("segment_bytes", mostly_soak(["700", "300"]))
+@pytest.mark.parametrize("segment_bytes", ["700", "300"])
 def test_follower_that_copies_its_log_again_reports_only_what_the_leader_lacks(site, segment_bytes):
     leader, former, _ = site.begin()
     site.create("orders", "2:1", {"internal.segment.bytes": segment_bytes})
