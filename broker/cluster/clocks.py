@@ -6,6 +6,7 @@ node can win an election or lead a partition.
 
 When this machine's clock is set, the readings from before say nothing about whether the other clocks were set, too.
 That happens whenever a virtual machine with several nodes wakes up. So no timestamp is refused before a new reading.
+A producer waits up to 7 s for that reading: `READING_AWAITED_MS_MAX`, and then the next `READ_CLOCKS_S`.
 """
 
 from __future__ import annotations

@@ -11,6 +11,9 @@
 | a demoted broker has recovered, or is slow and needed | it is reinstated |
 | a preferred leader is healthy | it leads again |
 
+With the default session timeout, a leader that no follower reaches is replaced after about 4.5 s. That needs reports
+from two brokers. A single follower that does not reach its leader leaves the ISR after about 6 s.
+
 In the metadata, a demoted broker is in controlled shutdown. So it hands over what others can lead, leaves the ISRs and
 joins none. It keeps the partitions of which it has the last complete replica.
 

@@ -1,4 +1,17 @@
-"""The problems that do not fail the table. docs/guides/clients.md describes them for users."""
+"""The problems that do not fail the table. docs/guides/clients.md describes them for users.
+
+These further symptoms and causes are known, but excuse no cell:
+
+- kafka-python 2.0.2 raises `ValueError: Invalid file object` if its first connection is reset. It reports
+  KAFKA_STORAGE_ERROR as `UnknownError`.
+- With a rack, kafka-python and Java 2.8 can miss that their follower has returned.
+- Since 2.10, librdkafka looks for a moved group coordinator only when another connection of the producer opens or
+  closes. So `send_offsets_to_transaction` hangs.
+- librdkafka 2.16 can hang when it returns to its bootstrap addresses, and when a share worker closes as it joins.
+- After OUT_OF_ORDER_SEQUENCE_NUMBER in one partition, librdkafka bumps its epoch, and repeats the unacknowledged
+  batches of all partitions. The broker cannot recognise those that it has stored.
+- At `close`, the auto-commit of librdkafka includes transactional records that the application never received.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,11 @@
 
 They can be far longer than the schema: each line is indented by its depth, and a namespace or a path is repeated in
 every name below it. The limits follow the memory, so that only a schema that may not fit is refused.
+
+| limit for one schema | with up to 256 MiB of memory | with 1 GiB |
+|---|---|---|
+| the schemas that it refers to | 8 MB | about 40 MB |
+| its fully qualified names | 16 MB | about 84 MB |
 """
 
 from __future__ import annotations

@@ -2,6 +2,17 @@
 
 Each type has its own modules, which are imported for the first schema of the type. JSON and Protobuf need the packages
 of the extra `schemas`.
+
+Two schemas are the same, and get one id, if they differ only in white space and in these details:
+
+| type | always ignored | also ignored with `normalize=true` |
+|---|---|---|
+| Avro | the order of properties and aliases | an empty `doc`; `1` for `1.0` as the default of a double |
+| JSON | | the order of keys |
+| Protobuf | comments; the position of oneofs and enums | the order of fields, enum values and imports |
+| | the order of options; short or full names; text or descriptor | `map<>` or a nested entry message |
+
+Mode IMPORT never normalizes a schema.
 """
 
 from __future__ import annotations

@@ -11,6 +11,9 @@ The first of these sources that has a setting counts:
 The exceptions keep the containers of 0.8.0 working: a data directory that is already in use or on a volume
 (volumes.py), and an unusable `log.dirs` or `advertised.listeners` in the file. The image's scripts set
 MILLSTREAM_IMAGE, which makes `serve` and `storage format` use this module.
+
+Without `listeners`, the node listens on the advertised ports. But if a file advertises only PLAINTEXT, it listens on
+9092, as Kafka does. KAFKA_ADVERTISED_HOST_NAME and KAFKA_ADVERTISED_PORT give the address of the default listener.
 """
 
 from __future__ import annotations
