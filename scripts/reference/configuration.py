@@ -148,8 +148,8 @@ but differ, and values that the other role overrules. `super.users` and secrets 
 
 - `min.insync.replicas` is the highest value that any registered broker or voter asks for. To lower it, change all
   files that set it, or set a dynamic default, which replaces them. Health and refused writes name its source.
-- An absent node counts as if its file had the changes that you made on other nodes since an hour before it
-  left. Its absence alone lowers nothing.
+- You cannot change the file of a node that is gone. So the changes that you make on other nodes count for that node
+  too, as do those from the hour before it left. Its absence alone lowers nothing.
 - If `num.partitions` or `default.replication.factor` differ, the broker decides for automatic creation, and the
   controller for CreateTopics.
 
