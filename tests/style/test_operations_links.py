@@ -31,6 +31,6 @@ def test_released_page_keeps_its_anchors(page: str) -> None:
 def test_pages_that_source_and_deployment_files_name_exist() -> None:
     unit = (ROOT / "examples" / "deployment" / "systemd" / "millstream.service").read_text(encoding="utf-8")
     texts = [unit, *(file.text for file in text_files())]
-    named = {name for text in texts for name in re.findall(r"docs/((?:guides|operations|reference|decisions)/[\w-]+\.md)", text)}
+    named = {name for text in texts for name in re.findall(r"docs/(\w+/[\w-]+\.md)", text)}
     assert "operations/systemd.md" in named
     assert not [name for name in named if not (PAGES.parent / name).exists()]
