@@ -444,7 +444,7 @@ class Followed:
 
     def _run(self, state: State, work: Coroutine[None, None, None]) -> None:
         self.enter(state)
-        task = self._wait = start_task(work, TaskKind.VITAL, name="follow-partition", loop=self._services.loop)
+        task = self._wait = start_task(work, TaskKind.ROUTINE, name="follow-partition", loop=self._services.loop)
         self._queues.tasks[task] = None
         task.add_done_callback(self._queues.tasks.pop)
 

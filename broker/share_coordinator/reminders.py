@@ -71,14 +71,14 @@ class Reminders:
         for task in self._sending:
             task.cancel()
 
-    def _begin(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        start_task(work, TaskKind.ROUTINE, name=name, loop=self._loop, kept_in=self._sending)
+    def _begin(self, work: Coroutine[Any, Any, None], kind: TaskKind, name: str) -> None:
+        start_task(work, kind, name=name, loop=self._loop, kept_in=self._sending)
 
     # --- dead letters ------------------------------------------------------------------------------------------
 
     def send(self, share_partitions: Sequence[SharePartitionId]) -> None:
         """Remind leaders to write dead letters. The share coordinator repeats this until they are written."""
-        self._begin(self._send(share_partitions), "remind-of-dead-letters")
+        self._begin(self._send(share_partitions), TaskKind.ROUTINE, "remind-of-dead-letters")
 
     async def _send(self, share_partitions: Sequence[SharePartitionId]) -> None:
         for leader, some in (await self._slices.run(self._by_leader(share_partitions, {}))).items():
@@ -94,7 +94,7 @@ class Reminders:
         """Keep asking partition leaders to watch for deleted jobs, until `close`.
 
         `stored` returns the share partitions to watch."""
-        self._begin(self._keep_watched(stored), "remind-of-share-groups")
+        self._begin(self._keep_watched(stored), TaskKind.VITAL, "remind-of-share-groups")
 
     async def _keep_watched(self, stored: Callable[[], Sequence[Collection[SharePartitionId]]]) -> None:
         while True:

@@ -16,6 +16,7 @@ from support.thread_node import ThreadNode
 from support.waiting import wait_until
 
 from millstream.broker.event_loop.background import BackgroundTasks, Drainer
+from millstream.broker.event_loop.slices import Slices
 from millstream.broker.event_loop.task_failures import (
     QUIET_S,
     RECURS_AFTER_S,
@@ -25,6 +26,8 @@ from millstream.broker.event_loop.task_failures import (
 )
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.health.background import task_findings
+from millstream.broker.metadata import MetadataPublisher
+from millstream.broker.share_coordinator.reminders import CHECK_S, Reminders
 
 
 class Panic(BaseException):
@@ -151,6 +154,20 @@ def test_exception_of_a_task_that_its_owner_keeps_is_logged_once_and_reported(lo
     assert [len(each) for each in seen] == counts
     assert words in seen[1][0].text
     assert [each.exc_info[0] for each in caplog.records] == [Panic, Panic]
+
+
+def test_crash_of_the_reminders_of_share_groups_stays_reported(loop):
+    loop.set_exception_handler(None)
+    slices = Slices(loop, now_ms=lambda: loop.now_ms)
+    reminders = Reminders(
+        node_id=1, publisher=MetadataPublisher(), connect=None, write=None, watch=None, loop=loop, slices=slices
+    )
+
+    reminders.keep_watched({}.popitem)
+    loop.advance(round((CHECK_S + QUIET_S) * 1000))
+
+    [finding] = task_findings(1, loop)
+    assert "'remind-of-share-groups' of node 1 has crashed. Cause: KeyError" in finding.text
 
 
 def test_exception_of_an_awaited_task_reaches_only_its_caller(loop):

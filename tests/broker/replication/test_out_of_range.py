@@ -21,11 +21,13 @@ from support.processes.partition_host import NODE_ID, StandaloneHost
 from millstream.broker.durability import PageCache
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.fetching import Follower, ReplicaSessions
+from millstream.broker.health.background import task_findings
 from millstream.broker.log import LogManager
 from millstream.broker.metadata import PartitionImage
 from millstream.broker.partition import Partition
 from millstream.broker.replication import FetchBounds, Fetcher, FetcherLimits, FetchSessionHandler, FollowerServices
 from millstream.broker.request import Deferred
+from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchRequest, FetchResponse
 
 TOPIC_ID = bytes(range(16))
@@ -107,7 +109,20 @@ class DirectPeer:
         """Nothing to close."""
 
 
-async def follow(leader: Node, follower: Node) -> None:
+class TieredPeer(DirectPeer):
+    """Its first response says that the records are in the object store."""
+
+    has_answered = False
+
+    def begin(self, request, response_type, **options):
+        future = super().begin(request, response_type, **options)
+        if not self.has_answered:
+            self.has_answered = True
+            future.result().responses[0].partitions[0].error_code = ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE
+        return future
+
+
+async def follow(leader: Node, follower: Node, peer_type=DirectPeer, **services) -> None:
     """Run a fetcher until the follower has all records of the leader."""
     loop = asyncio.get_running_loop()
     assigned = PartitionImage(0, (NODE_ID, FOLLOWER), (NODE_ID,), leader=NODE_ID, leader_epoch=LEADER_EPOCH)
@@ -115,11 +130,11 @@ async def follow(leader: Node, follower: Node) -> None:
     follower.partition.follow(NODE_ID, LEADER_EPOCH)
     at_leader = leader.partition.leading
     assert at_leader is not None
-    peer = DirectPeer(leader, loop)
+    peer = peer_type(leader, loop)
     fetcher = Fetcher(
         NODE_ID,
         peer,
-        FollowerServices(loop, EndOfIteration(loop), follower.write_out),
+        FollowerServices(loop, EndOfIteration(loop), follower.write_out, **services),
         new_session=lambda: FetchSessionHandler(FOLLOWER, 1),
         limits=lambda: LIMITS,
     )
@@ -205,3 +220,19 @@ def test_follower_replaces_records_of_an_old_epoch_that_end_where_the_leader_sta
         assert follower_node.values == leader_node.values
 
     asyncio.run(scenario())
+
+
+def test_follower_that_recovers_from_one_unexpected_error_leaves_no_warning(caplog):
+    async def earlier_records(partition, offset):
+        raise KeyError
+
+    async def scenario():
+        loop = asyncio.get_running_loop()
+        leader, follower = Node({1: 3}, loop), Node({}, loop)
+        await follow(leader, follower, TieredPeer, earlier_records=earlier_records)
+        assert follower.values == leader.values
+        assert not list(task_findings(1, loop))
+
+    asyncio.run(scenario())
+
+    assert [each.exc_info[0] for each in caplog.records if each.exc_info] == [KeyError]
