@@ -32,7 +32,7 @@ Stored = Mapping[str, Any]
 # The first rows of the README's table, with their titles there. The loads with the worst rate and p99 follow them.
 _README_LOADS = {
     "shared": "three nodes, 128 senders that share one librdkafka producer, 256 B, acks=1, linger.ms=0, for 60 s",
-    "shared-linger": "the same with librdkafka's default, linger.ms=5, in short turns",
+    "shared-linger": "the same with librdkafka's default, linger.ms=5, in short runs",
 }
 # A median ratio beyond this factor is reported as a difference, even if a round contradicts it.
 _LARGE_FACTOR = 2
