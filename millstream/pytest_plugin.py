@@ -10,6 +10,7 @@
 | `millstream_cluster` | function | three nodes of its own, for tests that end nodes                           |
 
 The mark `millstream_reset` and the option --millstream-reset return the shared node to its set-up file before a test.
+With `keep_topics=True` or --millstream-keep-topics, the reset empties the topics instead of deleting them.
 
 pytest imports this module in every run, so it imports the rest only when a fixture is used.
 """
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     import pluggy
 
     from millstream.broker.tools.testing import Cluster, ClusterClient
+    from millstream.broker.tools.testing.fixture_topics import FixtureTopics
 
 BOOTSTRAP_VARIABLE = "MILLSTREAM_BOOTSTRAP"
 # The URLs of a running cluster's schema registry. `millstream cluster run` sets this and BOOTSTRAP_VARIABLE.
@@ -51,7 +53,7 @@ MARK_PARAMETERS: Mapping[str, Mapping[str, Any]] = {
         "setup": str | os.PathLike | None,
         "shared_settings": bool,
     },
-    "millstream_reset": {"enabled": bool},
+    "millstream_reset": {"enabled": bool, "keep_topics": bool},
 }
 # Settings that tell one node from another. Two clusters cannot share them.
 OWN_SETTING = re.compile(r".*\.port|(advertised\.)?listeners|log\.dirs?|(node|broker)\.id|controller\.quorum\.voters")
@@ -59,6 +61,8 @@ OWN_SETTING = re.compile(r".*\.port|(advertised\.)?listeners|log\.dirs?|(node|br
 # The environment at the start of pytest. Tests may change it before a fixture starts.
 _environment = pytest.StashKey[Mapping[str, str]]()
 _failed = pytest.StashKey[bool]()
+# Only exists if the shared node has started, and tests reset it.
+_fixture_topics: pytest.StashKey[FixtureTopics] = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -74,6 +78,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     about = "Return the shared node to its set-up file before each test that uses the node."
     parser.getgroup("millstream").addoption("--millstream-reset", action="store_true", help=about)
     parser.addini("millstream_reset", about, type="bool")
+    about = "Like --millstream-reset, but empty the topics instead of deleting them, and keep the schemas."
+    parser.getgroup("millstream").addoption("--millstream-keep-topics", action="store_true", help=about)
+    parser.addini("millstream_keep_topics", about, type="bool")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -82,7 +89,7 @@ def pytest_configure(config: pytest.Config) -> None:
         "kafka_topic(partitions=1, replication_factor=-1, configs={}): the topic of the fixture kafka_topic",
         "millstream_cluster(nodes=3, settings={}, restore=None, setup=None, shared_settings=None): the cluster of "
         "that fixture",
-        "millstream_reset(enabled=True): return the shared node to its set-up file before the test",
+        "millstream_reset(enabled=True, keep_topics=False): return the shared node to its set-up file before the test",
     ):
         config.addinivalue_line("markers", marker)
 
@@ -102,14 +109,41 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pluggy.Resul
             report.sections.append((f"end of the logs of {name}", value.log_tail()))
 
 
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(
+    fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest
+) -> Generator[None, pluggy.Result[Any], None]:
+    """Note the topics that fixtures create for more than one test."""
+    stash = request.config.stash
+    is_wide = fixturedef.scope != "function"
+    former = stash.get(_fixture_topics, None)
+    before = former.present() if is_wide and former is not None else None
+    outcome = yield
+    if not is_wide or outcome.excinfo is not None:
+        return
+    if fixturedef.argname == "millstream":
+        _watch_topics(request, outcome.get_result())
+    elif (topics := stash.get(_fixture_topics, None)) is not None:
+        name = f"the {fixturedef.scope}-scoped fixture {fixturedef.argname}"
+        topics.began(name, before if topics is former else topics.first)
+        fixturedef.addfinalizer(lambda: topics.ended(name))
+
+
+def _watch_topics(request: pytest.FixtureRequest, shared: object) -> None:
+    has_marks = any(item.get_closest_marker("millstream_reset") for item in request.session.items)
+    if has_marks or _is_on(request.config, "millstream_reset"):
+        from millstream.broker.tools.testing import Cluster
+        from millstream.broker.tools.testing.fixture_topics import FixtureTopics
+
+        if isinstance(shared, Cluster):
+            request.config.stash[_fixture_topics] = FixtureTopics(shared)
+
+
 @pytest.fixture(autouse=True)
 def _millstream_marks(request: pytest.FixtureRequest) -> Iterator[None]:
     """Reset the shared node, before the test's own fixtures use it. Afterwards, warn of marks that had no effect."""
     if _wants_reset(request):
-        from millstream.broker.tools.testing import ClusterClient
-
-        shared, bootstrap = request.getfixturevalue("millstream"), request.getfixturevalue("kafka_bootstrap")
-        (shared if shared.bootstrap == bootstrap else ClusterClient(bootstrap)).reset()
+        _reset(request)
     yield
     for mark in request.node.own_markers:
         if mark.name in ("kafka_topic", "millstream_cluster") and mark.name not in request.fixturenames:
@@ -244,11 +278,32 @@ def millstream_cluster(
 def _wants_reset(request: pytest.FixtureRequest) -> bool:
     if request.node.get_closest_marker("millstream_reset") is not None:
         options = _options_of_mark(request, "millstream_reset")
-        if unknown := options.keys() - {"enabled"}:
-            raise TypeError(f"the mark millstream_reset accepts only `enabled`, not {min(unknown)}")
+        if unknown := options.keys() - MARK_PARAMETERS["millstream_reset"].keys():
+            raise TypeError(f"the mark millstream_reset accepts only `enabled` and `keep_topics`, not {min(unknown)}")
         return bool(options.get("enabled", True))
-    is_on = request.config.getoption("--millstream-reset") or request.config.getini("millstream_reset")
-    return bool(is_on) and not {"millstream", "kafka_bootstrap"}.isdisjoint(request.fixturenames)
+    is_on = _is_on(request.config, "millstream_reset") or _is_on(request.config, "millstream_keep_topics")
+    return is_on and not {"millstream", "kafka_bootstrap"}.isdisjoint(request.fixturenames)
+
+
+def _reset(request: pytest.FixtureRequest) -> None:
+    from millstream.broker.tools.testing import ClusterClient
+
+    shared, bootstrap = request.getfixturevalue("millstream"), request.getfixturevalue("kafka_bootstrap")
+    cluster = shared if shared.bootstrap == bootstrap else ClusterClient(bootstrap)
+    by_default = _is_on(request.config, "millstream_keep_topics")
+    if _options_of_mark(request, "millstream_reset").get("keep_topics", by_default):
+        cluster.reset(keep_topics=True)
+        return
+    topics = request.config.stash.get(_fixture_topics, None)
+    texts = [] if topics is None else topics.take_warnings()
+    cluster.reset()
+    for text in texts:
+        _warn(text)
+
+
+def _is_on(config: pytest.Config, name: str) -> bool:
+    """Whether the command line or pytest's settings turn an option on."""
+    return bool(config.getoption(name) or config.getini(name))
 
 
 def _needs_any(setup_file: str | os.PathLike[str] | None, settings: list[str]) -> bool:

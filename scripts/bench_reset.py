@@ -27,13 +27,14 @@ def main(
     topics: Annotated[int, typer.Option(min=1)] = 10,
     records: Annotated[int, typer.Option(min=1, help="Seed records of each topic.")] = 100,
     resets: Annotated[int, typer.Option(min=1)] = 20,
+    keep_topics: Annotated[bool, typer.Option("--keep-topics", help="Empty the topics, and keep them.")] = False,
 ) -> None:
     """Reset a cluster that a test has used, and print how long that takes."""
     names = [f"orders{number}" for number in range(topics)]
     with TemporaryDirectory(prefix="millstream-bench-") as directory:
         setup = write_setup(Path(directory), names, records)
         with millstream.Cluster(nodes, setup=setup, settings={"schema.registry.enable": True}) as cluster:
-            times = [use_and_reset(cluster, names) for _ in range(resets)]
+            times = [use_and_reset(cluster, names, keep_topics=keep_topics) for _ in range(resets)]
             assert all(len(cluster.records(name)) == records for name in names), "only the seed data is left"
     print(f"reset: median {statistics.median(times):.3f} s, first {times[0]:.3f} s, slowest {max(times):.3f} s")
 
@@ -49,7 +50,7 @@ def write_setup(directory: Path, topics: list[str], records: int) -> Path:
     return directory / "setup.yaml"
 
 
-def use_and_reset(cluster: millstream.Cluster, topics: list[str]) -> float:
+def use_and_reset(cluster: millstream.Cluster, topics: list[str], *, keep_topics: bool) -> float:
     """Returns the seconds that the reset took."""
     common = {"bootstrap.servers": cluster.bootstrap, "log_level": "0"}
     producer = Producer({**common, "enable.idempotence": True})
@@ -62,7 +63,7 @@ def use_and_reset(cluster: millstream.Cluster, topics: list[str]) -> float:
         assert first is not None and not unsent, "the clients have used the cluster"
         consumer.commit(asynchronous=False)
         began = time.perf_counter()
-        cluster.reset()
+        cluster.reset(keep_topics=keep_topics)
         return time.perf_counter() - began
 
 

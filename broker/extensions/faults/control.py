@@ -22,6 +22,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 from pathlib import Path
 
+import msgspec
+
 from millstream.broker.extensions.faults.consumer_starts import ConsumerStarts
 from millstream.broker.extensions.faults.holding import ClientHold
 from millstream.broker.extensions.faults.injection import Faults
@@ -30,6 +32,7 @@ from millstream.broker.extensions.faults.rules import (
     RULES_DIRECTORY,
     FaultRules,
     InvalidRule,
+    ResetOptions,
     address_file,
     parse_rule,
 )
@@ -42,7 +45,7 @@ logger = logging.getLogger(__name__)
 HOST = "127.0.0.1"
 
 Actions = Mapping[str, Callable[[], Awaitable[None]]]
-ResetStep = Callable[[str, int], Awaitable[object]]
+ResetStep = Callable[[str, int, ResetOptions], Awaitable[object]]
 
 
 class FaultControl:
@@ -128,14 +131,17 @@ class FaultControl:
 
     async def _reset(self, path: str) -> object:
         step, _, offset = path.partition("/")
-        if not offset.isdecimal() or not self._is_reset_allowed():
+        if not offset.isdecimal() or (options := self._reset_options()) is None:
             raise HttpError(HTTPStatus.FORBIDDEN, "only the millstream.Cluster that has started a node can reset it")
         if step == "hold":
             self._hold.begin()
-        answer = await self._reset_step(step, int(offset))
+        answer = await self._reset_step(step, int(offset), options)
         if step == "release":
             self._hold.end()
         return answer
 
-    def _is_reset_allowed(self) -> bool:
-        return os.path.exists(self._reset_path)
+    def _reset_options(self) -> ResetOptions | None:
+        try:
+            return msgspec.json.decode(Path(self._reset_path).read_bytes(), type=ResetOptions)
+        except FileNotFoundError:
+            return None

@@ -26,7 +26,7 @@ from millstream.protocol.errors import ErrorCode
 RULES_MAX = 1000
 # The subdirectory of `test.control.directory` that has the rules.
 RULES_DIRECTORY = "rules"
-# A file in `test.control.directory`, which exists while `Cluster.reset` runs. Without it, nodes refuse a reset.
+# A file in `test.control.directory`, which has the `ResetOptions` while a reset runs. Without it, nodes refuse one.
 RESET_FILE = "resetting"
 # The names that different requests use for their list of topics, and for their list of groups.
 TOPIC_LISTS = ("topic_data", "topics", "v3_and_below_topics", "topic_names")
@@ -37,6 +37,12 @@ _ID = re.compile(r"[0-9a-f]{16}")
 def address_file(node_id: int) -> str:
     """The file with the address of a node's HTTP server for tests."""
     return f"node-{node_id}"
+
+
+class ResetOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """What a reset keeps."""
+
+    keep_topics: bool = False
 
 
 class InvalidRule(Exception):

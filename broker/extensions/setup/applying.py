@@ -7,8 +7,9 @@ all changes. Several runs may work at the same time, and a run may stop anywhere
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 
 from millstream.broker.client.client import Bootstrap, Client
@@ -87,6 +88,23 @@ def apply_with(
         plan = compare()
     outcome.conflicts = plan.conflicts
     return outcome
+
+
+def write_records_again(
+    setup: Setup, emptied: Collection[str], client: Client, registry: RegistryClient | None
+) -> None:
+    """Write the first records of the `emptied` topics once more. The set-up's schemas must be registered."""
+    topics = {
+        name: replace(topic, partitions=None, replicas=None, settings={})
+        for name, topic in setup.topics.items()
+        if topic.records is not None and name in emptied
+    }
+    if topics:
+        subjects = Subjects(setup.schemas, registry)
+        subjects.plan(Plan())  # finds their ids
+        records = FirstRecords(client, subjects)
+        for name, state in plan_topics(Plan(), client, topics).items():
+            records.write_again(topics[name], state)
 
 
 def _purpose(change: Change) -> Change:

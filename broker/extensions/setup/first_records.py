@@ -16,6 +16,7 @@ digest. Brokers count their own ids from 0, and never reach these.
 
 from __future__ import annotations
 
+import secrets
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import replace
@@ -65,6 +66,17 @@ class FirstRecords:
             rest = "" if missing == records.count else "the last "
             change = Change("write", "records", topic.name, f"{rest}{count_text(missing, 'record')} of {records.path}")
             plan.add(change, partial(self._write, topic, topic.records, state))
+
+    def write_again(self, topic: Topic, state: TopicState) -> None:
+        """Write all records to a topic that a reset has emptied.
+
+        The producer id gets a random digest, because the brokers would drop the batches of a former one."""
+        assert topic.records is not None
+        by_partition: defaultdict[int, PackedRecords] = defaultdict(PackedRecords)
+        records = self._read(topic.name, topic.records, state, by_partition)
+        records.check()
+        producer_id = _producer_id(records) ^ secrets.randbits(_DIGEST_BITS)
+        write_once(self._client, topic.name, producer_id, by_partition, {}, message_bytes_max(state.settings))
 
     def _read(
         self, topic: str, file: RecordsFile, state: TopicState, into: defaultdict[int, PackedRecords] | None = None

@@ -8,8 +8,11 @@ order, while faults/holding.py keeps its clients waiting:
 | `hold` | each node | checks that a reset is possible |
 | `settings` | one node | restores users, ACLs, quotas and dynamic settings, which could block the later steps |
 | `coordinators` | each node | resets its transactions, groups, schemas and queue time, and notes the leader epochs |
-| `topics` | the same one node | deletes all topics, and applies the set-up |
+| `records` | each node | only if the topics are kept: empties the partitions that it leads |
+| `topics` | the same one node | deletes all topics or refills the kept ones, and applies the set-up |
 | `release` | each node | only catches up |
+
+A reset that keeps the topics also keeps the schemas. It deletes only the read-only copies of mirrors, in `settings`.
 
 Each step begins when its node has the metadata that the previous step ended with. All steps can be repeated.
 """
@@ -21,15 +24,17 @@ import logging
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, Unreachable, check
 from millstream.broker.client.registry import RegistryRefused
+from millstream.broker.extensions.faults.rules import ResetOptions
 from millstream.broker.extensions.schemas.resetting import decide_reset
-from millstream.broker.extensions.setup import Setup, SetupError, removing
-from millstream.broker.extensions.setup.applying import apply_with
+from millstream.broker.extensions.setup import Setup, SetupError, emptying, removing
+from millstream.broker.extensions.setup.applying import apply_with, write_records_again
 from millstream.broker.extensions.setup.node_checks import StartSetup
 from millstream.broker.extensions.setup.node_setup import is_stored_password
 from millstream.broker.extensions.setup.own_client import OwnClient, OwnConnections, OwnRegistry
@@ -70,11 +75,11 @@ class NodeReset:
         # The result of `_coordinator_epochs` after the step `settings`.
         self._epochs: Mapping[str, list[int]] = {}
 
-    async def run(self, step: str, metadata_offset: int) -> dict[str, object]:
+    async def run(self, step: str, metadata_offset: int, options: ResetOptions) -> dict[str, object]:
         """Returns the `metadata_offset` for the next step, or a `problem` and whether it `may_pass`."""
         try:
             await self._wait_until(lambda image: image.metadata_offset >= metadata_offset, "its metadata is behind")
-            await self._run(step)
+            await self._run(step, options)
         except (_Disturbed, ClientError, KafkaError, SetupError) as error:
             return {"problem": f"node {self._services.node_id}: {error}", "may_pass": _may_pass(error)}
         return {"metadata_offset": self._image.metadata_offset}
@@ -83,22 +88,30 @@ class NodeReset:
         self._connections.close()
         self._thread.shutdown(wait=False)
 
-    async def _run(self, step: str) -> None:
+    async def _run(self, step: str, options: ResetOptions) -> None:
         match step:
             case "hold":
-                if not self._services.config.delete_topic_enable:
+                if not (options.keep_topics or self._services.config.delete_topic_enable):
                     raise ClientError("a reset deletes all topics, so remove the setting delete.topic.enable=false")
             case "settings":
                 await self._wait_until(_has_all_brokers, "a broker has not joined the cluster again")
                 await self._with_client(self._reset_settings)
+                if options.keep_topics and self._image.mirrors:
+                    await self._with_client(self._remove_mirrors)
                 self._epochs = _coordinator_epochs(self._image)
             case "coordinators":
                 await self._with_client(removing.end_transactions)
                 await self._delete_groups()
-                await self._reset_schemas()
-                self._prepare_for_new_topics()
+                if not options.keep_topics:
+                    await self._reset_schemas()
+                    self._prepare_for_new_topics()
+                if (share_partitions := self._services.share_partitions_in_use()) is not None:
+                    share_partitions.forget_passed_time()
+            case "records":
+                await self._wait_until(_is_in_sync, "a replica is not in sync")
+                await emptying.empty_led_partitions(self._services, _topics_of_users(self._image))
             case "topics":
-                await self._with_client(self._reset_topics)
+                await self._with_client(self._refill_topics if options.keep_topics else self._reset_topics)
                 await self._wait_until(_is_in_sync, "a replica is not in sync")
                 epochs = _coordinator_epochs(self._image)
                 if any(epochs.get(name) != former for name, former in self._epochs.items()):
@@ -137,14 +150,24 @@ class NodeReset:
         topics = [self._image.topics_by_name[name] for name in _topics_of_users(self._image)]
         highest = max((each.leader_epoch for topic in topics for each in topic.partitions), default=0)
         self._services.controller.raise_first_leader_epoch(highest)
-        if (share_partitions := self._services.share_partitions_in_use()) is not None:
-            share_partitions.forget_passed_time()
 
     def _reset_topics(self, client: Client) -> None:
         removing.remove_topics(client, self._image, _topics_of_users(self._image))
         if created := _topics_of_users(self._image):
             raise _Disturbed(f"topic {created[0]} was created again")
         self._apply(client, self._setup)
+
+    def _remove_mirrors(self, client: Client) -> None:
+        image = self._image
+        copies = [image.topics_by_id[key].name for key, each in image.mirror_topics.items() if not each.is_writable]
+        removing.remove_topics(client, image, copies)
+
+    def _refill_topics(self, client: Client) -> None:
+        """Kept topics keep their partitions and settings, also if these differ from the set-up."""
+        kept, wanted = _topics_of_users(self._image), self._setup.topics
+        emptying.require_empty(client, self._image, kept)
+        self._apply(client, replace(self._setup, topics={name: wanted[name] for name in wanted if name not in kept}))
+        write_records_again(self._setup, kept, client, self._registry_client)
 
     def _apply(self, client: Client, setup: Setup) -> None:
         matches = partial(is_stored_password, self._services)

@@ -108,10 +108,14 @@ class Cluster(ClusterClient):
         with self._lock:
             self._command("resume", nodes or self.nodes)
 
-    def reset(self) -> None:
+    def reset(self, *, keep_topics: bool = False) -> None:
         """Return the cluster to its set-up file, or make it empty if it has none: `cluster.reset()`.
 
-        All nodes run afterwards, at the same addresses. Clients may stay open, and schema ids keep their meaning."""
+        All nodes run afterwards, at the same addresses. Clients may stay open, and schema ids keep their meaning.
+
+        With `keep_topics`, the schemas stay, and so do the topics with their partitions and settings. The topics are
+        emptied and get the seed data again. Their offsets continue."""
+        from millstream.broker.extensions.faults.rules import ResetOptions
         from millstream.broker.tools.testing.resetting import reset_nodes
 
         if self._restore is not None:
@@ -120,7 +124,7 @@ class Cluster(ClusterClient):
             self.clear_faults()
             self.resume()
             self.start()
-            reset_nodes(self._control_directory, self._control_addresses())
+            reset_nodes(self._control_directory, self._control_addresses(), ResetOptions(keep_topics=keep_topics))
 
     # --- faults ------------------------------------------------------------------------------------------------
 

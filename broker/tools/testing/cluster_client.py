@@ -53,7 +53,7 @@ class ClusterClient:
         with self._lock:
             self._disconnect()
 
-    def reset(self) -> None:
+    def reset(self, *, keep_topics: bool = False) -> None:
         """Raises ClusterError: only the `Cluster` that has started the nodes may delete their data."""
         raise ClusterError(
             f"the cluster at {self.bootstrap} is not reset, because these tests have not started it: run pytest "

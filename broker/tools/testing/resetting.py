@@ -7,8 +7,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
+
 from millstream.broker.client.errors import ClientError
-from millstream.broker.extensions.faults.rules import RESET_FILE
+from millstream.broker.extensions.faults.rules import RESET_FILE, ResetOptions
+from millstream.broker.platform.data_directory import write_private
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.tools.cli.admin.node_control import call_node
 from millstream.broker.tools.testing.host_process import ClusterError
@@ -22,12 +25,12 @@ class _MayPass(ClientError):
     """A step has failed, but another attempt can succeed."""
 
 
-def reset_nodes(control_directory: Path, addresses: Sequence[str]) -> None:
+def reset_nodes(control_directory: Path, addresses: Sequence[str], options: ResetOptions) -> None:
     """Reset the cluster whose nodes have their HTTP servers for tests at `addresses`. Raises ClusterError."""
     permission = control_directory / RESET_FILE
-    permission.touch()
+    write_private(permission, msgspec.json.encode(options).decode())
     try:
-        _run(addresses, "release", _run_until_done(addresses))
+        _run(addresses, "release", _run_until_done(addresses, options))
     except BaseException as error:
         for address in addresses:
             with suppress(ClientError):
@@ -39,13 +42,15 @@ def reset_nodes(control_directory: Path, addresses: Sequence[str]) -> None:
         permission.unlink(missing_ok=True)
 
 
-def _run_until_done(addresses: Sequence[str]) -> int:
+def _run_until_done(addresses: Sequence[str], options: ResetOptions) -> int:
     deadline = monotonic_s() + ATTEMPTS_S_MAX
     while True:
         try:
             offset = _run(addresses, "hold", 0)
             offset = _run(addresses[:1], "settings", offset)
             offset = _run(addresses, "coordinators", offset)
+            if options.keep_topics:
+                offset = _run(addresses, "records", offset)
             return _run(addresses[:1], "topics", offset)
         except _MayPass:
             if monotonic_s() > deadline:

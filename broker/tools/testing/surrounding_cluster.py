@@ -57,7 +57,7 @@ class SurroundingCluster(Cluster):
             except ClusterError as error:
                 warn(f"the cluster keeps millstream_settings after the tests: {error}")
 
-    def reset(self) -> None:
+    def reset(self, *, keep_topics: bool = False) -> None:
         """Raises ClusterError: other processes, such as the workers of pytest-xdist, may be using the cluster."""
         ClusterClient.reset(self)
 

@@ -196,6 +196,49 @@ def test_mark_and_option_reset_the_shared_node_before_other_fixtures(tmp_path):
     assert "5 passed in" in output, output
 
 
+TESTS_WITH_WIDE_FIXTURES = """
+import pytest
+
+
+@pytest.fixture(scope="session")
+def parcels(millstream):
+    millstream.create_topic("parcels", partitions=6)
+
+
+@pytest.fixture(scope="class")
+def letters(millstream):
+    millstream.produce("letters", "one")
+
+
+@pytest.mark.millstream_reset(keep_topics=True)
+class TestOfAFixtureThatEnds:
+    def test_mark(self, parcels, letters, millstream):
+        assert millstream.records("letters") == []
+        millstream.produce("parcels", "one")
+        millstream.produce("of-a-test", "one")
+
+
+def test_option(parcels, millstream):
+    print("kept:", [millstream.records(each) for each in millstream.topics()])
+"""
+
+
+@pytest.mark.exhaustive
+def test_reset_warns_only_of_the_topics_of_fixtures_that_are_still_in_use(tmp_path):
+    (tmp_path / "test_application.py").write_text(TESTS_WITH_WIDE_FIXTURES)
+    output = run_application_tests(tmp_path, "--millstream-reset", "-W", "error")
+    assert "2 passed, 1 warning" in output, output
+    assert "the reset has deleted parcels, which the session-scoped fixture parcels has created" in output
+
+
+@pytest.mark.exhaustive
+def test_option_keeps_the_topics_of_fixtures(tmp_path):
+    (tmp_path / "test_application.py").write_text(TESTS_WITH_WIDE_FIXTURES)
+    output = run_application_tests(tmp_path, "--millstream-keep-topics")
+    assert "2 passed in" in output, output
+    assert "kept: [[], [], []]" in output
+
+
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("way", ["cluster run", "option", "fixture"])
 def test_cluster_that_the_plugin_has_not_started_is_not_reset(way, broker, tmp_path):

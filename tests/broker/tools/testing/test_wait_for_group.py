@@ -67,10 +67,11 @@ def test_records_arrive_after_a_member_has_joined_and_after_it_has_left(cluster,
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("kind", CONSUMERS)
-def test_open_consumer_gets_the_next_records_after_a_reset(cluster, name, kind, recwarn):
+@pytest.mark.parametrize("keep_topics", [False, True])
+def test_open_consumer_gets_the_next_records_after_a_reset(cluster, name, kind, keep_topics, recwarn):
     with application(kind, cluster.bootstrap, name, name) as values:
         assert_next_records_arrive(cluster, recwarn, name, name, values)
-        cluster.reset()
+        cluster.reset(keep_topics=keep_topics)
         if name not in cluster.topics():
             cluster.produce(name, "creates the topic")
         assert_next_records_arrive(cluster, recwarn, name, name, values)
