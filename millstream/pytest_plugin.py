@@ -187,7 +187,7 @@ def millstream(
     if bootstrap:
         if millstream_backup is not None:
             _warn(f"millstream_backup cannot apply, because the cluster at {bootstrap} is already running")
-        with _running_cluster(request.config, bootstrap, millstream_settings) as client:
+        with _running_cluster(request.config, bootstrap, millstream_settings, millstream_setup) as client:
             if millstream_setup is not None:
                 from millstream.broker.tools.testing.running_setup import apply_to_running
 
@@ -318,7 +318,9 @@ def _needs_any(setup_file: str | os.PathLike[str] | None, settings: list[str]) -
 
 
 @contextmanager
-def _running_cluster(config: pytest.Config, bootstrap: str, settings: Mapping[str, object]) -> Iterator[ClusterClient]:
+def _running_cluster(
+    config: pytest.Config, bootstrap: str, settings: Mapping[str, object], setup_file: str | os.PathLike[str] | None
+) -> Iterator[ClusterClient]:
     from millstream.broker.tools.testing import ClusterClient
     from millstream.broker.tools.testing.surrounding_cluster import SurroundingCluster
 
@@ -330,9 +332,16 @@ def _running_cluster(config: pytest.Config, bootstrap: str, settings: Mapping[st
         with closing(ClusterClient(bootstrap, environment.get(REGISTRY_VARIABLE, ""))) as client:
             yield client
         return
+    cluster.setup_file = None if setup_file is None else os.path.abspath(setup_file)
+    cluster.worker_count = _worker_count(config)
     with cluster.configured(settings or {}, _warn), closing(cluster):
         cluster.schema_registry = cluster.schema_registry or environment.get(REGISTRY_VARIABLE, "")
         yield cluster
+
+
+def _worker_count(config: pytest.Config) -> int:
+    """The number of processes that run the tests. pytest-xdist tells it to each worker."""
+    return int(getattr(config, "workerinput", {}).get("workercount", 1))
 
 
 def _options_of_mark(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:

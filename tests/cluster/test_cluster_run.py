@@ -107,7 +107,7 @@ def test_nodes_keep_running_when_they_refuse_the_settings_or_have_no_majority(tm
 
 UPDATE_WHILE_RUNNING = """
 import os, pathlib, re, urllib.error, urllib.request
-from millstream.broker.tools.cli.cluster.control_socket import send_command
+from millstream.broker.client.control_socket import send_command
 
 def restart():
     send_command(directory, "kill 1")

@@ -21,7 +21,7 @@ def test_example_in_node_passes() -> None:
         command, cwd=ROOT / "examples" / "testing" / "node", env=environment, capture_output=True, text=True
     )
     assert outcome.returncode == 0, outcome.stdout + outcome.stderr
-    assert "pass 1" in outcome.stdout
+    assert "pass 2" in outcome.stdout
 
 
 def test_example_in_go_passes() -> None:
@@ -31,7 +31,7 @@ def test_example_in_go_passes() -> None:
     command = [sys.executable, "-m", "millstream", "cluster", "run", "--", "go", "test", "-count=1", "-v", "./..."]
     outcome = subprocess.run(command, cwd=project, env=go_environment(), capture_output=True, text=True)
     assert outcome.returncode == 0, outcome.stdout + outcome.stderr
-    assert "--- PASS: TestAnOrderArrives" in outcome.stdout
+    assert outcome.stdout.count("--- PASS: ") == 2
 
 
 def test_npm_test_of_the_example_starts_a_node_with_the_setup_file() -> None:

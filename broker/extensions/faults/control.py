@@ -8,10 +8,12 @@
     POST   /retention      delete expired records now
     POST   /compaction     compact all compacted topics now
     POST   /queue-time/MS  let time pass for the records that share groups have not finished
-    POST   /reset/STEP/N   a step of `Cluster.reset`, when the metadata has reached offset N (setup/node_reset.py)
+    POST   /reset          reset the cluster of `millstream cluster run` (reset_request.py): {"keep_topics": true}
+    POST   /reset/STEP/N   a step of a reset, when the metadata has reached offset N (setup/node_reset.py)
     DELETE /reset          serve clients again after a reset that has failed
 
-Rules apply to all nodes of the cluster, the others to this node. Bodies are JSON. An error is {"error": "why"}.
+Rules and POST /reset apply to all nodes of the cluster, the others to this node. Bodies are JSON. An error is
+{"error": "why"}. Browsers get no answer but an error at the paths of a reset.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ from millstream.broker.extensions.faults.rules import (
     parse_rule,
 )
 from millstream.broker.network import Api
-from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, json_response
+from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, is_expected_host, json_response
 from millstream.broker.network.http_server import HttpServer
 
 logger = logging.getLogger(__name__)
@@ -64,6 +66,7 @@ class FaultControl:
         pass_queue_time: Callable[[int], None],
         reset_step: ResetStep,
     ) -> None:
+        self._cluster_directory = Path(directory).parent
         self._reset_path = os.path.join(directory, RESET_FILE)
         self._reset_step = reset_step
         self._hold = ClientHold()
@@ -94,10 +97,13 @@ class FaultControl:
         self._server.stop()
 
     async def _serve(self, request: HttpRequest) -> HttpResponse:
-        return json_response(await self._answer(request.method, request.path, request.body))
+        return json_response(await self._answer(request))
 
-    async def _answer(self, method: str, path: str, body: bytes) -> object:
+    async def _answer(self, request: HttpRequest) -> object:
+        method, path = request.method, request.path
         name, _, rule_id = path.strip("/").partition("/")
+        if name == "reset" and _is_from_browser(request):
+            raise HttpError(HTTPStatus.FORBIDDEN, "a web page cannot reset the cluster")
         match method, name:
             case "GET", "faults":
                 return [
@@ -106,7 +112,7 @@ class FaultControl:
                 ]
             case "POST", "faults":
                 try:
-                    return {"id": self._rules.add(parse_rule(body))}
+                    return {"id": self._rules.add(parse_rule(request.body))}
                 except InvalidRule as error:
                     raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
             case "DELETE", "faults" if not rule_id:
@@ -118,6 +124,10 @@ class FaultControl:
                 return self._starts.as_json()
             case "POST", "queue-time" if rule_id.isdecimal():
                 self._pass_queue_time(int(rule_id))
+            case "POST", "reset" if not rule_id:
+                from millstream.broker.extensions.faults.reset_request import reset_cluster
+
+                await reset_cluster(self._cluster_directory, request)
             case "POST", "reset":
                 return await self._reset(rule_id)
             case "DELETE", "reset":
@@ -125,14 +135,14 @@ class FaultControl:
             case "POST", _ if name in self._actions:
                 await self._actions[name]()
             case _:
-                known = ", ".join(("faults", *self._actions, "queue-time/MS"))
+                known = ", ".join(("faults", *self._actions, "queue-time/MS", "reset"))
                 raise HttpError(HTTPStatus.NOT_FOUND, f"{method} {path} is unknown; the paths are {known}")
         return {}
 
     async def _reset(self, path: str) -> object:
         step, _, offset = path.partition("/")
         if not offset.isdecimal() or (options := self._reset_options()) is None:
-            raise HttpError(HTTPStatus.FORBIDDEN, "only the millstream.Cluster that has started a node can reset it")
+            raise HttpError(HTTPStatus.FORBIDDEN, "only the program that has started a node can reset it")
         if step == "hold":
             self._hold.begin()
         answer = await self._reset_step(step, int(offset), options)
@@ -145,3 +155,9 @@ class FaultControl:
             return msgspec.json.decode(Path(self._reset_path).read_bytes(), type=ResetOptions)
         except FileNotFoundError:
             return None
+
+
+def _is_from_browser(request: HttpRequest) -> bool:
+    """Browsers send Origin with each POST and DELETE. This server has no pages, so no origin is its own."""
+    headers = request.headers
+    return "origin" in headers or "sec-fetch-site" in headers or not is_expected_host(headers.get("host", HOST), HOST)

@@ -40,9 +40,12 @@ def address_file(node_id: int) -> str:
 
 
 class ResetOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """What a reset keeps."""
+    """What a reset keeps or restores.
+
+    `setup_file` adds to the nodes' own set-up. It is the file that pytest has applied to a running cluster."""
 
     keep_topics: bool = False
+    setup_file: str | None = None
 
 
 class InvalidRule(Exception):

@@ -1,11 +1,11 @@
-"""A node's part of `Cluster.reset`, which returns the cluster of a test to its set-up.
+"""A node's part of a reset, which returns the cluster of a test to its set-up.
 
 Nodes do the work, because no ACL or quota of the last test applies to their own clients. The test calls these steps in
 order, while faults/holding.py keeps its clients waiting:
 
 | step | on | what it does |
 |---|---|---|
-| `hold` | each node | checks that a reset is possible |
+| `hold` | each node | checks that a reset is possible, and reads the set-up |
 | `settings` | one node | restores users, ACLs, quotas and dynamic settings, which could block the later steps |
 | `coordinators` | each node | resets its transactions, groups, schemas and queue time, and notes the leader epochs |
 | `records` | each node | only if the topics are kept: empties the partitions that it leads |
@@ -33,7 +33,7 @@ from millstream.broker.client.errors import ClientError, Unreachable, check
 from millstream.broker.client.registry import RegistryRefused
 from millstream.broker.extensions.faults.rules import ResetOptions
 from millstream.broker.extensions.schemas.resetting import decide_reset
-from millstream.broker.extensions.setup import Setup, SetupError, emptying, removing
+from millstream.broker.extensions.setup import Setup, SetupError, emptying, read_setup, removing
 from millstream.broker.extensions.setup.applying import apply_with, write_records_again
 from millstream.broker.extensions.setup.node_checks import StartSetup
 from millstream.broker.extensions.setup.node_setup import is_stored_password
@@ -64,7 +64,8 @@ class NodeReset:
     def __init__(
         self, setup: StartSetup | None, services: Services, dispatcher: Dispatcher, registry: SchemaRegistry | None
     ) -> None:
-        self._setup = Setup() if setup is None else setup.of_variable | setup.of_file
+        self._start_setup = Setup() if setup is None else setup.of_variable | setup.of_file
+        self._setup = self._start_setup
         self._services = services
         self._registry = registry
         self._connections = OwnConnections(services, dispatcher)
@@ -93,6 +94,7 @@ class NodeReset:
             case "hold":
                 if not (options.keep_topics or self._services.config.delete_topic_enable):
                     raise ClientError("a reset deletes all topics, so remove the setting delete.topic.enable=false")
+                self._setup = self._start_setup | (read_setup(options.setup_file) if options.setup_file else Setup())
             case "settings":
                 await self._wait_until(_has_all_brokers, "a broker has not joined the cluster again")
                 await self._with_client(self._reset_settings)

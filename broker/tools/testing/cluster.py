@@ -115,16 +115,21 @@ class Cluster(ClusterClient):
 
         With `keep_topics`, the schemas stay, and so do the topics with their partitions and settings. The topics are
         emptied and get the seed data again. Their offsets continue."""
+        from millstream.broker.client.errors import ClientError
         from millstream.broker.extensions.faults.rules import ResetOptions
-        from millstream.broker.tools.testing.resetting import reset_nodes
+        from millstream.broker.tools.cli.cluster.resetting import reset_nodes
 
         if self._restore is not None:
             raise ClusterError("a reset would delete the data of the backup: start a new cluster for each test instead")
+        options = ResetOptions(keep_topics=bool(keep_topics))
         with self._lock:
             self.clear_faults()
             self.resume()
             self.start()
-            reset_nodes(self._control_directory, self._control_addresses(), ResetOptions(keep_topics=keep_topics))
+            try:
+                reset_nodes(self._control_directory, self._control_addresses(), options)
+            except ClientError as error:
+                raise ClusterError(str(error)) from None
 
     # --- faults ------------------------------------------------------------------------------------------------
 

@@ -54,10 +54,10 @@ class ClusterClient:
             self._disconnect()
 
     def reset(self, *, keep_topics: bool = False) -> None:
-        """Raises ClusterError: only the `Cluster` that has started the nodes may delete their data."""
+        """Raises ClusterError: only nodes that were started for these tests may lose their data."""
         raise ClusterError(
             f"the cluster at {self.bootstrap} is not reset, because these tests have not started it: run pytest "
-            "without `millstream cluster run`, --millstream-bootstrap, MILLSTREAM_BOOTSTRAP and an own kafka_bootstrap"
+            "without --millstream-bootstrap, MILLSTREAM_BOOTSTRAP and an own kafka_bootstrap"
         )
 
     def create_topic(

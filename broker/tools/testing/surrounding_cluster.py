@@ -14,11 +14,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Self
 
+from millstream.broker.client.control_socket import send_command
 from millstream.broker.client.errors import ClientError
-from millstream.broker.tools.cli.cluster.control_socket import send_command
 from millstream.broker.tools.testing.arguments import setting_texts
 from millstream.broker.tools.testing.cluster import Cluster
-from millstream.broker.tools.testing.cluster_client import ClusterClient
 from millstream.broker.tools.testing.host_process import ClusterError
 
 
@@ -29,6 +28,9 @@ class SurroundingCluster(Cluster):
         found = _ask_cluster(Path(directory), command="describe")
         super().__init__(len(found["nodes"]), directory=directory)
         self.bootstrap, self.schema_registry = found["bootstrap"], found["schema_registry"]
+        # The set-up file that the tests have applied, and the number of pytest's workers that share the cluster.
+        self.setup_file: str | None = None
+        self.worker_count = 1
 
     @classmethod
     def at(cls, bootstrap: str, directory: str | None) -> Self | None:
@@ -58,8 +60,16 @@ class SurroundingCluster(Cluster):
                 warn(f"the cluster keeps millstream_settings after the tests: {error}")
 
     def reset(self, *, keep_topics: bool = False) -> None:
-        """Raises ClusterError: other processes, such as the workers of pytest-xdist, may be using the cluster."""
-        ClusterClient.reset(self)
+        """Like `Cluster.reset`. Raises ClusterError if other processes of pytest use the cluster."""
+        if self.worker_count > 1:
+            raise ClusterError(
+                f"the cluster at {self.bootstrap} is not reset, because {self.worker_count} workers share it: run "
+                "pytest without `millstream cluster run`, so that each worker gets a node of its own"
+            )
+        with self._lock:
+            self._disconnect()
+            options = {"keep_topics": bool(keep_topics), "setup_file": self.setup_file}
+            _ask_cluster(self.directory, command="reset", pid=os.getpid(), **options)
 
     @property
     def _is_open(self) -> bool:

@@ -303,8 +303,8 @@ def run(
 ) -> None:
     """Run a command with a cluster of its own, for example the tests of a program.
 
-    The command finds the address in KAFKA_BOOTSTRAP_SERVERS. It can run millstream cluster kill 2, and millstream
-    faults, without further options. The exit code is that of the command.
+    The command finds the address in KAFKA_BOOTSTRAP_SERVERS. It can run millstream cluster reset, millstream cluster
+    kill 2 and millstream faults without further options. The exit code is that of the command.
 
     \b
     Examples:
@@ -316,6 +316,37 @@ def run(
     from millstream.broker.tools.cli.cluster.main_loops import run_with_cluster
 
     raise typer.Exit(run_with_cluster(command, nodes=nodes, settings=_node_settings(settings, setup)))
+
+
+@app.command("reset")
+def reset(
+    keep_topics: Annotated[
+        bool, typer.Option("--keep-topics", help="Empty the topics instead of deleting them, and keep the schemas.")
+    ] = False,
+    data: Directory = DEFAULT_DIRECTORY,
+) -> None:
+    """Return the cluster of `millstream cluster run` to its set-up file, or make it empty.
+
+    Tests call it inside that command. It removes all faults, starts the nodes that have ended, and deletes what the
+    tests have added. It refuses every other cluster.
+
+    \b
+    Example:
+      millstream cluster run -- sh -c './first-test && millstream cluster reset --keep-topics && ./second-test'
+    """
+    import json
+
+    from millstream.broker.client.control_socket import NotRunning, send_command
+
+    try:
+        answer = send_command(data, json.dumps({"command": "reset", "keep_topics": keep_topics}))
+    except NotRunning:
+        raise ClientError("nothing is reset: this command works only inside `millstream cluster run`") from None
+    if not answer:
+        raise ClientError("`millstream cluster run` has ended during the reset")
+    if error := json.loads(answer).get("error"):
+        raise ClientError(error)
+    say("The cluster was reset.")
 
 
 def _node_settings(settings: list[str] | None, setup: str | None) -> dict[str, str]:
@@ -334,7 +365,7 @@ def _command(name: str, help: str) -> None:
         name, short_help=help, help=f"{help} The cluster must be running with `millstream cluster start` or `run`."
     )
     def command(node: NodeId, data: Directory = DEFAULT_DIRECTORY) -> None:
-        from millstream.broker.tools.cli.cluster.control_socket import send_command
+        from millstream.broker.client.control_socket import send_command
 
         print(send_command(data, f"{name.removesuffix('-node')} {node}"))
 

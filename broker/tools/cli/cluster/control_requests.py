@@ -3,6 +3,7 @@
     {"command": "start", "nodes": [1, 2, 3]}              also stop, kill, pause and resume
     {"command": "configure", "settings": {}, "pid": 7}    restarts the serving nodes, if they have other settings
     {"command": "release", "pid": 7}                      undoes `configure`, unless other processes still need it
+    {"command": "reset", "keep_topics": false}            pytest adds its `setup_file` and its `pid`
     {"command": "describe"}                               changes nothing
 
 The answer describes the cluster, or has `error` with the reason.
@@ -18,7 +19,7 @@ from typing import Any
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError
 from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
-from millstream.broker.tools.cli.settings_for_tests import settings_for_tests
+from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY, settings_for_tests
 
 
 class ClusterRequests:
@@ -68,10 +69,24 @@ class ClusterRequests:
                 self._user_pids = {pid for pid in self._user_pids if pid != request.get("pid") and _is_alive(pid)}
                 if not self._user_pids:
                     self._configure({})
+            case "reset":
+                self._reset(request)
             case "describe":
                 pass
             case other:
                 raise ClientError(f"unknown command {other!r}")
+
+    def _reset(self, request: Mapping[str, Any]) -> None:
+        from millstream.broker.extensions.faults.rules import RULES_DIRECTORY, FaultRules, ResetOptions, address_file
+        from millstream.broker.tools.cli.cluster.resetting import reset_nodes
+
+        if "pid" in request and any(map(_is_alive, self._user_pids - {request["pid"]})):
+            raise ClientError("the cluster is not reset, because another run of pytest uses it at the same time")
+        control = self._cluster.directory / CONTROL_DIRECTORY
+        FaultRules(control / RULES_DIRECTORY).clear()
+        self._cluster.run_all()
+        options = ResetOptions(keep_topics=request.get("keep_topics", False), setup_file=request.get("setup_file"))
+        reset_nodes(control, [(control / address_file(each)).read_text() for each in self._cluster.node_ids], options)
 
     def _configure(self, settings: Mapping[str, str]) -> None:
         self._cluster.change_settings({**settings_for_tests(self._cluster.directory), **settings, **self._fixed})

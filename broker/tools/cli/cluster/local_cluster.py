@@ -155,6 +155,16 @@ class LocalCluster:
     def start(self, node_ids: Sequence[int]) -> None:
         """Start nodes and wait until they are ready. Raises ClientError as soon as one fails."""
         self.launch(node_ids)
+        self._wait_until_ready(node_ids)
+
+    def run_all(self) -> None:
+        """Resume the paused nodes, start those that have ended, and wait until all are ready. Raises ClientError."""
+        for node_id in list(self._paused):
+            self.resume(node_id)
+        self.launch([each for each in self.node_ids if not self.is_serving(each)])
+        self._wait_until_ready([each for each in self.node_ids if not self._running[each].is_ready])
+
+    def _wait_until_ready(self, node_ids: Sequence[int]) -> None:
         deadline = time.monotonic() + READY_TIMEOUT_S
         starting = {self._running[node_id].reports: node_id for node_id in node_ids}
         while starting:
@@ -170,6 +180,7 @@ class LocalCluster:
                     raise ClientError(f"node {node_id} did not start: {report[1:].decode(errors='replace')}")
                 if not report:
                     raise self._not_started(node_id, "its process has ended")
+                self._running[node_id].is_ready = True
 
     def _not_started(self, node_id: int, reason: str) -> ClientError:
         path = self.log_path(node_id)
@@ -351,6 +362,8 @@ class _Process:
         os.close(parent_reader)
         # The pipe on which the node reports READY or REFUSED. It reaches its end if the process exits first.
         self.reports = ready_reader
+        # Whether the parent has read READY.
+        self.is_ready = False
         self._status: int | None = None
 
     def poll(self) -> int | None:

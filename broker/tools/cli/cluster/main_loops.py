@@ -20,10 +20,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from millstream.broker.client.control_socket import CONTROL_SOCKET, control_address
 from millstream.broker.client.errors import ClientError
 from millstream.broker.platform.program_files import PROGRAM_CHANGED, has_program_changed
 from millstream.broker.tools.cli.cluster.control_requests import ClusterRequests
-from millstream.broker.tools.cli.cluster.control_socket import CONTROL_SOCKET, control_address
 from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
 from millstream.broker.tools.cli.cluster.screen import LiveScreen, PlainScreen, Screen
 from millstream.broker.tools.cli.cluster.state import observe
@@ -34,6 +34,7 @@ REFRESH_INTERVAL_S = 1.0
 SENDER_TIMEOUT_S = 1.0
 LINE_BYTES_MAX = 1024 * 1024
 HELP = "kill N, stop N, start N, pause N, resume N, quit"
+STORED_CLUSTER = "the cluster of `millstream cluster start` keeps its data: tests can only reset that of `cluster run`"
 
 
 class Console:
@@ -117,7 +118,9 @@ class Console:
     # --- commands ------------------------------------------------------------------------------------------------
 
     def _run_command(self, line: str) -> str:
-        if self._requests is not None and line.startswith("{"):
+        if line.startswith("{"):
+            if self._requests is None:
+                return f"error: {STORED_CLUSTER}"
             with suppress(json.JSONDecodeError):
                 return json.dumps(self._requests.answer(json.loads(line)))
         name, _, number = line.strip().partition(" ")

@@ -240,12 +240,15 @@ def test_option_keeps_the_topics_of_fixtures(tmp_path):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("way", ["cluster run", "option", "fixture"])
-def test_cluster_that_the_plugin_has_not_started_is_not_reset(way, broker, tmp_path):
+@pytest.mark.parametrize("way", ["option", "fixture", "workers"])
+def test_cluster_that_others_use_is_not_reset(way, broker, tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
     own = f"@pytest.fixture(scope='session')\ndef kafka_bootstrap(): return {broker.bootstrap!r}"
     (tmp_path / "test_application.py").write_text(TESTS_WITH_RESETS + (own if way == "fixture" else ""))
-    options = [f"--millstream-bootstrap={broker.bootstrap}"] if way == "option" else []
-    around = [sys.executable, "-m", "millstream", "cluster", "run", "--nodes=1", "--"] if way == "cluster run" else []
+    options = {"option": [f"--millstream-bootstrap={broker.bootstrap}"], "workers": ["-n2", "--dist=loadfile"]}.get(
+        way, []
+    )
+    around = [sys.executable, "-m", "millstream", "cluster", "run", "--nodes=1", "--"] if way == "workers" else []
 
     output = run_application_tests(tmp_path, "--millstream-reset", *options, around=around)
 

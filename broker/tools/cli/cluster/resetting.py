@@ -14,7 +14,6 @@ from millstream.broker.extensions.faults.rules import RESET_FILE, ResetOptions
 from millstream.broker.platform.data_directory import write_private
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.tools.cli.admin.node_control import call_node
-from millstream.broker.tools.testing.host_process import ClusterError
 
 # For how long a reset begins again after a problem that may pass, and the pause before it does.
 ATTEMPTS_S_MAX = 60.0
@@ -26,7 +25,7 @@ class _MayPass(ClientError):
 
 
 def reset_nodes(control_directory: Path, addresses: Sequence[str], options: ResetOptions) -> None:
-    """Reset the cluster whose nodes have their HTTP servers for tests at `addresses`. Raises ClusterError."""
+    """Reset the cluster whose nodes have their HTTP servers for tests at `addresses`. Raises ClientError."""
     permission = control_directory / RESET_FILE
     write_private(permission, msgspec.json.encode(options).decode())
     try:
@@ -36,7 +35,7 @@ def reset_nodes(control_directory: Path, addresses: Sequence[str], options: Rese
             with suppress(ClientError):
                 call_node(address, "DELETE", "/reset")
         if isinstance(error, ClientError):
-            raise ClusterError(f"the cluster was not reset: {error}") from None
+            raise ClientError(f"the cluster was not reset: {error}") from None
         raise
     finally:
         permission.unlink(missing_ok=True)

@@ -19,6 +19,10 @@ SOCKET_PATH_BYTES_MAX = 103
 CONTROL_TIMEOUT_S = 90.0
 
 
+class NotRunning(ClientError):
+    """No cluster runs in the directory."""
+
+
 def send_command(directory: Path, command: str) -> str:
     """Send a command to the cluster that runs in `directory`. Returns the result. Raises ClientError on failure."""
     with socket.socket(socket.AF_UNIX) as connection:
@@ -27,7 +31,7 @@ def send_command(directory: Path, command: str) -> str:
             with control_address(directory) as address:
                 connection.connect(address)
         except OSError:
-            raise ClientError(
+            raise NotRunning(
                 f"no cluster is running in {directory}; start it with `millstream cluster start --data {directory}`"
             ) from None
         connection.sendall(f"{command}\n".encode())
